@@ -121,9 +121,6 @@ impl Shared {
         let counted = state.counted();
         state.rules.volume.end_sample(now, counted);
         let advice = state.rules.volume.advice();
-        if advice.is_limited {
-            eprintln!("XV {:?} {:?}", state.rules.volume.usage(), advice);
-        }
         self.is_limited.store(advice.is_limited, Relaxed);
         self.writes_once.store(advice.writes_once, Relaxed);
         (self.group_interval_ns).store(advice.group_interval.as_nanos() as u64, Relaxed);
@@ -239,6 +236,20 @@ impl Scheduler {
                 state.written = [state.written[0] + bytes as u64, state.written[1] + 1];
                 state.rules.note_written(bytes);
             });
+        }
+    }
+
+    /// A commit log has no free file, because its segments are behind.
+    pub fn note_full_log(&self) {
+        if let Some(shared) = self.shared() {
+            shared.lock().rules.volume.note_full_log();
+        }
+    }
+
+    /// Between the steps of work that is spread over time. A fixed scheduler does not wait.
+    pub async fn pause(&self, time: Duration) {
+        if self.shared().is_some() {
+            executor::sleep(time).await;
         }
     }
 

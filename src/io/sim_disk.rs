@@ -95,6 +95,7 @@ impl SimDisk {
                 piece_bytes: None,
                 faults: BTreeMap::new(),
                 reads: 0,
+                cached_writes: 0,
                 read_bytes: 0,
                 failing_reads: 0..0,
                 completions: 0,
@@ -146,6 +147,10 @@ impl SimDisk {
     /// Reads of files and of directories, so far.
     pub fn reads(&self) -> u64 {
         self.lock().reads
+    }
+
+    pub fn cached_writes(&self) -> u64 {
+        self.lock().cached_writes
     }
 
     /// What reads of files have taken from the device so far, in bytes of whole blocks.
@@ -725,6 +730,11 @@ impl DiskFile for SimFile {
         }
         let write = async |pieces, at| self.write_vectored(pieces, at).await;
         write_all_pieces(&pieces, position, write).await
+    }
+
+    async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
+        self.disk.lock().cached_writes += 1;
+        self.write_pieces_at(pieces, position).await
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {

@@ -245,6 +245,20 @@ fn a_reader_keeps_up_with_appends_even_if_that_delays_them() {
     assert!(read > appended, "{read} and {appended}");
 }
 
+#[test]
+fn write_back_takes_what_a_known_limit_leaves_and_holds_no_other_class_up() {
+    let mut scene = Scene::new(NVME, Some(4096));
+    scene.rules.volume.state_limits([Some(10_000_000), None]);
+    scene.add(IoClass::WriteBack, true, 4);
+    scene.add(IoClass::Recycling, true, 4);
+    let rates = scene.run(4 * SECOND);
+    assert!(
+        (7e6..9e6).contains(&rates[IoClass::WriteBack as usize]),
+        "{rates:?}"
+    );
+    assert!(rates[IoClass::Recycling as usize] > 100e6, "{rates:?}");
+}
+
 /// Its commits go on while `work` runs.
 fn beside_commits<T>(work: impl FnOnce(&Scheduler) -> T) -> T {
     let scheduler = Scheduler::of(Some(&Device::new(30 * SECOND)));

@@ -52,8 +52,11 @@ const MEMORY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// What writing a byte twice costs, with padding, indexes and the file system's journal.
 const TWICE_FACTOR: f64 = 2.2;
 
-/// Appends are written once from the first of these parts of the limit on, until they have been below the second so long.
+/// Appends are written once if writing them twice takes the first of these parts of the limit, or the second and stalls.
 const ONCE_FROM_PART: f64 = 0.95;
+const ONCE_STALLED_FROM_PART: f64 = 0.6;
+
+/// That ends when it has been so long below this part of the limit, and of what it took at the beginning.
 const ONCE_UNTIL_PART: f64 = 0.85;
 const ONCE_CALM_MIN: Duration = Duration::from_secs(1);
 
@@ -135,7 +138,9 @@ pub(super) struct Volume {
     memory: Duration,
     forgotten_at: Option<Duration>,
     bottleneck: Option<Resource>,
-    writes_once: bool,
+    was_log_full: bool,
+    /// While appends are written once: what writing them twice took when that began.
+    once_since_bytes: Option<f64>,
     calm: Duration,
     group_interval: Duration,
 }
@@ -164,7 +169,7 @@ impl Volume {
     pub(super) fn advice(&self) -> Advice {
         Advice {
             is_limited: self.limits.iter().any(Option::is_some),
-            writes_once: self.writes_once,
+            writes_once: self.once_since_bytes.is_some(),
             group_interval: self.group_interval,
         }
     }
@@ -204,6 +209,10 @@ impl Volume {
                 self.sample.entry_bytes += bytes.saturating_sub(DISK_BLOCK_BYTES / 2) as u64;
             }
         }
+    }
+
+    pub(super) fn note_full_log(&mut self) {
+        self.was_log_full = true;
     }
 
     pub(super) fn note_write_back(&mut self, bytes: usize) {
@@ -247,7 +256,7 @@ impl Volume {
         let is_saturated = former.stalled_part.min(self.last.stalled_part) >= SATURATED_PART;
         let cause = self.find_cause(is_saturated);
         self.learn(now, cause);
-        self.choose_route(elapsed, cause == Some(BYTES));
+        self.choose_route(elapsed, cause.is_some(), &former);
         self.choose_interval();
         let part = |at: usize| Some(self.last.all[at] / self.limits[at]?.rate);
         let near = |at: &usize| part(*at).is_some_and(|it| it >= 0.9 * TARGET_PARTS[*at]);
@@ -305,15 +314,29 @@ impl Volume {
         }
     }
 
-    fn choose_route(&mut self, elapsed: Duration, is_saturated: bool) {
-        let part = self.limits[BYTES].map_or(0.0, |it| self.last.twice_bytes / it.rate);
-        if part >= ONCE_UNTIL_PART {
+    fn choose_route(&mut self, elapsed: Duration, is_saturated: bool, former: &Rates) {
+        let (bytes, limit) = (
+            self.last.twice_bytes,
+            self.limits[BYTES].map_or(f64::INFINITY, |it| it.rate),
+        );
+        // With many partitions, writing twice runs out of operations long before it does of bytes.
+        let was_log_full = std::mem::take(&mut self.was_log_full);
+        let does_not_fit = was_log_full
+            || bytes >= ONCE_FROM_PART * limit
+            || (is_saturated && bytes >= ONCE_STALLED_FROM_PART * limit);
+        let Some(began_at) = self.once_since_bytes.filter(|_| self.advice().is_limited) else {
+            let begins = does_not_fit && self.advice().is_limited;
+            self.once_since_bytes = begins.then_some(bytes.max(former.twice_bytes));
             self.calm = Duration::ZERO;
-            self.writes_once |= is_saturated || part >= ONCE_FROM_PART;
+            return;
+        };
+        if bytes > ONCE_UNTIL_PART * limit.min(began_at) {
+            self.calm = Duration::ZERO;
         } else if self.last.stalled_part < SATURATED_PART {
             self.calm += elapsed;
-            self.writes_once &= self.calm < ONCE_CALM_MIN;
         }
+        self.once_since_bytes
+            .take_if(|_| self.calm >= ONCE_CALM_MIN);
     }
 
     fn choose_interval(&mut self) {
@@ -345,3 +368,6 @@ impl Volume {
         };
     }
 }
+
+#[cfg(test)]
+mod tests;

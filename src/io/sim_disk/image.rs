@@ -24,6 +24,7 @@ pub(super) struct SimState {
     pub(super) piece_bytes: Option<usize>,
     pub(super) faults: BTreeMap<u64, io::ErrorKind>,
     pub(super) reads: u64,
+    pub(super) cached_writes: u64,
     pub(super) read_bytes: u64,
     pub(super) failing_reads: Range<u64>,
     /// Changes of files that were completed.

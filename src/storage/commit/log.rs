@@ -17,8 +17,8 @@ use crate::backlog::{BacklogFile, MarkerId};
 use crate::compat::DirectTicket;
 use backlog_files::BacklogFiles;
 use pacing::Pace;
-use ringmain_base::Offset;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{Offset, PartitionKey};
 use ringmain_io::disk::{Disk, DiskFile, Spawn};
 use ringmain_io::local::{Gate, Notify, OneshotSender, oneshot};
 use ringmain_io::scheduler::Advice;
@@ -54,6 +54,7 @@ pub trait CommitMember {
     fn no_room(self: Rc<Self>);
     /// Resolves when no entry of the file `number`, or of one before it, is needed any more.
     fn release(self: Rc<Self>, number: u64) -> LocalResult<()>;
+    fn key(&self) -> PartitionKey;
     /// It is its turn to write what it has logged to its segment. Returns how many bytes that is.
     fn stage(self: Rc<Self>) -> usize;
     /// A run that it put into a group of the backlog lane is flushed.

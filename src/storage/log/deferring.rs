@@ -94,7 +94,7 @@ impl<F: DiskFile> LogState<F> {
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Whether the log's runs belong in the backlog, and that takes them.
     fn wants_runs(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
-        (state.commit.deferring.has_large_runs || commit_log.is_limited())
+        (state.commit.deferring.has_large_runs || commit_log.wants_small_runs())
             && !state.config.is_compacted
             && state.is_strict()
             && commit_log.takes_runs()

@@ -17,7 +17,7 @@ use crate::commit::log::{Ack, Lane, LoggedRun};
 use crate::commit::{CommitMember, Group};
 use crate::derived::DerivedState;
 use crate::tail::TailBatch;
-use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_io::disk::{Disk, DiskFile};
 
 /// A log goes back to the inline way where less waits than this part of what made it leave it.
@@ -432,6 +432,10 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         } else if stages {
             self.stage_in_turn();
         }
+    }
+
+    fn key(&self) -> PartitionKey {
+        self.identity.key()
     }
 
     fn stage(self: Rc<Self>) -> usize {

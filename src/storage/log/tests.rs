@@ -16,6 +16,7 @@ mod salvage;
 mod seeds;
 mod simulated;
 mod unreadable;
+mod volume;
 
 use bytes::Bytes;
 

@@ -12,6 +12,7 @@ mod pass;
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::{LogManager, ManagedLog};
 use crate::backlog::{Backlog, BacklogFile};
@@ -21,7 +22,6 @@ use pass::Pass;
 use ringmain_base::TimestampMs;
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::join_all;
-use ringmain_io::scheduler::IoClass;
 
 /// Beside small commits, whose fsyncs would wait behind a larger step's.
 const SCHEDULED_STEP_BYTES: u32 = 1 << 20;
@@ -38,10 +38,10 @@ const FILES_PER_VOLUME_INDEX: u64 = 3;
 const RECOVERY_FILES: u64 = FILES_PER_VOLUME_INDEX + 2;
 
 /// Logs whose indexes or markers are handled together, so that they share the commits of the file system's journal.
-const LOGS_AT_A_TIME: usize = 16;
+const LOGS_AT_A_TIME: usize = 8;
 
-/// What the save of an index writes, as measured on ext4.
-const INDEX_SAVE_BYTES: usize = 12 << 10;
+/// The saves that are due at a tick are spread over this time.
+const INDEX_SAVES_TIME: Duration = Duration::from_millis(800);
 
 #[derive(Default)]
 pub(super) struct WriteBack {
@@ -138,15 +138,14 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let logs = self.online().into_iter();
         let saves = logs.filter_map(|it| it.1.log().due_index_save(deferred_bytes, period_bytes));
         let mut saves = saves.collect::<Vec<_>>().into_iter();
-        let account = (self.storage.disk.scheduler()).account(IoClass::WriteBack, &|| false);
-        while saves.len() > 0 {
-            // Not held: a save may wait for a rebuild, which takes turns.
-            drop(
-                account
-                    .write(saves.len().min(LOGS_AT_A_TIME) * INDEX_SAVE_BYTES)
-                    .await,
-            );
+        let steps = saves.len().div_ceil(LOGS_AT_A_TIME) as u32;
+        for _ in 0..steps {
             join_all(saves.by_ref().take(LOGS_AT_A_TIME)).await;
+            self.storage
+                .disk
+                .scheduler()
+                .pause(INDEX_SAVES_TIME / steps)
+                .await;
         }
         self.write_back.saves_indexes.set(false);
     }

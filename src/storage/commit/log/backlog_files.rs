@@ -81,6 +81,13 @@ impl<D: Disk> CommitLog<D> {
         self.state.borrow().advice.is_limited
     }
 
+    /// Whether runs of any size belong in the backlog. That is for the volume to say: changing the route of all logs is
+    /// too expensive for a passing overload.
+    pub(crate) fn wants_small_runs(&self) -> bool {
+        let state = self.state.borrow();
+        state.advice.writes_once || (state.advice.is_limited && state.backlog.is_forced)
+    }
+
     /// Whether the backlog lane takes runs. Under overload, asking has a file created where none is ready.
     pub(crate) fn takes_runs(self: &Rc<Self>) -> bool {
         let mut state = self.state.borrow_mut();

@@ -26,9 +26,15 @@ pub(super) struct Pace {
     credit_bytes: i64,
     queue: VecDeque<Rc<dyn CommitMember>>,
     pub has_groups_since_tick: bool,
+    /// The release of commit files waits for credit, and goes before the queue.
+    pub is_release_due: bool,
 }
 
 impl Pace {
+    pub fn has_debt(&self) -> bool {
+        self.credit_bytes < 0
+    }
+
     pub fn clear(&mut self) {
         self.queue.clear();
     }
@@ -87,6 +93,7 @@ impl<D: Disk> CommitLog<D> {
         let mut credit_bytes = self.state.borrow().pace.credit_bytes + bytes;
         let next = || self.state.borrow_mut().pace.queue.pop_front();
         while credit_bytes > 0
+            && !self.state.borrow().pace.is_release_due
             && let Some(member) = next()
         {
             credit_bytes -= member.stage() as i64;

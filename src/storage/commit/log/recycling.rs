@@ -7,6 +7,7 @@ use std::rc::Rc;
 use futures_lite::future::yield_now;
 
 use super::{CommitLog, CommitMember, FileInUse, Lane, files};
+use ringmain_base::compact::SortCompact;
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::oneshot;
 
@@ -18,6 +19,9 @@ const RELEASED_AT_A_TIME: usize = 4;
 
 /// A release that is spread out ends when so many more files are full, of the two that are left.
 const SPREAD_FILES: f64 = 1.5;
+
+/// It waits for credit only until it is so far behind.
+const BEHIND_FILES_MAX: f64 = 0.15;
 
 /// It has so many steps, unless it falls behind. The members of one share a commit of the file system's journal.
 const SPREAD_STEPS: usize = 200;
@@ -105,19 +109,29 @@ impl<D: Disk> CommitLog<D> {
 
     /// How far the commits have come since the full files became due.
     fn files_since_release(&self) -> f64 {
-        self.used_bytes() as f64 / self.file_bytes as f64 - RELEASED_FILES_MIN as f64
+        let state = self.state.borrow();
+        // The end of a file stays unused, which must not count as a leap.
+        let usable_bytes = self.file_bytes - self.group_bytes_max as u64;
+        let part = state.lane(Lane::Commit).position as f64 / usable_bytes as f64;
+        (state.files.len() - 1) as f64 + part.min(1.0) - RELEASED_FILES_MIN as f64
     }
 
     /// Resolves when the members from this part on are due, or at the next tick.
     async fn wait_for_commits(&self, part: f64) {
         let ticks = self.state.borrow().ticks_in_file;
         while self.is_release_spread()
-            && self.files_since_release() < SPREAD_FILES * part
             && !self.is_short_of_room()
             && self.state.borrow().ticks_in_file <= ticks
         {
+            let behind_files = self.files_since_release() - SPREAD_FILES * part;
+            let has_debt = self.state.borrow().pace.has_debt();
+            if behind_files >= if has_debt { BEHIND_FILES_MAX } else { 0.0 } {
+                break;
+            }
+            self.state.borrow_mut().pace.is_release_due = behind_files >= 0.0;
             self.advanced.notified().await;
         }
+        self.state.borrow_mut().pace.is_release_due = false;
     }
 
     /// Tries again to write a group or to free files, where that failed before.
@@ -143,7 +157,8 @@ impl<D: Disk> CommitLog<D> {
                 self.wait_for_commits(part).await;
                 let step = match self.is_release_spread() {
                     true => {
-                        let behind = self.files_since_release() / SPREAD_FILES - part;
+                        let behind =
+                            (self.files_since_release() - BEHIND_FILES_MAX) / SPREAD_FILES - part;
                         let due = (behind * count as f64) as usize;
                         (due.max(count.div_ceil(SPREAD_STEPS))).min(SPREAD_AT_A_TIME_MAX)
                     }
@@ -186,10 +201,13 @@ impl<D: Disk> CommitLog<D> {
         let mut known = HashSet::new();
         let members = state.files.range(..full).flat_map(|file| &file.members);
         let members = members.filter(|member| known.insert(Rc::as_ptr(member).cast::<()>()));
+        // In the same order each time, so that each has a whole cycle's batches when its turn comes.
+        let mut members: Vec<_> = members.cloned().collect();
+        members.sort_compact_by_key(|it| it.key());
         Some(FileInUse {
             number: newest.number,
             last_sequence: newest.last_sequence,
-            members: members.cloned().collect(),
+            members,
         })
     }
 

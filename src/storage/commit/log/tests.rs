@@ -53,6 +53,13 @@ struct Member {
 }
 
 impl CommitMember for Member {
+    fn key(&self) -> PartitionKey {
+        PartitionKey {
+            topic_id: ringmain_base::TopicId::default(),
+            partition: 0,
+        }
+    }
+
     fn stage(self: Rc<Self>) -> usize {
         0
     }

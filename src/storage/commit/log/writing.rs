@@ -441,6 +441,7 @@ impl<D: Disk> CommitLog<D> {
             }
             self.start_releasing();
             self.advanced.notify_all();
+            self.disk.scheduler().note_full_log();
             self.set_stalled(true);
             let since = Instant::now();
             freed.await;

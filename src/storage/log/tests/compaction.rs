@@ -476,7 +476,8 @@ fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
         }
         let mut left = Vec::new();
         for offset in [0, 2] {
-            let found = log.read_records(Offset(offset), 0, log.durable_offset(), true.into());
+            let found =
+                log.read_records(Offset(offset), 0, log.durable_offset(), true.into(), true);
             let bytes = bytes_of::<SimFile>(&found.await.unwrap()).await.unwrap();
             left.push(BatchView::whole(&bytes).unwrap().base_offset().0);
         }

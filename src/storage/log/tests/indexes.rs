@@ -135,7 +135,7 @@ fn an_index_with_a_larger_interval_than_the_present_one_is_not_rebuilt() {
         add(&log, 10_001).await;
         log.set_config(dense);
         let log = reopened(life, log).await;
-        let read = log.read_records(Offset(9_990), 1, log.log_end_offset(), true.into());
+        let read = log.read_records(Offset(9_990), 1, log.log_end_offset(), true.into(), true);
         // The 31 blocks behind the last entry. The segment has 313.
         assert!(blocks_read(life, read).await < 40);
     });

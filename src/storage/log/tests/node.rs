@@ -23,6 +23,23 @@ pub const COMMIT_LOG_BYTES: u64 = 96 << 10;
 
 pub const BACKLOG_FILE_BYTES: u64 = BacklogSetup::SIMULATED.file_bytes;
 
+#[derive(Clone, Copy)]
+pub struct Sizes {
+    pub commit_log_bytes: u64,
+    pub backlog: BacklogSetup,
+    pub open_files: usize,
+    pub index_bytes: usize,
+}
+
+impl Sizes {
+    const SMALL: Self = Self {
+        commit_log_bytes: COMMIT_LOG_BYTES,
+        backlog: BacklogSetup::SIMULATED,
+        open_files: 3,
+        index_bytes: 100_000,
+    };
+}
+
 pub fn topic_id(partition: usize) -> TopicId {
     TopicId(uuid::Uuid::from_u128(partition as u128 + 1))
 }
@@ -192,6 +209,39 @@ impl Node {
         announce: impl Fn(usize, Rc<Promise>),
         is_tolerated: fn(&str) -> bool,
     ) -> Result<Self, String> {
+        let cores = (core_count, Sizes::SMALL);
+        Self::start_cores(disk, spawn, cores, partitions, flaw, announce, is_tolerated).await
+    }
+
+    /// With one core.
+    pub async fn start_sized(
+        disk: &SimDisk,
+        spawn: &Spawn,
+        partitions: usize,
+        sizes: Sizes,
+    ) -> Self {
+        let (cores, partitions) = ((1, sizes), &Vec::from_iter(0..partitions));
+        let started = Self::start_cores(
+            disk,
+            spawn,
+            cores,
+            partitions,
+            Flaw::None,
+            |_, _| {},
+            |_| false,
+        );
+        started.await.unwrap()
+    }
+
+    async fn start_cores(
+        disk: &SimDisk,
+        spawn: &Spawn,
+        (core_count, sizes): (usize, Sizes),
+        partitions: &[usize],
+        flaw: Flaw,
+        announce: impl Fn(usize, Rc<Promise>),
+        is_tolerated: fn(&str) -> bool,
+    ) -> Result<Self, String> {
         let failed = |error: io::Error| format!("starting: {error}");
         disk.create_dir_all(Path::new(DATA_DIR))
             .await
@@ -204,7 +254,13 @@ impl Node {
         };
         let reader = StartupReader::new(Path::new(DATA_DIR), core_count as u16, placement);
         for shard in 0..core_count {
-            let storage = CoreStorage::new(disk.clone(), spawn.clone(), 5_000, 100_000, 3);
+            let storage = CoreStorage::new(
+                disk.clone(),
+                spawn.clone(),
+                5_000,
+                sizes.index_bytes,
+                sizes.open_files,
+            );
             storage.flaw.set(flaw);
             storage.backlog.attach(reader.backlog());
             let mut own = partitions.to_vec();
@@ -215,6 +271,7 @@ impl Node {
                 ShardId(shard as u16),
                 core_count as u16,
                 &own,
+                sizes,
             )
             .await?;
             for partition in own {
@@ -406,6 +463,7 @@ impl Core {
         shard: ShardId,
         shard_count: u16,
         partitions: &[usize],
+        sizes: Sizes,
     ) -> Result<Self, String> {
         let data_dir = PathBuf::from(DATA_DIR);
         let mut found = reader.read(&storage.disk, shard, None).await?;
@@ -430,10 +488,10 @@ impl Core {
             shard_count,
             placement,
             generation: found.generation() + 1,
-            commit_log_bytes: COMMIT_LOG_BYTES,
+            commit_log_bytes: sizes.commit_log_bytes,
             // Without a reserve, every kind of write meets a full disk.
             reserve_bytes: 0,
-            backlog: BacklogSetup::SIMULATED,
+            backlog: sizes.backlog,
             yield_point: || Box::pin(yield_now()),
         };
         let manager = LogManager::new(storage.clone(), setup);
@@ -597,6 +655,24 @@ impl Held {
             .await
             .map_err(|error| format!("partition {partition}: {error}"))?;
         Ok(())
+    }
+
+    /// Reads as a follower does, which has small runs written back. A read may fail, but gives no wrong bytes.
+    pub async fn catch_up(&self) {
+        let log = self.log();
+        let (mut next, end) = (log.log_start_offset(), log.durable_offset());
+        while next < end
+            && let Ok(found) = log.read_after_load(next, 30_000, end).await
+            && let Ok(bytes) = bytes_of::<<SimDisk as Disk>::File>(&found).await
+            && !bytes.is_empty()
+        {
+            let mut rest = &bytes[..];
+            while !rest.is_empty() {
+                let batch = BatchView::whole(rest).unwrap();
+                assert!(batch.bytes() == batch_of(self.partition, batch.base_offset()).bytes);
+                (next, rest) = (batch.last_offset().next(), &rest[batch.len()..]);
+            }
+        }
     }
 
     pub fn check_trace(&self) -> Result<(), String> {

@@ -51,7 +51,8 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                     append_some(held, 1);
                 }
             }
-            20..30 => {
+            20..22 => patiently(node, disk, held.catch_up()).await,
+            22..30 => {
                 let end = held.log().log_end_offset();
                 let _ = patiently(node, disk, held.log().wait_durable(end)).await;
             }

@@ -155,18 +155,6 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
             let blocks: Vec<_> = loads.buffer_unordered(AT_A_TIME).collect().await;
             window.blocks = blocks.into_iter().flatten().collect();
         }
-        eprintln!(
-            "XW {:?} file {} blocks {} wanted {} fetched {}",
-            std::time::SystemTime::now()
-                .duration_since(std::time::UNIX_EPOCH)
-                .unwrap()
-                .as_millis()
-                % 100000,
-            plan.file.number,
-            window.blocks.len(),
-            backlog.is_wanted(&plan.file),
-            backlog.fetched_bytes.get() >> 20
-        );
         backlog.note_loaded(&plan.file, window.positions.clone());
         Some(window)
     }
