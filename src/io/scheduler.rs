@@ -156,7 +156,7 @@ impl AppendWatch {
         };
         shared.tell(|state, now| {
             let mut waited = Duration::ZERO;
-            if state.rules.volume.is_slow(bytes, took) {
+            if state.rules.volume.is_slow((append, bytes), took) {
                 state.had_slow_append = true;
                 shared.is_alert.store(true, Relaxed);
                 if let Some(before) = self.awake {

@@ -24,6 +24,7 @@ const SAMPLE: Duration = Duration::from_millis(500);
 
 /// An append stalls if it takes this beyond twice the disk's best time, and beyond its transfer at the rate below.
 const STALL_MIN: Duration = Duration::from_millis(2);
+const BEST_TIME_MAX: Duration = Duration::from_millis(100);
 const TRANSFER_BYTES_PER_SECOND: f64 = 500e6;
 
 /// The part of a sample in stalls that shows a limit, if the sample before was the same. Less suffices for a known limit.
@@ -133,7 +134,8 @@ pub(super) struct Volume {
     last: Rates,
     peaks: Pair<f64>,
     limits: Pair<Option<Limit>>,
-    best_time: Option<Duration>,
+    /// By [`Append`], since only a group's time includes an fsync.
+    best_times: [Option<Duration>; 2],
     stalled_until: Duration,
     memory: Duration,
     forgotten_at: Option<Duration>,
@@ -183,9 +185,9 @@ impl Volume {
         }
     }
 
-    pub(super) fn is_slow(&self, bytes: usize, took: Duration) -> bool {
+    pub(super) fn is_slow(&self, (append, bytes): (Append, usize), took: Duration) -> bool {
         let transfer = Duration::from_secs_f64(bytes as f64 / TRANSFER_BYTES_PER_SECOND);
-        took >= STALL_MIN + 2 * self.best_time.unwrap_or(took) + transfer
+        took >= STALL_MIN + 2 * self.best_times[append as usize].unwrap_or(took) + transfer
     }
 
     /// `waited` is the part of `took` in which the thread neither ran nor waited for a CPU.
@@ -196,12 +198,13 @@ impl Volume {
         took: Duration,
         waited: Duration,
     ) {
-        if self.is_slow(bytes, waited) {
+        if self.is_slow((append, bytes), waited) {
             let from = now.saturating_sub(waited).max(self.stalled_until);
             self.sample.stalled += now.saturating_sub(from);
             self.stalled_until = now;
         }
-        self.best_time = Some(self.best_time.map_or(took, |it| it.min(took)));
+        let best_time = self.best_times[append as usize].get_or_insert(took);
+        *best_time = took.min(*best_time);
         match append {
             Append::Direct => self.sample.direct_bytes += bytes as u64,
             Append::Group => {
@@ -252,7 +255,9 @@ impl Volume {
         };
         let former = std::mem::replace(&mut self.last, rates);
         // A disk may become slower for good.
-        self.best_time = self.best_time.map(|it| it.mul_f64(1.01));
+        for time in self.best_times.iter_mut().flatten() {
+            *time = time.mul_f64(1.01).min(BEST_TIME_MAX);
+        }
         let is_saturated = former.stalled_part.min(self.last.stalled_part) >= SATURATED_PART;
         let cause = self.find_cause(is_saturated);
         self.learn(now, cause);

@@ -161,6 +161,10 @@ impl<D: Disk> CoreBacklog<D> {
         self.demand.files.borrow().contains_key(&file.number)
     }
 
+    pub(crate) fn has_demand(&self) -> bool {
+        !self.demand.files.borrow().is_empty()
+    }
+
     /// Oldest first.
     pub(crate) fn wanted_files(&self) -> Vec<Arc<BacklogFile>> {
         let files = self.demand.files.borrow();

@@ -349,15 +349,16 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let (pieces, last_block) = blocks.ok_or(io::ErrorKind::InvalidData)?;
         #[cfg(test)]
         let pieces = self.leave_out(group, pieces);
-        let is_awaited = turn.is_none();
-        let watch = is_awaited.then(|| (self.core.disk.scheduler().begin_append(), Instant::now()));
         if is_relaxed && self.uses_page_cache(group) {
             file.file().write_cached_at(pieces, first_block).await?;
         } else {
+            let is_append = turn.is_none();
+            let watch =
+                is_append.then(|| (self.core.disk.scheduler().begin_append(), Instant::now()));
             file.file().write_pieces_at(pieces, first_block).await?;
-        }
-        if let Some((watch, started)) = watch {
-            watch.end(Append::Direct, write_bytes, started.elapsed());
+            if let Some((watch, started)) = watch {
+                watch.end(Append::Direct, write_bytes, started.elapsed());
+            }
         }
         self.core.segment_writes.borrow_mut().bytes += write_bytes as u64;
         if end_block > segment.allocated_bytes.get() {
@@ -370,8 +371,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// For a write with relaxed flushing.
     fn uses_page_cache(&self, group: &Group<D::File>) -> bool {
         let bytes = group.end - group.start;
-        if !self.core.disk.scheduler().advice().is_limited && std::env::var_os("X_CACHED").is_none()
-        {
+        if !self.core.disk.scheduler().advice().is_limited {
             return bytes < CACHED_BYTES_MAX;
         }
         let state = &mut *self.state.borrow_mut();

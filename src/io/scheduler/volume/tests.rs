@@ -273,3 +273,25 @@ fn a_stated_limit_counts_without_a_stall() {
     scene.run(2 * SECOND);
     assert!(scene.volume.advice().writes_once);
 }
+
+#[test]
+fn an_fsync_that_is_always_slow_is_no_stall_also_after_an_idle_day() {
+    let (mut volume, mut now, mut written) = (Volume::default(), Duration::ZERO, [0, 0]);
+    for idle_samples in [0, 200_000] {
+        for _ in 0..idle_samples {
+            now += SAMPLE;
+            volume.end_sample(now, written);
+        }
+        for _ in 0..2_000 {
+            let (fsync, write) = (Duration::from_millis(5), Duration::from_micros(50));
+            now += fsync;
+            volume.note_append(now, (Append::Direct, 131_072), write, write);
+            volume.note_append(now, (Append::Group, 8_192), fsync, fsync);
+            written = [written[BYTES] + 140_000, written[OPERATIONS] + 2];
+            if volume.is_sample_due(now) {
+                volume.end_sample(now, written);
+            }
+        }
+        assert_eq!(volume.advice(), Advice::default());
+    }
+}

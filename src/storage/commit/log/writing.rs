@@ -418,7 +418,7 @@ impl<D: Disk> CommitLog<D> {
                     });
                     state.lane_mut(Lane::Commit).position = BLOCK;
                     // At a higher rate, a checkpoint needs the time that spreading would take.
-                    let is_slow = std::mem::take(&mut state.ticks_in_file) > 0;
+                    let is_slow = std::mem::take(&mut state.ticks_in_file) > 1;
                     state.is_release_spread = is_slow || state.advice.is_limited;
                     drop(state);
                     self.start_releasing();

@@ -145,7 +145,9 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
             let scheduler = manager.storage.disk.scheduler();
             let account = scheduler.account(IoClass::WriteBack, &is_urgent);
             let indexes = dense_blocks(std::mem::take(&mut window.places).into_iter());
-            if !indexes.is_empty() && plan.file.number > manager.forced_through() {
+            let is_in_the_way = backlog.has_demand() && !backlog.is_wanted(&plan.file);
+            if !indexes.is_empty() && plan.file.number > manager.forced_through() && !is_in_the_way
+            {
                 // Readers that are behind catch up meanwhile. They then share these blocks, and read nothing themselves.
                 scheduler.yield_to_fetches().await;
             }
@@ -163,11 +165,17 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
         // On a full disk, each file has to make room for the next.
         let is_short = manager.storage.is_short_of_space();
+        if is_short {
+            backlog
+                .wanted_files()
+                .iter()
+                .for_each(|it| backlog.end_demand(it));
+        }
         if self.file_count == FILES_MAX || (is_short && !self.begun.is_empty()) {
             return None;
         }
         let mut wanted = backlog.wanted_files().into_iter();
-        if let Some(file) = wanted.find(|it| !is_short && !self.begun.contains(&it.number)) {
+        if let Some(file) = wanted.find(|it| !self.begun.contains(&it.number)) {
             return Some(file);
         }
         let logs = manager.online();
@@ -255,9 +263,9 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
     }
 }
 
-/// What readers wait for is not held to the disk's spare time.
-fn class_of<D: Disk, L: ManagedLog<D>>(manager: &LogManager<D, L>, file: &BacklogFile) -> IoClass {
-    match manager.storage.backlog.is_wanted(file) {
+/// While readers wait, for this file or the next, writes are not held to the disk's spare time.
+fn class_of<D: Disk, L: ManagedLog<D>>(manager: &LogManager<D, L>) -> IoClass {
+    match manager.storage.backlog.has_demand() {
         true => IoClass::CatchUp,
         false => IoClass::WriteBack,
     }
@@ -269,7 +277,7 @@ async fn write<D: Disk, L: ManagedLog<D>>(
 ) -> io::Result<()> {
     let (storage, plan) = (&manager.storage, &window.plan);
     let copying = || Copying {
-        class: class_of(manager, &plan.file),
+        class: class_of(manager),
         has_whole_runs: true,
         is_loaded: !window.blocks.is_empty(),
     };
