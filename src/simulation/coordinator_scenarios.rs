@@ -228,7 +228,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            0,
+            4,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -236,7 +236,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            2,
+            1,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -252,7 +252,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            6,
+            1,
             (
                 NoResumeAfterLoad,
                 TRANSACTIONS_TOPIC,

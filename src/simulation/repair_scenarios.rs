@@ -33,6 +33,16 @@ fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
     for operation in (1..).step_by(ringmain_base::testing::sized(3, 1)) {
         let script = Script::start(plan(2, 2, Cleanup::Never));
         script.write_and_damage(1);
+        // So that the rebuild has records to write back.
+        while !script
+            .replica(1)
+            .log()
+            .segments()
+            .iter()
+            .any(|it| it.has_marker)
+        {
+            script.commit(script.random_batch());
+        }
         script.scrub_damaged();
         let disk = script.disk(node, FIRST);
         disk.crash_at(disk.operations() + operation);

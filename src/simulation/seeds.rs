@@ -190,11 +190,11 @@ fn random_runs_catch_broken_rules() {
     let rows = [
         (0, (Flaw::ProgressBeforeFlush, lacks_records)),
         (0, (Flaw::CommitBelowMinIsr, lacks_records)),
-        (7, (Flaw::ProposedMembersIgnored, lacks_records)),
-        (33, (Flaw::NoDivergenceCheck, "replicas disagree")),
+        (22, (Flaw::ProposedMembersIgnored, lacks_records)),
+        (51, (Flaw::NoDivergenceCheck, "replicas disagree")),
         (0, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (
-            7,
+            9,
             (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
         ),
         (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),

@@ -387,7 +387,7 @@ fn a_move_that_no_checkpoint_announced_is_caught() {
 
 #[test]
 fn a_commit_file_that_is_used_again_too_early_is_caught() {
-    assert_caught(2, Lie::None, Flaw::ReleasedTooEarly);
+    assert_caught(0, Lie::None, Flaw::ReleasedTooEarly);
 }
 
 #[test]
