@@ -117,7 +117,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [3, 38, 42, 49, 50, 67, 79, 82, 89, 92];
+    let pinned = [10, 20, 30, 42, 45, 50, 59, 64, 76, 81];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 

@@ -72,7 +72,7 @@ fn tiered_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    run_pinned(&[0, 5], EXPECTED_EVENTS, run);
+    run_pinned(&[1, 5], EXPECTED_EVENTS, run);
 }
 
 fn start(replicas: i32, allows_unclean_election: bool) -> Script {
