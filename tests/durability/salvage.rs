@@ -126,6 +126,11 @@ fn commit_file_with(data: &Path, text: &str) -> PathBuf {
     all.find(|it| has_text(it).is_some()).expect(text)
 }
 
+/// A file of the core that has logged the record `hit`. Which one that is depends on the topic's id.
+fn beside_records(data: &Path, name: &str) -> PathBuf {
+    commit_file_with(data, "hit:").with_file_name(name)
+}
+
 /// Salvages the directory, twice, and returns the offsets that `t-0` gives up.
 #[track_caller]
 fn salvage(data: &Path, options: &str) -> Vec<(i64, i64)> {
@@ -319,7 +324,7 @@ fn salvage_follows_each_refused_startup_after_a_kill() {
     type Case<'a> = (Harm, &'a [(i64, i64)], &'a [(i64, &'a str)], i64);
     let harms: [Case; 6] = [
         (
-            |data| fs::write(data.join("core-000/commit-log-entries"), "RMCG").unwrap(),
+            |data| fs::write(beside_records(data, "commit-log-entries"), "RMCG").unwrap(),
             &[],
             &all,
             3 + SKIPPED,
@@ -344,16 +349,13 @@ fn salvage_follows_each_refused_startup_after_a_kill() {
             3 + SKIPPED,
         ),
         (
-            |data| damage(&data.join("core-000/checkpoint"), "\0\0\0\x03", 1),
+            |data| damage(&beside_records(data, "checkpoint"), "\0\0\0\x03", 1),
             &[],
             &all,
             3 + SKIPPED,
         ),
         (
-            |data| {
-                fs::remove_file(commit_file_with(data, "hit:").with_file_name("commit-3.log"))
-                    .unwrap()
-            },
+            |data| fs::remove_file(beside_records(data, "commit-3.log")).unwrap(),
             &[],
             &all,
             3 + SKIPPED,
@@ -722,7 +724,8 @@ fn groups_read_the_records_that_follow_a_loss_which_only_their_offsets_show() {
         // Retention must not pass the skipped offsets at once.
         let altered = calls::alter_topic(&mut broker.wire(), "t", "retention.ms", "3600000");
         assert_eq!(altered, 0);
-        write_six_relaxed(&mut broker);
+        // With relaxed flushing, the next startup could take the group back by itself.
+        write(&broker, &["old"; 6], 10);
         let mut wire = broker.wire();
         groups::find_coordinator(&mut wire, "g");
         match is_share_group {
