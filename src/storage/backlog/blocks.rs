@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use tokio::sync::OnceCell;
 
+use super::demand::VOLUME_OPERATION_BYTES;
 use super::table::Table;
 use super::{Backlog, BacklogFile};
 use ringmain_base::sync::lock;
@@ -21,8 +22,8 @@ use ringmain_io::scheduler::{Account, PIECE_BYTES};
 
 pub(crate) const BLOCK_BYTES: u64 = PIECE_BYTES as u64;
 
-/// A block is worth its bytes if it saves so many reads: a volume allows about 32 KiB for each operation.
-const RUNS_PER_BLOCK_MIN: usize = 4;
+/// A block is worth its bytes if it saves so many reads.
+const RUNS_PER_BLOCK_MIN: usize = (BLOCK_BYTES / VOLUME_OPERATION_BYTES) as usize;
 
 #[derive(Debug, Default)]
 pub(crate) struct Block {
@@ -148,7 +149,7 @@ impl Backlog {
         handle: &F,
         places: &[Place],
     ) {
-        let is_small = |it: &&Place| it.1 <= BLOCK_BYTES / RUNS_PER_BLOCK_MIN as u64;
+        let is_small = |it: &&Place| it.1 <= VOLUME_OPERATION_BYTES;
         if places.iter().filter(is_small).count() < 2 * RUNS_PER_BLOCK_MIN
             || lock(&self.recovery_blocks).room == 0
         {

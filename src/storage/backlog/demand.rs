@@ -19,7 +19,7 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::Notify;
 
 /// What an operation is worth on a volume, and on a disk without a limit. Shorter runs are small.
-const VOLUME_OPERATION_BYTES: u64 = 32 << 10;
+pub(crate) const VOLUME_OPERATION_BYTES: u64 = 32 << 10;
 const DISK_OPERATION_BYTES: u64 = 4 << 10;
 
 /// A read with no more small runs than this never waits. It may be only a little behind the tail cache.

@@ -154,11 +154,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             true => DEFERRED_INDEX_BEHIND_BYTES_MAX,
             false => INDEX_BEHIND_BYTES_MAX,
         };
-        // A rebuild has the turn for its whole scan, and saves the index itself.
-        if mark.segment_base == active.base
-            && active.index_turn.free() > 0
-            && mark.position.saturating_sub(active.index_saved_bytes.get()) >= behind_bytes_max
-        {
+        if let Some(active) = inner.active_if_behind(behind_bytes_max) {
             inner.save_index(&active, Purpose::Recovery).await?;
         }
         // Recovery takes the index files before the checkpoint's segment for complete.

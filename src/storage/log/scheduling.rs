@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use futures_lite::future::or;
 
-use super::{Condition, Log, LogInner};
+use super::{Condition, Log, LogInner, LogState};
 use crate::derived::DerivedState;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
@@ -32,15 +32,20 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             || self.maintenance.waiters() > 0
     }
 
+    /// Whether the log has rolled, or its pending batches hold too much memory.
+    fn is_staging_overdue(&self, state: &LogState<D::File>) -> bool {
+        state.written.segment_base != state.active().base
+            || state.pending_bytes > PENDING_WRITES_MAX * state.config.stage_bytes_min
+            || self.core.capacity_changed.waiters() > 0
+    }
+
     /// Whether the writer does more than recycling, or appends may come to wait for it.
     fn is_writer_urgent(&self) -> bool {
         let (state, commit_log) = (self.state.borrow(), self.core.commit_log());
         !state.is_staging(commit_log.is_some())
-            || state.written.segment_base != state.active().base
+            || self.is_staging_overdue(&state)
             || state.commit.stages_all
             || state.flushed.offset < state.flush_awaited
-            || state.pending_bytes > PENDING_WRITES_MAX * state.config.stage_bytes_min
-            || self.core.capacity_changed.waiters() > 0
             || commit_log.is_some_and(|it| it.is_recycling_urgent())
             || self.is_awaited()
     }
@@ -49,10 +54,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     pub(super) fn stage_in_turn(self: &Rc<Self>) {
         if let Some(commit_log) = self.core.commit_log().filter(|it| it.is_paced()) {
             let state = &mut *self.state.borrow_mut();
-            let cannot_wait = state.written.segment_base != state.active().base
-                || state.pending_bytes > PENDING_WRITES_MAX * state.config.stage_bytes_min
-                || self.core.capacity_changed.waiters() > 0;
-            if !cannot_wait {
+            if !self.is_staging_overdue(state) {
                 if !state.writer_runs && !std::mem::replace(&mut state.commit.is_queued, true) {
                     commit_log.queue_for_staging(self.clone());
                 }

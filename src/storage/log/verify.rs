@@ -9,6 +9,7 @@ use super::damage::{Damage, Fault};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
+use crate::backlog::demand::VOLUME_OPERATION_BYTES;
 use crate::error::is_unreadable;
 use crate::index::search::Target;
 use crate::partition_files::LEADER_EPOCH_CHECKPOINT;
@@ -20,9 +21,6 @@ use ringmain_io::scheduler::IoClass;
 
 /// A scan pauses after so many bytes, and a smaller segment counts as this large.
 const STEP_BYTES: u64 = 128 << 10;
-
-/// Each read of a run in the backlog counts as so many bytes at least, since a volume allows few operations.
-const RUN_READ_BYTES: u64 = 32 << 10;
 
 /// A segment with so many damaged places counts as unreadable from the next one on.
 const DAMAGES_MAX: usize = 1024;
@@ -331,7 +329,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 scan.at = behind;
             }
             if behind.position - paced >= STEP_BYTES {
-                pace((behind.position - paced).max(open.take_run_reads() * RUN_READ_BYTES)).await;
+                // Each run in the backlog takes an operation, however small it is.
+                let run_bytes = open.take_run_reads() * VOLUME_OPERATION_BYTES;
+                pace((behind.position - paced).max(run_bytes)).await;
                 paced = behind.position;
             }
         }

@@ -84,8 +84,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Saving::begin(self, segment).run(purpose).await
     }
 
-    /// The active segment, if its index files are so many flushed bytes behind and nobody else is busy with them.
-    fn active_if_behind(&self, bytes: u64) -> Option<Rc<Segment<D::File>>> {
+    /// The active segment, if its index files are so many flushed bytes behind and nobody else is busy with them. A rebuild
+    /// has the turn for its whole scan, and saves the index itself.
+    pub(in crate::log) fn active_if_behind(&self, bytes: u64) -> Option<Rc<Segment<D::File>>> {
         let state = self.state.borrow();
         let (active, flushed) = (state.active(), state.flushed);
         let is_behind = flushed.segment_base == active.base
