@@ -90,6 +90,9 @@ pub const READS_PER_REPLY_MAX: usize = 96;
 pub const READ_AHEAD_BYTES_MAX: usize = 8 * FILE_READ_BYTES;
 pub const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
 
+/// What a core reads ahead for responses that were not asked for yet, in bytes.
+pub const PREFETCH_BYTES_PER_CORE_MAX: usize = 32 << 20;
+
 /// Direct reads in flight for all clients of a core, so that writes find room in its ring. Further ones wait.
 pub const REPLY_READS_PER_CORE_MAX: usize = 112;
 

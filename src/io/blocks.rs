@@ -15,7 +15,7 @@ use bytes::Bytes;
 use offset_allocator::{Allocation, Allocator};
 use rustix::mm::{Advice, MapFlags, ProtFlags};
 
-use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::{DISK_BLOCK_BYTES, PREFETCH_BYTES_PER_CORE_MAX};
 
 mod streaming;
 #[cfg(test)]
@@ -137,7 +137,7 @@ pub(crate) struct HugeBlocks(PooledBlocks);
 
 thread_local! {
     /// For the direct reads of responses.
-    static READ_POOL: BlockPool = BlockPool::new(8 << 20);
+    static READ_POOL: BlockPool = BlockPool::new(PREFETCH_BYTES_PER_CORE_MAX + (8 << 20));
 }
 
 /// See [`BlockPool::trim`].

@@ -230,6 +230,10 @@ pub trait DiskFile: 'static {
     fn read_throttle(_shared: &Self::Shared) -> ReadThrottle {
         ReadThrottle(Scheduler::fixed(None))
     }
+    /// Whether both are the same open file. A disk that cannot tell says no.
+    fn is_same_file(_one: &Self::Shared, _other: &Self::Shared) -> bool {
+        false
+    }
     /// The handle, brought to this executor.
     fn from_shared(shared: &Self::Shared) -> io::Result<Self>
     where

@@ -63,6 +63,7 @@ pub struct ShardMetrics {
     pub(super) fetched_memory_bytes: Count,
     pub(super) fetched_spliced_bytes: Count,
     pub(super) fetched_direct_bytes: Count,
+    pub(super) fetched_read_ahead_bytes: Count,
     pub(super) commits: Count,
     pub(super) replica_repairs: Count,
     pub(super) damaged_replicas: Count,
@@ -142,6 +143,7 @@ impl ShardMetrics {
             fetched_memory_bytes: Count::default(),
             fetched_spliced_bytes: Count::default(),
             fetched_direct_bytes: Count::default(),
+            fetched_read_ahead_bytes: Count::default(),
             commits: Count::default(),
             replica_repairs: Count::default(),
             damaged_replicas: Count::default(),
@@ -302,10 +304,11 @@ impl ShardMetrics {
         self.fetched_memory_bytes.add(bytes);
     }
 
-    /// Bytes of batches that consumers got from files: spliced, and by direct reads.
-    pub fn count_fetched_from_files(&self, spliced: u64, direct: u64) {
+    /// Bytes of batches that consumers got from files: spliced, by direct reads, and those of the latter that were read ahead.
+    pub fn count_fetched_from_files(&self, spliced: u64, direct: u64, read_ahead: u64) {
         self.fetched_spliced_bytes.add(spliced);
         self.fetched_direct_bytes.add(direct);
+        self.fetched_read_ahead_bytes.add(read_ahead);
     }
 
     /// A group of batches of one partition became committed, with one flush.

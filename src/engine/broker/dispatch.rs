@@ -74,7 +74,7 @@ impl Service<<ShardDisk as Disk>::File> for BrokerService {
     fn count_sent(&self, bytes: SentBytes) {
         let metrics = self.0.shard().metrics();
         metrics.count_bytes(0, bytes.all);
-        metrics.count_fetched_from_files(bytes.spliced, bytes.read);
+        metrics.count_fetched_from_files(bytes.spliced, bytes.read, bytes.prefetched);
     }
 
     fn detach_connection(&self, connection: &ConnectionUnsent) -> Option<ServiceState> {

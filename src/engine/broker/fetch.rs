@@ -8,6 +8,7 @@
 //! less than `min_bytes` it waits, holding no records, until an owner reports a change or `max_wait_ms` is over.
 
 mod loads;
+mod next_response;
 mod part;
 mod reading;
 pub(super) mod resolution;
@@ -32,7 +33,7 @@ use super::fetch_session::{
     FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
 };
 use super::{Broker, replica_selector};
-use crate::net::ReplyCharge;
+use crate::net::{Outcome, ReplyCharge};
 use crate::net::unsent::RecordMemory;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
@@ -172,7 +173,11 @@ impl Fetch {
             parts.iter_mut().for_each(Part::drop_records);
             memory = None;
         }
-        let outcome = self.respond(header, parts, charge)?;
+        let next = self.next_extents(&parts, charge).await;
+        let mut outcome = self.respond(header, parts, charge)?;
+        if let Outcome::Reply(reply) = &mut outcome {
+            reply.next = next;
+        }
         charge.hold_records(memory);
         Ok(outcome)
     }

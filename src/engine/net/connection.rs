@@ -2,7 +2,7 @@
 //! the same order.
 //!
 //! ```text
-//!   socket -> FrameReader -> Service::start -> queue of outcomes -> reply::send_over -> socket
+//!   socket -> FrameReader -> Service::start -> queue of outcomes -> reply -> socket
 //!             (reader task)   in order          (writer task, in order)
 //! ```
 
@@ -22,7 +22,7 @@ use ringmain_base::log::debug;
 use smallvec::SmallVec;
 
 use super::frame_reader::{Frame, FrameError, FrameReader};
-use super::reply::{self, Reply, SentBytes};
+use super::reply::{self, Prefetch, Reply, SentBytes};
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
 use ringmain_base::limits::{GATHERED_REPLY_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
@@ -352,7 +352,7 @@ impl<F: DiskFile> Outbound<F> {
     /// The outcomes that are there, as one reply.
     async fn gather(&self, first: (Outcome<F::Shared>, Rc<ReplyCharge>)) -> Batch<F::Shared> {
         let mut batch = Batch {
-            reply: Reply { pieces: Vec::new() },
+            reply: Reply::new(Vec::new()),
             charges: SmallVec::new(),
             close: None,
         };
@@ -364,7 +364,10 @@ impl<F: DiskFile> Outbound<F> {
                     gathered_bytes += reply.len();
                     match batch.reply.pieces.is_empty() {
                         true => batch.reply = reply,
-                        false => batch.reply.pieces.append(&mut reply.pieces),
+                        false => {
+                            batch.reply.pieces.append(&mut reply.pieces);
+                            batch.reply.next.append(&mut reply.next);
+                        }
                     }
                     let is_last = charge.is_last();
                     batch.charges.push(charge);
@@ -406,10 +409,16 @@ async fn write_replies<F: DiskFile, S: Service<F>>(
     service: Rc<S>,
     reading: ReplyCharge,
 ) {
+    // Most connections never read from a file.
+    let mut prefetch = None;
     while let Some(outcome) = outbound.next().await {
         // A flush makes many replies ready at once: one system call sends them.
         let batch = outbound.gather(outcome).await;
-        let failure = match reply::send_over::<F>(&transport, batch.reply, &reading).await {
+        if prefetch.is_none() && batch.reply.len() > batch.reply.memory_bytes() as u64 {
+            prefetch = Some(Box::new(Prefetch::<F>::new(&reading)));
+        }
+        let sending = reply::send_to_client(&transport, batch.reply, &reading, prefetch.as_deref());
+        let failure = match sending.await {
             Ok(sent_bytes) => {
                 service.count_sent(sent_bytes);
                 let sent_ns = now_ns();

@@ -202,7 +202,7 @@ pub(crate) async fn send_with_batches<F: DiskFile>(
 ) -> Result<SentBytes, PeerError> {
     let head = encode(message, pieces.iter().map(Extent::len).sum())?;
     pieces.insert(0, Extent::Memory(head));
-    Ok(reply::send_to_peer::<F>(transport, Reply { pieces }).await?)
+    Ok(reply::send_to_peer::<F>(transport, Reply::new(pieces)).await?)
 }
 
 pub fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {

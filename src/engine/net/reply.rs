@@ -11,6 +11,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
+use file_read::ReadBytes;
+pub(super) use prefetch::Prefetch;
 use read_ahead::ReadAhead;
 use ringmain_base::limits::{
     COPIED_PEER_PIECE_BYTES_MAX, COPIED_PIECE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, SPLICED_BYTES_MIN,
@@ -19,6 +21,8 @@ use ringmain_base::limits::{
 use ringmain_io::disk::{DiskFile, Extent};
 use ringmain_io::splice::{self, SpliceSource, Splicer};
 
+mod file_read;
+mod prefetch;
 mod read_ahead;
 #[cfg(test)]
 mod tests;
@@ -31,13 +35,20 @@ const FEW_PIECES: usize = 8;
 #[derive(Debug)]
 pub struct Reply<S> {
     pub pieces: Vec<Extent<S>>,
+    /// The file ranges that the connection's next response is likely to have.
+    pub next: Vec<Extent<S>>,
 }
 
 impl<S> Reply<S> {
-    pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
+    pub fn new(pieces: Vec<Extent<S>>) -> Self {
         Self {
-            pieces: vec![Extent::Memory(bytes.into())],
+            pieces,
+            next: Vec::new(),
         }
+    }
+
+    pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
+        Self::new(vec![Extent::Memory(bytes.into())])
     }
 
     /// Bytes of the whole.
@@ -66,6 +77,8 @@ pub struct SentBytes {
     /// Of all, what was spliced from files, and what was read from them.
     pub spliced: u64,
     pub read: u64,
+    /// Of what was read, the part whose read began during an earlier response.
+    pub prefetched: u64,
 }
 
 /// Sends a reply. `charge` is told what is read from files for it. After an error the stream is in the middle of a
@@ -75,10 +88,28 @@ pub async fn send_over<F: DiskFile>(
     reply: Reply<F::Shared>,
     charge: &ReplyCharge,
 ) -> io::Result<SentBytes> {
+    send_to_client::<F>(transport, reply, charge, None).await
+}
+
+/// As [`send_over`]. With `prefetch`, it begins to read the next response.
+pub(super) async fn send_to_client<F: DiskFile>(
+    transport: &Transport,
+    reply: Reply<F::Shared>,
+    charge: &ReplyCharge,
+    prefetch: Option<&Prefetch<F>>,
+) -> io::Result<SentBytes> {
     if reply.len() > SEND_QUEUE_BYTES_MIN as u64 {
         transport.limit_send_queue(charge.send_queue_bytes());
     }
-    send_pieces::<F>(transport, reply.pieces, charge, false).await
+    prefetch.inspect(|it| it.expect(reply.next));
+    let mut sent = send_pieces(transport, reply.pieces, charge, prefetch, false).await?;
+    if let Some(prefetch) = prefetch.filter(|_| sent.read + sent.spliced > 0) {
+        let bytes_max;
+        (sent.prefetched, bytes_max) = prefetch.end_response(sent.read);
+        // For splices, the kernel reads ahead.
+        charge.allow_prefetch(if sent.spliced == 0 { bytes_max } else { 0 });
+    }
+    Ok(sent)
 }
 
 /// As [`send_over`], to a follower.
@@ -88,13 +119,14 @@ pub(super) async fn send_to_peer<F: DiskFile>(
 ) -> io::Result<SentBytes> {
     // Not charged to the core: slow consumers must not slow replication.
     let charge = ConnectionUnsent::new(Rc::default()).charge();
-    send_pieces::<F>(transport, reply.pieces, &charge, true).await
+    send_pieces::<F>(transport, reply.pieces, &charge, None, true).await
 }
 
 async fn send_pieces<F: DiskFile>(
     transport: &Transport,
     mut pieces: Vec<Extent<F::Shared>>,
     charge: &ReplyCharge,
+    prefetch: Option<&Prefetch<F>>,
     is_follower: bool,
 ) -> io::Result<SentBytes> {
     let copied_bytes_max = match is_follower {
@@ -104,8 +136,8 @@ async fn send_pieces<F: DiskFile>(
     let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
     let mut sent_bytes = SentBytes {
         all: pieces.iter().map(Extent::len).sum(),
-        spliced: 0,
         read: in_files.map(Extent::len).sum(),
+        ..SentBytes::default()
     };
     if sent_bytes.read == 0
         && pieces.len() <= FEW_PIECES
@@ -144,7 +176,8 @@ async fn send_pieces<F: DiskFile>(
         }
     }
     // Both kinds of reads go on while the other kind is sent.
-    let (mut reads, mut next) = (ReadAhead::<F>::new(&pieces, charge), 0);
+    let prefetch = prefetch.filter(|_| spliced.is_empty());
+    let (mut reads, mut next) = (ReadAhead::new(&pieces, charge, prefetch), 0);
     for (at, mut piece) in spliced {
         write_pieces(transport, &pieces[next..at], &mut reads, copied_bytes_max).await?;
         if let (Some(socket), Extent::File { position, len, .. }) = (socket, &mut piece) {
@@ -157,7 +190,7 @@ async fn send_pieces<F: DiskFile>(
         // What got no pipe.
         if !piece.is_empty() {
             let (rest, charge) = ([piece], charge.sibling());
-            let mut reads = ReadAhead::<F>::new(&rest, &charge);
+            let mut reads = ReadAhead::<F>::new(&rest, &charge, None);
             write_pieces(transport, &rest, &mut reads, copied_bytes_max).await?;
         }
         next = at;
@@ -234,7 +267,7 @@ async fn write_pieces<F: DiskFile>(
 enum Slice<'a, B> {
     Memory(&'a [u8]),
     Copied(BytesMut),
-    Read(B),
+    Read(ReadBytes<B>),
 }
 
 impl<B: Deref<Target = [u8]>> Slice<'_, B> {

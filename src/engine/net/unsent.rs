@@ -15,7 +15,7 @@ use super::usage::ConnectionUsage;
 pub(crate) use records::RecordMemory;
 use records::Records;
 use ringmain_base::limits::{
-    FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_SPARING,
+    FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE, PREFETCH_BYTES_PER_CORE_MAX, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_SPARING,
     REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, UNSENT_REPLY_BYTES_MAX,
     UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
@@ -191,6 +191,8 @@ pub struct ConnectionUnsent {
     bulk_sender: RefCell<Option<Rc<()>>>,
     /// The part of `held_bytes` that is neither reserved nor bounded.
     unreserved_bytes: Cell<usize>,
+    /// How much of its next response may be read ahead.
+    prefetch_bytes: Cell<u64>,
 }
 
 impl ConnectionUnsent {
@@ -206,6 +208,7 @@ impl ConnectionUnsent {
             usage: ConnectionUsage::default(),
             bulk_sender: RefCell::new(None),
             unreserved_bytes: Cell::new(0),
+            prefetch_bytes: Cell::new(0),
         })
     }
 
@@ -317,6 +320,27 @@ impl ReplyCharge {
     pub(super) fn has_spare_memory(&self) -> bool {
         let core = &self.connection.core;
         core.occupied_bytes() < core.bytes_max.get() / 4
+    }
+
+    /// What the core has left for reads that no response needs yet. They leave it [spare memory](Self::has_spare_memory).
+    pub(super) fn prefetch_room(&self) -> usize {
+        let core = &self.connection.core;
+        let bytes_max = PREFETCH_BYTES_PER_CORE_MAX.min(core.bytes_max.get() / 8);
+        bytes_max.saturating_sub(core.occupied_bytes())
+    }
+
+    pub(super) fn allow_prefetch(&self, bytes: u64) {
+        self.connection.prefetch_bytes.set(bytes);
+    }
+
+    /// How much of the connection's next response a reply may [name](super::Reply::next).
+    pub(crate) fn prefetch_bytes_max(&self) -> u64 {
+        self.connection.prefetch_bytes.get() * u64::from(self.has_spare_memory())
+    }
+
+    /// A charge that counts for the same core, and for no connection.
+    pub(super) fn of_core_alone(&self) -> Self {
+        ConnectionUnsent::new(Rc::clone(&self.connection.core)).charge()
     }
 
     /// The request's times and errors. They are kept here, since the charge lasts exactly from request to response.

@@ -7,12 +7,12 @@ use futures_lite::future::poll_once;
 
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
-use super::messages::{PartitionKey, ReadItem, SharedFile};
+use super::messages::{PartitionKey, ReadItem, SharedExtent, SharedFile};
 use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
 use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::reads::ReadReplicas;
-use ringmain_base::LeaderEpoch;
+use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_base::limits::{FETCH_LOOKUPS_AT_A_TIME, PIPE_BYTES, SPLICED_BYTES_MIN};
 use ringmain_io::disk::Extent;
 use ringmain_io::executor::{self, TimedOut};
@@ -86,6 +86,43 @@ impl PartitionCall for Read {
 
     fn stopping() -> ReadResult {
         Err(PartitionError::Stopping.into())
+    }
+}
+
+/// Finds the file ranges of later reads, without reading anything.
+#[derive(Clone, Copy)]
+pub(crate) struct Locate;
+
+pub(crate) struct ReadStart {
+    pub key: PartitionKey,
+    pub offset: Offset,
+    pub bytes_max: u64,
+}
+
+impl PartitionCall for Locate {
+    const LANE: Lane = Lane::Read;
+    type Item = ReadStart;
+    type Reply = Option<SharedExtent>;
+
+    fn key(start: &ReadStart) -> PartitionKey {
+        start.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, starts: Vec<ReadStart>) -> Replies<Self::Reply> {
+        let shard = Rc::clone(shard);
+        Box::pin(async move {
+            let locate = async |it: &ReadStart| {
+                let partition = shard.replicas().get(it.key).ok()?;
+                let extent = partition.log().extent_from(it.offset, it.bytes_max);
+                let extent = std::pin::pin!(extent);
+                shard.replicas().unless_stalled(it.key, extent).await.ok()?
+            };
+            join_all(starts.iter().map(locate)).await
+        })
+    }
+
+    fn stopping() -> Self::Reply {
+        None
     }
 }
 

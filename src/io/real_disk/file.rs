@@ -370,6 +370,10 @@ impl DiskFile for RealFile {
         ReadThrottle(Scheduler::of(shared.0.descriptor.device.as_ref()))
     }
 
+    fn is_same_file(one: &RealShared, other: &RealShared) -> bool {
+        Arc::ptr_eq(&one.0, &other.0)
+    }
+
     fn from_shared(shared: &RealShared) -> io::Result<Self> {
         Ok(Self {
             file: Arc::clone(&shared.0),

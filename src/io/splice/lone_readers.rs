@@ -10,6 +10,10 @@ use super::shared_pages::{GRACE, READER_IDLE_MAX};
 /// In a window of [`GRACE`]. A slower reader would hold the memory of its reads for long.
 const WINDOW_BYTES_MIN: u64 = 16 << 20;
 
+/// A reader that takes so much at this rate is lone at once. Whoever starts after it reads from a disk that is fast.
+const FAST_BYTES_MIN: u64 = 64 << 20;
+const FAST_BYTES_PER_SECOND: f64 = 500e6;
+
 #[derive(Default)]
 pub(super) struct LoneReaders(HashMap<SocketAddr, Window>);
 
@@ -17,7 +21,6 @@ struct Window {
     start: Instant,
     bytes: u64,
     is_shared: bool,
-    /// By the last window.
     is_lone: bool,
 }
 
@@ -34,6 +37,8 @@ impl LoneReaders {
             *window = new(!window.is_shared && window.bytes >= WINDOW_BYTES_MIN);
         }
         window.bytes += bytes;
+        let fast_bytes = FAST_BYTES_PER_SECOND * (now - window.start).as_secs_f64();
+        window.is_lone |= !window.is_shared && window.bytes > FAST_BYTES_MIN.max(fast_bytes as u64);
     }
 
     /// Also forgets those that have stopped. `sharing` are the readers that the page cache serves now.
@@ -74,5 +79,20 @@ mod tests {
         assert_eq!(read(4, None), [fast]);
         let later = start + GRACE * 4 + READER_IDLE_MAX;
         assert!(readers.current(None, later).is_empty());
+    }
+
+    #[test]
+    fn a_very_fast_reader_is_lone_before_its_first_window_ends() {
+        let reader = SocketAddr::from(([127, 0, 0, 1], 1));
+        for (milliseconds, is_shared, is_lone) in
+            [(100, false, true), (100, true, false), (200, false, false)]
+        {
+            let (mut readers, start) = (LoneReaders::default(), Instant::now());
+            readers.record(reader, FAST_BYTES_MIN, start);
+            assert!(readers.current(is_shared.then_some(reader), start).is_empty());
+            let now = start + std::time::Duration::from_millis(milliseconds);
+            readers.record(reader, 1, now);
+            assert_eq!(readers.current(None, now).contains(&reader), is_lone);
+        }
     }
 }

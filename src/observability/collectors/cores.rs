@@ -142,6 +142,11 @@ const COUNTERS: [(&str, &str, Read); 45] = [
         |m| m.fetched_direct_bytes.get(),
     ),
     (
+        "fetched_read_ahead_bytes",
+        "Bytes of those direct reads that began before the consumer asked for them",
+        |m| m.fetched_read_ahead_bytes.get(),
+    ),
+    (
         "commits",
         "Groups of batches committed, each with one flush of its partition",
         |m| m.commits.get(),

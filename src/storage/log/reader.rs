@@ -226,6 +226,31 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             && batch.is_none_or(|it| it.base_offset > offset || has_enough(it))
     }
 
+    /// The bytes of a segment's own file with which a read from `offset` would begin, if that is known without a read. They
+    /// are not checked, may not be visible yet, and may end inside a batch.
+    pub async fn extent_from(&self, offset: Offset, max_bytes: u64) -> Option<Extent<Shared<D>>> {
+        let segment = {
+            let state = &mut *self.inner.state.borrow_mut();
+            state.check_readable(offset).ok()?;
+            state.drop_evicted();
+            let is_cached = state.tail.front().is_some_and(|it| it.base_offset <= offset);
+            let segment = state.segments.iter().rfind(|it| it.base <= offset);
+            Rc::clone(segment.filter(|it| !is_cached && !it.is_missing.get())?)
+        };
+        let position = segment.known_position(offset)?;
+        let range = position..(position + max_bytes).min(segment.written_bytes.get());
+        let first_run = segment.backlog.spans_in(&range).first().map(|it| it.start);
+        let end = first_run.map_or(range.end, u64::from);
+        let len = end.checked_sub(position).filter(|it| *it > 0)?;
+        let open = self.inner.open_for_reading(&segment).await.ok()?;
+        let file = open.file().share().ok()?;
+        Some(Extent::File {
+            file,
+            position,
+            len,
+        })
+    }
+
     /// The size of the batches with these offsets. `None` unless the tail cache lists them, in one segment.
     #[doc(hidden)]
     pub fn cached_bytes(&self, offsets: Range<Offset>) -> Option<u64> {

@@ -235,5 +235,5 @@ fn outcome_of(
             Piece::Records(extents) => pieces.extend(extents),
         }
     }
-    Outcome::Reply(Reply { pieces })
+    Outcome::Reply(Reply::new(pieces))
 }

@@ -299,7 +299,5 @@ fn respond(
         .chain([&response.status])
         .for_each(|it| charge.trace().error(it.code));
     let pieces = response.encode(header).into_iter().map(Extent::Memory);
-    Outcome::Reply(Reply {
-        pieces: pieces.collect(),
-    })
+    Outcome::Reply(Reply::new(pieces.collect()))
 }

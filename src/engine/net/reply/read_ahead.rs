@@ -8,13 +8,13 @@
 use std::collections::VecDeque;
 use std::io;
 
+use super::file_read::{FileRead, ReadBytes, buffer_bytes};
+use super::prefetch::Prefetch;
 use crate::net::unsent::{Bounded, ReplyCharge};
 use ringmain_base::limits::{
     DISK_BLOCK_BYTES, FILE_READ_BYTES, READS_PER_REPLY_MAX, SPLICED_BYTES_MIN,
 };
 use ringmain_io::disk::{DiskFile, Extent};
-use ringmain_io::executor::{self, Task};
-use ringmain_io::scheduler::IoClass;
 
 /// Buffers are written out when they hold this much, while the rest of the window is being read.
 const TAKEN_BYTES_MAX: usize = FILE_READ_BYTES / 4 * 3;
@@ -28,16 +28,16 @@ pub(super) struct ReadAhead<'a, F: DiskFile> {
     unstarted_bytes: u64,
     /// Whoever is only a little behind does not queue with those who read a lot.
     is_small: bool,
-    /// With the sizes of their buffers. They are tasks, so that a read gives its place in the ring back even while
-    /// the response waits for a slow client.
-    started: VecDeque<(Task<io::Result<F::Bytes>>, usize)>,
+    started: VecDeque<FileRead<F>>,
+    /// It may have the reads of this response, and starts those of the next after the last one.
+    prefetch: Option<&'a Prefetch<F>>,
     /// Buffers that are started or taken, in bytes.
     held_bytes: usize,
     taken_bytes: usize,
 }
 
 impl<'a, F: DiskFile> ReadAhead<'a, F> {
-    pub fn new(pieces: &'a [Extent<F::Shared>], charge: &'a ReplyCharge) -> Self {
+    pub fn new(pieces: &'a [Extent<F::Shared>], charge: &'a ReplyCharge, prefetch: Option<&'a Prefetch<F>>) -> Self {
         charge.mark_bounded(Bounded::ReadAhead);
         let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
         let unstarted_bytes = in_files.map(Extent::len).sum();
@@ -48,6 +48,7 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
             unstarted_bytes,
             is_small: unstarted_bytes < SPLICED_BYTES_MIN,
             started: VecDeque::new(),
+            prefetch,
             held_bytes: 0,
             taken_bytes: 0,
         }
@@ -71,40 +72,34 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
                 }
             };
             let window_bytes = self.charge.read_ahead_bytes_max();
-            let scheduler = F::read_throttle(file).0;
-            let read_bytes_max = (window_bytes / 2)
-                .next_multiple_of(DISK_BLOCK_BYTES)
-                .min(scheduler.read_bytes_max().unwrap_or(usize::MAX))
-                .min(FILE_READ_BYTES);
-            let head = (position % DISK_BLOCK_BYTES as u64) as usize;
-            let len = left.min((read_bytes_max - head) as u64) as usize;
-            let buffer_bytes = (head + len).next_multiple_of(DISK_BLOCK_BYTES);
-            if self.held_bytes + buffer_bytes > window_bytes {
+            let read_bytes_max = (window_bytes / 2).next_multiple_of(DISK_BLOCK_BYTES);
+            let range = position..position + left;
+            let len = FileRead::<F>::len_from(file, range, read_bytes_max.min(FILE_READ_BYTES));
+            if self.held_bytes + buffer_bytes(position, len) > window_bytes {
                 break;
             }
-            self.held_bytes += buffer_bytes;
+            let read = match self.prefetch.and_then(|it| it.take(file, position, left)) {
+                Some(read) => read,
+                None => FileRead::start(file, position, len, self.charge, self.is_small, None)?,
+            };
+            self.held_bytes += read.buffer_bytes();
             self.charge.settle(self.held_bytes);
-            let is_small = self.is_small;
-            let (file, permits) = (F::from_shared(file)?, self.charge.read_permits());
-            let read = executor::spawn_local(async move {
-                let is_urgent = || is_small;
-                let account = scheduler.account(IoClass::CatchUp, &is_urgent);
-                let _turn = account.read(len).await;
-                let _permit = permits.acquire(1).await;
-                read_exact(&file, position, len).await
-            });
-            self.started.push_back((read, buffer_bytes));
-            self.unstarted_bytes -= len as u64;
-            self.skip += len as u64;
+            self.unstarted_bytes -= read.len();
+            self.skip += read.len();
+            self.started.push_back(read);
+        }
+        if let Some(prefetch) = self.prefetch.take_if(|_| self.unstarted_bytes == 0) {
+            prefetch.start();
         }
         Ok(())
     }
 
     /// The next bytes, all of one piece. They stay charged until [`release_taken`](Self::release_taken).
-    pub async fn next(&mut self) -> io::Result<F::Bytes> {
+    pub async fn next(&mut self) -> io::Result<ReadBytes<F::Bytes>> {
         let started = self.started.pop_front();
-        let (read, buffer_bytes) = started.expect("reads are started after each release");
-        let bytes = read.await?;
+        let read = started.expect("reads are started after each release");
+        let buffer_bytes = read.buffer_bytes();
+        let bytes = read.finish().await?;
         self.taken_bytes += buffer_bytes;
         self.start_reads()?;
         Ok(bytes)
@@ -130,15 +125,4 @@ impl<F: DiskFile> Drop for ReadAhead<'_, F> {
             self.charge.settle(0);
         }
     }
-}
-
-async fn read_exact<F: DiskFile>(file: &F, position: u64, len: usize) -> io::Result<F::Bytes> {
-    let bytes = file.read_at(position, len).await?;
-    if bytes.len() < len {
-        return Err(io::Error::new(
-            io::ErrorKind::UnexpectedEof,
-            "a segment file ends before the position that its partition made visible",
-        ));
-    }
-    Ok(bytes)
 }

@@ -98,7 +98,7 @@ async fn assert_arrives(pieces: Pieces, core: CoreUnsent) -> SentBytes {
     let (expected, received) = (bytes_of(&pieces), receive(client));
     let connection = ConnectionUnsent::new(Rc::new(core));
     let charge = connection.charge();
-    let sent = send_over::<RealFile>(&transport, Reply { pieces }, &charge).await;
+    let sent = send_over::<RealFile>(&transport, Reply::new(pieces), &charge).await;
     assert_eq!(connection.held_bytes(), 0);
     transport.shutdown();
     assert!(received.await == expected, "the contents differ");
@@ -158,7 +158,7 @@ fn reads_of_runs_are_in_flight_together() {
         let pieces = scattered(&open(&dir, "runs").await, 200, 16 * KIB);
         let charge = ConnectionUnsent::new(Rc::default()).charge();
         let ring = ring::current().unwrap();
-        let mut reads = ReadAhead::<RealFile>::new(&pieces, &charge);
+        let mut reads = ReadAhead::<RealFile>::new(&pieces, &charge, None);
         reads.start_reads().unwrap();
         let mut in_flight_max = ring.in_flight();
         for _ in 0..10 {
@@ -178,7 +178,7 @@ fn a_client_that_does_not_read_holds_one_window_and_no_place_in_the_ring() {
             let connection = ConnectionUnsent::new(Rc::new(CoreUnsent::new(core_bytes_max)));
             let (pieces, charge) = (pieces.clone(), connection.charge());
             let sending = spawn_local(async move {
-                let sent = send_over::<RealFile>(&transport, Reply { pieces }, &charge).await;
+                let sent = send_over::<RealFile>(&transport, Reply::new(pieces), &charge).await;
                 (sent, charge)
             });
             let ring = ring::current().unwrap();
@@ -203,7 +203,7 @@ fn a_range_beyond_the_end_of_its_file_is_an_error() {
     on_an_executor(|dir| async move {
         let pieces = vec![range(&open(&dir, "runs").await, FILE_BYTES - 10, 11)];
         let (transport, _client) = connect().await;
-        let sent = send_to_peer::<RealFile>(&transport, Reply { pieces }).await;
+        let sent = send_to_peer::<RealFile>(&transport, Reply::new(pieces)).await;
         assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     });
 }

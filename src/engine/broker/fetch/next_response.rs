@@ -1,0 +1,67 @@
+//! Guesses what the next response to a consumer that is behind will read from the disk, so that it can be read ahead.
+
+use super::{Fetch, Part};
+use crate::net::ReplyCharge;
+use crate::shard::messages::SharedExtent;
+use crate::shard::reads::{Locate, ReadStart};
+use ringmain_base::Offset;
+use ringmain_base::limits::SPLICED_SCATTERED_BYTES_MIN;
+use ringmain_io::disk::Extent;
+
+impl Fetch {
+    /// Nothing, unless the connection's responses are read directly and this one has much from files.
+    pub(super) async fn next_extents(
+        &self,
+        parts: &[Part],
+        charge: &ReplyCharge,
+    ) -> Vec<SharedExtent> {
+        let mut room = charge.prefetch_bytes_max().min(self.bytes_max as u64);
+        let extents = parts.iter().filter_map(Part::read);
+        let extents = extents.flat_map(|it| &it.read.extents);
+        let in_files = extents.filter(|it| matches!(it, Extent::File { .. }));
+        if room == 0 || in_files.map(Extent::len).sum::<u64>() < SPLICED_SCATTERED_BYTES_MIN {
+            return Vec::new();
+        }
+        let served: Vec<bool> = parts.iter().map(|it| it.bytes() > 0).collect();
+        let starts = next_order(&served, self.open.is_incremental()).filter_map(|at| {
+            let (item, found) = parts[at].item.zip(parts[at].read())?;
+            found.read.has_more.then_some(ReadStart {
+                key: item.key,
+                offset: Offset(item.offset.0 + found.records as i64),
+                bytes_max: room.min(item.bytes_max as u64),
+            })
+        });
+        let count = served.iter().filter(|it| **it).count() + 1;
+        let located = self.broker.shard.fan_out(Locate, starts.take(count).collect());
+        let located = Box::pin(async { located.await.await }).await;
+        let mut extents: Vec<_> = located.into_iter().flatten().collect();
+        extents.retain_mut(|extent| {
+            if let Extent::File { len, .. } = extent {
+                *len = room.min(*len);
+                room -= *len;
+            }
+            !extent.is_empty()
+        });
+        extents
+    }
+}
+
+/// The partitions of this fetch in the order of the next. A session moves those that had records to its end. Clients
+/// without one, such as librdkafka, begin with another partition each time.
+fn next_order(served: &[bool], has_session: bool) -> impl Iterator<Item = usize> {
+    let is_last = move |at: &usize| if has_session { served[*at] } else { *at == 0 };
+    let first = (0..served.len()).filter(move |it| !is_last(it));
+    first.chain((0..served.len()).filter(is_last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_goes_on_with_what_was_left_out_and_other_clients_rotate() {
+        let order = |it| Vec::from_iter(next_order(&[true, true, false, false], it));
+        assert_eq!(order(true), [2, 3, 0, 1]);
+        assert_eq!(order(false), [1, 2, 3, 0]);
+    }
+}
