@@ -5,7 +5,9 @@
 //! Segments use the page cache only for small writes under relaxed flushing, and for reads that are
 //! [spliced](super::splice). Small files (indexes, checkpoints) go through it and are flushed before their call resolves.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -126,6 +128,23 @@ impl RealDisk {
     }
 }
 
+/// The paths in a directory. Blocks. It leaves the access time alone, since periodic checks list the directories of all
+/// partitions, and the file system's journal would get all their inodes at once.
+fn list_paths(dir: &Path) -> io::Result<Arc<[PathBuf]>> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let descriptor = rustix::fs::open(dir, flags, rustix::fs::Mode::empty())?;
+    // Only its owner may ask for that.
+    let _ = rustix::fs::fcntl_setfl(&descriptor, OFlags::NOATIME);
+    let mut paths = Vec::new();
+    for entry in rustix::fs::Dir::new(descriptor)? {
+        match entry?.file_name().to_bytes() {
+            b"." | b".." => {}
+            name => paths.push(dir.join(OsStr::from_bytes(name))),
+        }
+    }
+    Ok(paths.into())
+}
+
 impl Disk for RealDisk {
     type File = RealFile;
 
@@ -150,7 +169,7 @@ impl Disk for RealDisk {
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         let dir = path.to_owned();
-        let paths = move || std::fs::read_dir(&dir)?.map(|it| Ok(it?.path())).collect();
+        let paths = move || list_paths(&dir);
         let files = self.look_up_each(paths, plain_file).await;
         files
             .and_then(|it| it.into_iter().filter_map(Result::transpose).collect())

@@ -4,7 +4,7 @@
 //! mounted with `discard`. This thread keeps a descriptor until all readers have closed theirs, so that no
 //! executor makes that call.
 //!
-//! Such a discard also delays every fsync. So beside small commits, the file shrinks in steps, each with a turn of the
+//! Such a discard also delays every fsync. So the file shrinks in steps, which beside small commits are small and wait for the
 //! [scheduler](crate::scheduler). A step never ends within a folio: a socket can reference the page cache long after the last
 //! descriptor is closed, and truncation zeroes the cut part of a folio in place (see [`crate::splice`]).
 #![allow(unsafe_code)]
@@ -31,6 +31,19 @@ const SMALL_FILE_BYTES: u64 = 512 << 10;
 fn step_bytes() -> u64 {
     let page_bytes = rustix::param::page_size() as u64;
     page_bytes * (page_bytes / 8).min(1 << 11)
+}
+
+/// The step without small commits, which may begin at any moment. It is whole folios too.
+const IDLE_STEP_BYTES: u64 = 64 << 20;
+
+/// The size of a file after its next step; `None` if the rest may go with its close.
+fn next_size(size_bytes: u64, unsynced_bytes: u64, has_small_commits: bool) -> Option<u64> {
+    let step_bytes = match has_small_commits {
+        true => step_bytes(),
+        false => IDLE_STEP_BYTES.next_multiple_of(step_bytes()),
+    };
+    let is_much = size_bytes > step_bytes || unsynced_bytes + size_bytes > IDLE_STEP_BYTES;
+    is_much.then_some(size_bytes.checked_sub(1)? / step_bytes * step_bytes)
 }
 
 /// With less than this part of the file system free, space is freed at once.
@@ -119,20 +132,27 @@ impl Removed {
         !space.is_ok_and(|it| it.f_bavail > it.f_blocks / FREE_PART_MIN)
     }
 
-    /// For a file that has no name and no other user.
-    fn shrink_and_close(self, account: &Account<'_>) -> io::Result<()> {
-        let step_bytes = step_bytes();
+    /// For a file that has no name and no other user. `unsynced_bytes` were freed since the last fsync.
+    fn shrink_and_close(
+        self,
+        account: &Account<'_>,
+        is_urgent: impl Fn() -> bool,
+        unsynced_bytes: &mut u64,
+    ) -> io::Result<()> {
         let mut size_bytes = self.file.metadata()?.len();
-        while size_bytes > step_bytes && account.piece_bytes().is_some() {
-            let rest = (size_bytes - 1) / step_bytes * step_bytes;
+        while !is_urgent()
+            && let Some(rest) =
+                next_size(size_bytes, *unsynced_bytes, account.piece_bytes().is_some())
+        {
             let _turn = account.write_blocking((size_bytes - rest) as usize);
             self.file.set_len(rest)?;
             // Otherwise the next commit of the journal would discard many steps at once.
             self.file.sync_data()?;
-            size_bytes = rest;
+            (size_bytes, *unsynced_bytes) = (rest, 0);
         }
         let _turn = account.write_blocking(size_bytes as usize);
         drop(self);
+        *unsynced_bytes += size_bytes;
         Ok(())
     }
 
@@ -162,6 +182,7 @@ impl Removed {
 }
 
 fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
+    let mut unsynced_bytes = 0;
     for (file, scheduler) in removed {
         queue.len.fetch_sub(1, Relaxed);
         match (!file.has_a_name()).then(|| file.is_in_use()) {
@@ -175,7 +196,8 @@ fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
                 let is_urgent =
                     || is_space_short || queue.len.load(Relaxed) > REMOVED_FILES_MAX / 2;
                 // After an error, the close frees the rest.
-                let _ = file.shrink_and_close(&scheduler.account(IoClass::Deletion, &is_urgent));
+                let account = scheduler.account(IoClass::Deletion, &is_urgent);
+                let _ = file.shrink_and_close(&account, is_urgent, &mut unsynced_bytes);
             }
             None | Some(Err(_)) => {}
         }
@@ -189,6 +211,16 @@ mod tests {
     use rustix::pipe::{SpliceFlags, pipe, splice};
 
     use super::*;
+
+    #[test]
+    fn an_idle_disk_frees_large_and_small_files_in_bounded_steps() {
+        let step = IDLE_STEP_BYTES.next_multiple_of(step_bytes());
+        assert_eq!(next_size(2 * step + 1, 0, false), Some(2 * step));
+        assert_eq!(next_size(2 * step, 0, false), Some(step));
+        assert_eq!(next_size(1 << 20, 0, false), None);
+        assert_eq!(next_size(1 << 20, IDLE_STEP_BYTES, false), Some(0));
+        assert_eq!(next_size(0, 2 * IDLE_STEP_BYTES, false), None);
+    }
 
     #[test]
     fn pages_that_a_pipe_holds_keep_their_bytes_while_the_file_shrinks() {
@@ -206,7 +238,9 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         let account = Scheduler::fixed(Some(4096)).account(IoClass::Deletion, &|| false);
         let file = removed.file.try_clone().unwrap();
-        removed.shrink_and_close(&account).unwrap();
+        removed
+            .shrink_and_close(&account, || false, &mut 0)
+            .unwrap();
         assert_eq!(file.metadata().unwrap().len(), step);
         let mut held = Vec::new();
         File::from(reader).read_to_end(&mut held).unwrap();

@@ -17,6 +17,18 @@ fn a_probe_file_without_direct_io_is_refused() {
 }
 
 #[test]
+fn listing_the_files_of_a_directory_leaves_its_access_time() {
+    on_an_executor(|dir| async move {
+        std::fs::write(dir.join("a"), "abc").unwrap();
+        let times = std::fs::FileTimes::new().set_accessed(UNIX_EPOCH);
+        std::fs::File::open(&dir).unwrap().set_times(times).unwrap();
+        let files = RealDisk::default().list_files(&dir).await.unwrap();
+        assert_eq!(files, [("a".to_owned(), 3)]);
+        assert_eq!(std::fs::metadata(&dir).unwrap().atime(), 0);
+    });
+}
+
+#[test]
 fn blocking_work_is_repeated_after_a_shortage() {
     run(|| async {
         let has_failed = AtomicBool::new(false);
