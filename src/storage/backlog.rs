@@ -12,7 +12,8 @@
 //! - A segment with runs has a *marker* beside it, an empty file whose name has the random id that its runs carry. Removing
 //!   the marker voids them, so deletion, truncation and compaction never change a backlog file.
 //! - Reads take from the runs what they have, and the rest from the segment's file ([`segment`]). [`write_back`] fills the
-//!   holes. It reads small runs as large [`blocks`], and takes a file first if readers [`demand`] it.
+//!   holes. It reads small runs as large [`blocks`], and takes a file first if readers [`demand`] it. Cores
+//!   that have partitions in the same file do that in step ([`sharing`]).
 //!
 //! Invariants:
 //! - A run on disk whose marker exists has the right bytes for its position, as far as its segment reaches.
@@ -28,6 +29,7 @@ mod files;
 pub mod missing;
 mod reading;
 pub mod segment;
+pub(crate) mod sharing;
 pub mod startup;
 pub(crate) mod table;
 mod unclaimed;
@@ -38,7 +40,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use crate::inventory::{InventoryEntry, RequiredFile};
 use expired::PartlyExpired;
@@ -127,6 +129,8 @@ pub struct BacklogFile {
     size_bytes: AtomicU64,
     /// Spans, reads, and whoever writes or seals it.
     users: AtomicUsize,
+    span_count: AtomicUsize,
+    participants: Mutex<Vec<Weak<sharing::Progress>>>,
     has_expired_runs: AtomicBool,
     is_pinned: AtomicBool,
     /// Set before the inventory gets it.
@@ -156,6 +160,8 @@ impl BacklogFile {
             id,
             size_bytes: AtomicU64::new(size_bytes),
             users: AtomicUsize::new(1),
+            span_count: AtomicUsize::new(0),
+            participants: Mutex::default(),
             has_expired_runs: AtomicBool::new(false),
             is_pinned: AtomicBool::new(false),
             entry: OnceLock::new(),
@@ -170,6 +176,10 @@ impl BacklogFile {
 
     pub(crate) fn size_bytes(&self) -> u64 {
         self.size_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn span_count(&self) -> usize {
+        self.span_count.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_failed_write_back(&self) {
@@ -264,6 +274,7 @@ struct State {
     damaged: BTreeSet<u64>,
     unclaimed: Unclaimed,
     mismatches: Mismatches,
+    invitations: sharing::Invitations,
     /// Full files without a run table on disk. The list is a user of each.
     unsealed: Vec<Arc<BacklogFile>>,
     unused: Vec<Arc<BacklogFile>>,
@@ -339,6 +350,7 @@ impl Backlog {
     pub fn new_span(&self, file: &Arc<BacklogFile>, start: u32, end: u32) -> Span {
         file.add_user();
         self.spans.fetch_add(1, Ordering::Relaxed);
+        file.span_count.fetch_add(1, Ordering::Relaxed);
         let file = Arc::clone(file);
         Span { file, start, end }
     }
@@ -349,6 +361,7 @@ impl Backlog {
                 (file.expired_bytes).fetch_add((end - start).into(), Ordering::Relaxed);
             }
             self.spans.fetch_sub(1, Ordering::Relaxed);
+            file.span_count.fetch_sub(1, Ordering::Relaxed);
             self.note_unneeded(&file, why);
             self.remove_user(&file);
         }

@@ -549,6 +549,8 @@ struct CommitState {
     stages_all: bool,
     /// It waits in the commit log's queue for its turn to stage.
     is_queued: bool,
+    /// Since the log was opened on this core.
+    has_staged: bool,
     /// With relaxed flushing: its batches are so large that its writes bypass the page cache.
     has_large_batches: bool,
     /// Acknowledgements that the commit log owes, and before them those for records from before a truncation.

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use rdkafka::Message;
+
 use crate::clients;
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, fetch_all, produce_ok};
@@ -115,4 +117,32 @@ fn a_lone_reader_gets_direct_reads_until_another_comes() {
             }
         });
     }
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_next_response_of_a_consumer_that_catches_up_is_read_ahead() {
+    const PARTITIONS: i32 = 3;
+    const BATCHES: usize = 60;
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    // Without splices, all readers get direct reads.
+    let config = "ringmain.tail.cache.bytes = 0\nringmain.io.splice.enable = false\n";
+    let mut broker = Settings::default().config(config).start();
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "t", PARTITIONS);
+    let value = |partition: i32, offset: i64| format!("{partition}/{offset:04}|").repeat(14_000);
+    for partition in 0..PARTITIONS {
+        for offset in 0..BATCHES as i64 {
+            let batch = Batch::of(&[&value(partition, offset)]).build();
+            produce_ok(&mut wire, "t", partition, batch);
+        }
+    }
+    broker.restart();
+    let consumer = clients::consumer(&broker.bootstrap(), "t", PARTITIONS);
+    clients::consume(&consumer, PARTITIONS as usize * BATCHES, PATIENCE, |it| {
+        assert!(it.payload() == Some(value(it.partition(), it.offset()).as_bytes()));
+    });
+    assert!(broker.metric("fetched_read_ahead_bytes_total") > 0);
 }

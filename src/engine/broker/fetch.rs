@@ -33,8 +33,8 @@ use super::fetch_session::{
     FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
 };
 use super::{Broker, replica_selector};
-use crate::net::{Outcome, ReplyCharge};
 use crate::net::unsent::RecordMemory;
+use crate::net::{Outcome, ReplyCharge};
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
 pub(super) use part::Part;

@@ -185,8 +185,8 @@ impl<R: Runtime> ReplicaManager<R> {
             if let Some(log) = storage.commit_log() {
                 let usage = log.usage();
                 all.log_full_time += log.full_time();
-                // Further cores would only divide a volume's limit among more groups.
-                all.is_overloaded |= log.is_overloaded() && !log.is_limited();
+                all.is_overloaded |= log.is_overloaded();
+                all.is_limited |= log.is_limited();
                 all.commits += usage.groups;
                 all.widths += usage.widths;
                 all.recyclings += usage.entry_bytes as f64 / usage.recycled_bytes as f64;
@@ -230,6 +230,8 @@ pub(crate) struct DiskUse {
     pub direct_fsync_time: std::time::Duration,
     pub log_full_time: std::time::Duration,
     pub is_overloaded: bool,
+    /// The disk is a volume whose limit is known.
+    pub is_limited: bool,
     pub commits: u64,
     pub widths: u64,
     pub recyclings: f64,

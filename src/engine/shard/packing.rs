@@ -47,6 +47,11 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// Whether the core writes to a volume whose limit is known.
+    pub fn has_limited_disk(&self) -> bool {
+        self.disk.is_limited
+    }
+
     pub fn since(&self, former: &Self) -> Probe {
         let elapsed = (self.at - former.at).max(Duration::from_millis(1));
         let written = self
@@ -64,6 +69,8 @@ impl Reading {
         // A core that waits for a CPU sees its fsyncs end late, and takes that for an overload.
         let is_held_back = (disk.is_overloaded && delay < elapsed / 4)
             || disk.log_full_time > before.log_full_time;
+        // Further cores would only divide a volume's limit among more groups.
+        let is_held_back = is_held_back && !disk.is_limited;
         let load = Load {
             cpu: self
                 .cpu_time

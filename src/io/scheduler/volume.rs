@@ -34,8 +34,10 @@ const STALLED_PART: f64 = 0.02;
 /// Stalls at lower rates have other causes.
 const RATES_MIN: Pair<f64> = [16e6, 250.0];
 
-/// A rate can be a limit only from this part of the highest recent one on.
+/// A rate can be a limit only from this part of the highest in so many samples on. So a short fault is none, but a limit
+/// that drops is followed, as when burst credits run out.
 const PEAK_PART: f64 = 0.85;
+const PEAK_SAMPLES: usize = 8;
 
 /// If both rates can, operations of less than this are taken for the cause. Larger groups then show whether they were.
 const SMALL_OPERATION_BYTES: f64 = 32_768.0;
@@ -62,9 +64,9 @@ const ONCE_UNTIL_PART: f64 = 0.85;
 const ONCE_CALM_MIN: Duration = Duration::from_secs(1);
 
 /// The parts of the limits to which the interval between groups keeps the disk.
-const TARGET_PARTS: Pair<f64> = [0.95, 0.8];
+const TARGET_PARTS: Pair<f64> = [0.95, 0.9];
 const INTERVAL_MIN: Duration = Duration::from_micros(500);
-const INTERVAL_MAX: Duration = Duration::from_millis(8);
+const INTERVAL_MAX: Duration = Duration::from_millis(16);
 
 /// What a group costs beside its entries, as measured on ext4. Fewer groups help only if that is this part of the limit.
 const GROUP_OVERHEAD_BYTES: f64 = 16_384.0;
@@ -132,7 +134,8 @@ struct Rates {
 pub(super) struct Volume {
     sample: Sample,
     last: Rates,
-    peaks: Pair<f64>,
+    /// The newest first.
+    recent_rates: [Pair<f64>; PEAK_SAMPLES],
     limits: Pair<Option<Limit>>,
     /// By [`Append`], since only a group's time includes an fsync.
     best_times: [Option<Duration>; 2],
@@ -259,9 +262,9 @@ impl Volume {
             *time = time.mul_f64(1.01).min(BEST_TIME_MAX);
         }
         let is_saturated = former.stalled_part.min(self.last.stalled_part) >= SATURATED_PART;
-        let cause = self.find_cause(is_saturated);
+        let cause = self.find_cause(is_saturated, &former);
         self.learn(now, cause);
-        self.choose_route(elapsed, cause.is_some(), &former);
+        self.choose_route(elapsed, cause, &former);
         self.choose_interval();
         let part = |at: usize| Some(self.last.all[at] / self.limits[at]?.rate);
         let near = |at: &usize| part(*at).is_some_and(|it| it >= 0.9 * TARGET_PARTS[*at]);
@@ -269,16 +272,15 @@ impl Volume {
         self.bottleneck = at.map(|it| Resource::ALL[it]);
     }
 
-    /// Which rate is at its limit.
-    fn find_cause(&mut self, is_saturated: bool) -> Option<usize> {
-        let rates = self.last.all;
-        let is_high = [BYTES, OPERATIONS].map(|at| rates[at] >= PEAK_PART * self.peaks[at]);
-        // Lasting stalls below both peaks mean that the limits have dropped, as when burst credits run out.
-        let kept = match is_saturated && is_high == [false; 2] {
-            true => 0.8,
-            false => 0.998,
-        };
-        self.peaks = [BYTES, OPERATIONS].map(|at| rates[at].max(kept * self.peaks[at]));
+    /// Which rate is at its limit. Two samples are taken together, since a volume makes up in one what it withheld in the other.
+    fn find_cause(&mut self, is_saturated: bool, former: &Rates) -> Option<usize> {
+        let rates = [BYTES, OPERATIONS].map(|at| self.last.all[at].midpoint(former.all[at]));
+        self.recent_rates.rotate_right(1);
+        self.recent_rates[0] = rates;
+        let is_high = [BYTES, OPERATIONS].map(|at| {
+            let is_near = |other: &Pair<f64>| rates[at] >= PEAK_PART * other[at];
+            self.recent_rates.iter().all(is_near)
+        });
         let are_small = rates[BYTES] < SMALL_OPERATION_BYTES * rates[OPERATIONS];
         let cause = match is_high {
             [true, true] if are_small => OPERATIONS,
@@ -319,16 +321,23 @@ impl Volume {
         }
     }
 
-    fn choose_route(&mut self, elapsed: Duration, is_saturated: bool, former: &Rates) {
+    fn choose_route(&mut self, elapsed: Duration, cause: Option<usize>, former: &Rates) {
         let (bytes, limit) = (
             self.last.twice_bytes,
             self.limits[BYTES].map_or(f64::INFINITY, |it| it.rate),
         );
-        // With many partitions, writing twice runs out of operations long before it does of bytes.
-        let was_log_full = std::mem::take(&mut self.was_log_full);
-        let does_not_fit = was_log_full
+        // With many partitions, writing twice runs out of operations before it does of bytes. If groups take most of those,
+        // the interval is the remedy.
+        let reached = match cause {
+            Some(OPERATIONS) if self.last.groups < self.last.all[OPERATIONS] / 2.0 => {
+                limit.min(self.last.all[BYTES])
+            }
+            Some(_) => limit,
+            None => f64::INFINITY,
+        };
+        let does_not_fit = std::mem::take(&mut self.was_log_full)
             || bytes >= ONCE_FROM_PART * limit
-            || (is_saturated && bytes >= ONCE_STALLED_FROM_PART * limit);
+            || bytes >= ONCE_STALLED_FROM_PART * reached;
         let Some(began_at) = self.once_since_bytes.filter(|_| self.advice().is_limited) else {
             let begins = does_not_fit && self.advice().is_limited;
             self.once_since_bytes = begins.then_some(bytes.max(former.twice_bytes));

@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 45] = [
+const COUNTERS: [(&str, &str, Read); 46] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),

@@ -42,14 +42,27 @@ fn indexes((position, len): Place) -> Range<u64> {
     position / BLOCK_BYTES..(position + len).div_ceil(BLOCK_BYTES)
 }
 
-/// The blocks that are cheaper to read than these places in them, in order.
-pub(crate) fn dense_blocks(places: impl Iterator<Item = Place>) -> Vec<u64> {
-    let mut counts = BTreeMap::<u64, usize>::new();
-    for index in places.flat_map(indexes) {
-        *counts.entry(index).or_default() += 1;
+/// The blocks that are cheaper to read than the places in them, in order, if so many cores have such places. For readers to
+/// share, also those that the places mostly fill.
+pub(crate) fn dense_blocks(places: &[Place], core_count: usize, are_shared: bool) -> Vec<u64> {
+    let mut blocks = BTreeMap::<u64, (usize, u64)>::new();
+    for &place in places {
+        for index in indexes(place) {
+            let (count, bytes) = blocks.entry(index).or_default();
+            (*count, *bytes) = (*count + 1, *bytes + part_in(index, place).len() as u64);
+        }
     }
-    counts.retain(|_, count| *count >= RUNS_PER_BLOCK_MIN);
-    counts.into_keys().collect()
+    blocks.retain(|_, (count, bytes)| {
+        *count * core_count >= RUNS_PER_BLOCK_MIN
+            || (are_shared && *bytes * core_count as u64 >= BLOCK_BYTES / 2)
+    });
+    blocks.into_keys().collect()
+}
+
+/// What a block has of a place, by the positions in the block.
+fn part_in(index: u64, (position, len): Place) -> Range<usize> {
+    let at = |it: u64| it.saturating_sub(index * BLOCK_BYTES).min(BLOCK_BYTES) as usize;
+    at(position)..at(position + len)
 }
 
 impl BacklogFile {
@@ -57,12 +70,7 @@ impl BacklogFile {
     fn visit_loaded(&self, place: Place, mut visit: impl FnMut(&[u8])) -> bool {
         indexes(place).all(|index| {
             let block = lock(&self.blocks).get(&index).and_then(Weak::upgrade);
-            let at = |position: u64| {
-                position
-                    .saturating_sub(index * BLOCK_BYTES)
-                    .min(BLOCK_BYTES)
-            };
-            let part = at(place.0) as usize..at(place.0 + place.1) as usize;
+            let part = part_in(index, place);
             let bytes = block.as_ref().and_then(|it| it.bytes.get()?.get(part));
             bytes.map(&mut visit).is_some()
         })

@@ -46,6 +46,8 @@ pub(super) struct Demand {
     start_write_back: OnceCell<Box<dyn Fn()>>,
     /// Recently fetched from memory. It is halved at each tick.
     loaded_bytes: Cell<u64>,
+    /// How many of the node's [invitations](super::sharing) the core has seen.
+    invitation_count: Cell<u64>,
     added: Notify,
     woken: Notify,
 }
@@ -90,11 +92,14 @@ impl<D: Disk> CoreBacklog<D> {
                 true => VOLUME_OPERATION_BYTES,
                 false => DISK_OPERATION_BYTES,
             };
+            // Such readers follow write-back, which is about to read all runs of a file that is wanted.
+            let is_dense = self.demand.loaded_bytes.get() > self.file_bytes() / DENSE_PART;
+            let follows = is_dense && self.is_wanted(file);
             let (mut first_cold, mut cold_count) = (None, 0);
             for place in places {
                 if file.is_loaded(place) {
                     readable.has_loaded |= first_cold.is_none();
-                } else if place.1 < operation_bytes {
+                } else if place.1 < operation_bytes || follows {
                     first_cold.get_or_insert((at, place));
                     cold_count += 1;
                 }
@@ -104,14 +109,18 @@ impl<D: Disk> CoreBacklog<D> {
                 continue;
             };
             // Otherwise the first few partitions of such readers would run ahead, and delay all their fetches.
-            let runs_max = match self.demand.loaded_bytes.get() > self.file_bytes() / DENSE_PART {
+            let runs_max = match is_dense {
                 true => 0,
                 false => file.size_bytes() / (2 * operation_bytes),
             };
             let runs = file.small_reads.fetch_add(cold_count, Relaxed) + cold_count;
             // The span may have been written back while its table was read.
             let is_current = !segment.spans_in(&(start..start + 1)).is_empty();
-            if runs > runs_max && is_current && self.want(file) && cold_count > FREE_RUNS_MAX {
+            if runs > runs_max
+                && is_current
+                && self.want(file)
+                && (follows || cold_count > FREE_RUNS_MAX)
+            {
                 readable.end = start;
                 let mut files = self.demand.files.borrow_mut();
                 match files.get_mut(&file.number) {
@@ -135,6 +144,17 @@ impl<D: Disk> CoreBacklog<D> {
 
     pub(super) fn tick_demand(&self) {
         self.demand.loaded_bytes.update(|it| it / 2);
+        self.follow_invitations();
+    }
+
+    /// Wants the files that the readers of other cores wait for.
+    pub(crate) fn follow_invitations(&self) {
+        let Some(node) = self.node() else { return };
+        let (count, files) = node.invitations_after(self.demand.invitation_count.get());
+        self.demand.invitation_count.set(count);
+        for file in files.iter().filter(|_| self.has_markers.get()) {
+            self.want(file);
+        }
     }
 
     /// False if write-back will not take the file.

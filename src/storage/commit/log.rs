@@ -196,8 +196,6 @@ struct State<D: Disk> {
     pace: Pace,
     /// Since the commit lane has changed its file.
     ticks_in_file: u32,
-    /// The full files are emptied in step with the commits, instead of at once.
-    is_release_spread: bool,
     /// Tasks that form or write a group.
     writers: usize,
     /// In which groups have waited for a free file.
@@ -206,8 +204,7 @@ struct State<D: Disk> {
     entry_bytes: u64,
     widths: u64,
     is_releasing: bool,
-    /// The part of the full files' members that is done, while they are emptied.
-    released_part: f64,
+    release: recycling::Release,
     /// The last attempt to free a file failed.
     release_failed: bool,
     /// Groups that found no space, as an overwrite can on a file system that shares or copies blocks.
@@ -319,13 +316,12 @@ impl<D: Disk> CommitLog<D> {
                 advice: Advice::default(),
                 pace: Pace::default(),
                 ticks_in_file: 0,
-                is_release_spread: false,
                 writers: 0,
                 full_time: Duration::ZERO,
                 entry_bytes: 0,
                 widths: 0,
                 is_releasing: false,
-                released_part: 0.0,
+                release: recycling::Release::default(),
                 release_failed: false,
                 stuck_writes: 0,
                 is_retried: false,

@@ -121,7 +121,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let awaits_roll = rolls && state.commit.deferring.is_rolling;
         drop(state);
         if let Some(commit_log) = &commit_log {
-            inner.ask_for_marker(commit_log);
+            inner.ask_for_marker_in_turn(commit_log);
         }
         if awaits_roll {
             inner.wake_writer();

@@ -40,6 +40,22 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(Some(readable).filter(|it| it.end > start))
     }
 
+    /// Waits until some of the range is cheap to read, and returns where that ends. A failure is left to the read.
+    pub(super) async fn readable_end(
+        self: &Rc<Self>,
+        segment: &Segment<D::File>,
+        range: Range<u64>,
+    ) -> u64 {
+        loop {
+            let woken = self.core.backlog.readers_woken();
+            match self.readable(segment, range.clone()).await {
+                Ok(Some(readable)) => return readable.end,
+                Ok(None) => woken.await,
+                Err(_) => return range.end,
+            }
+        }
+    }
+
     /// The whole batches of a range that end below an offset, verified, and the offset behind them. The first one qualifies.
     pub(super) async fn read_loaded(
         &self,

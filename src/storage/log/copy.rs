@@ -169,6 +169,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         };
         let (from, written_bytes) = (self.bytes_of(&segment), segment.written_bytes.get());
         let until = written_bytes.min(from.saturating_add(bytes_max));
+        let until = self.log.inner.readable_end(&segment, from..until).await;
         let result = match end {
             _ if from < until => self.copy_range(&segment, until, false).await,
             Some(end) if from == segment.size_bytes.get() => {

@@ -36,6 +36,9 @@ const DIRECT_FACTOR: usize = 4;
 /// A first run repeats at most so many times the largest inline batch. Acknowledgements wait behind it.
 const LOGGED_AGAIN_FACTOR: u64 = 4;
 
+/// What the operations for a marker are worth on a volume.
+const MARKER_BYTES: usize = 32 << 10;
+
 #[derive(Debug, Default)]
 pub(super) struct Deferring {
     /// A moving average of the bytes that wait together.
@@ -153,16 +156,44 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         state.commit.deferring.is_rolling &= is_coming || has_rolled_again;
     }
 
-    /// Has the marker created that the log lacks for deferring. The segment has its file by then, and so have all before it.
-    pub(super) fn ask_for_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
+    /// Whether the log would defer if its active segment had a marker.
+    fn lacks_marker(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
+        Self::wants_runs(state, commit_log) && !state.drains && !state.active().backlog.has_marker()
+    }
+
+    /// After an append. On a volume, the logs that begin to defer take turns with those that stage, since a marker takes
+    /// operations and a first run repeats what is pending.
+    pub(super) fn ask_for_marker_in_turn(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
         let mut state = self.state.borrow_mut();
-        if !Self::wants_runs(&state, commit_log) || state.drains {
+        if !Self::lacks_marker(&state, commit_log) || state.commit.deferring.needs_file {
+            return;
+        }
+        if state.commit.deferring.is_rolling || !commit_log.is_limited() || !commit_log.is_paced() {
+            drop(state);
+            self.ask_for_marker(commit_log);
+        } else if !std::mem::replace(&mut state.commit.is_queued, true) {
+            commit_log.queue_for_staging(self.clone());
+        }
+    }
+
+    /// In that turn. Returns what it is charged in bytes, if it asks.
+    pub(super) fn take_marker_turn(self: &Rc<Self>) -> Option<usize> {
+        let commit_log = self.core.commit_log().filter(|it| it.is_limited())?;
+        let state = self.state.borrow();
+        let is_due = Self::lacks_marker(&state, &commit_log) && !state.commit.deferring.is_rolling;
+        let bytes = is_due.then_some(state.pending_bytes + MARKER_BYTES)?;
+        drop(state);
+        self.ask_for_marker(&commit_log);
+        Some(bytes)
+    }
+
+    /// Has the marker created that the log lacks for deferring. The segment has its file by then, and so have all before it.
+    fn ask_for_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
+        let mut state = self.state.borrow_mut();
+        if !Self::lacks_marker(&state, commit_log) {
             return;
         }
         let segment = Rc::clone(state.active());
-        if segment.backlog.has_marker() {
-            return;
-        }
         if !segment.exists.get() {
             // All new logs together share the commits of the file system's journal, which a volume allows few of.
             let is_due = commit_log.is_limited() && state.written.segment_base == segment.base;

@@ -253,7 +253,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     fn needs_staging(&self, state: &LogState<D::File>) -> bool {
         let logged_bytes = state.pending_bytes - state.commit.unlogged_bytes;
         state.commit.route == Route::Inline
-            && (logged_bytes >= state.config.stage_bytes_min
+            && (logged_bytes >= state.stage_bytes_min()
                 || (logged_bytes > 0 && state.written.segment_base != state.active().base))
     }
 
@@ -439,9 +439,12 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
     }
 
     fn stage(self: Rc<Self>) -> usize {
+        self.state.borrow_mut().commit.is_queued = false;
+        if let Some(bytes) = self.take_marker_turn() {
+            return bytes;
+        }
         let bytes = {
-            let state = &mut *self.state.borrow_mut();
-            state.commit.is_queued = false;
+            let state = &*self.state.borrow();
             if !self.needs_staging(state) {
                 return 0;
             }
@@ -504,6 +507,7 @@ impl CommitState {
             deferring: Deferring::default(),
             stages_all: false,
             is_queued: false,
+            has_staged: false,
             has_large_batches: false,
             due_acks: 0,
             stale_acks: 0,

@@ -73,6 +73,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub async fn take_apart(&self) -> io::Result<LogParts> {
         let inner = &self.inner;
         let end = self.log_end_offset();
+        if self.has_markers() {
+            // Runs make the last batches durable without a write and an fsync of their segment.
+            self.wait_durable(end).await.map_err(io::Error::other)?;
+        }
         let draining = Draining::begin(inner);
         self.flush_through(end).await.map_err(io::Error::other)?;
         // What was flushed before may wait for the commit log.

@@ -24,6 +24,7 @@ use crate::tail::{Chunk, TailBatch};
 use ringmain_base::Offset;
 use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_io::disk::{Disk, DiskFile, Extent, OpenMode};
+use ringmain_io::scheduler::IoClass;
 use ringmain_protocol::batch::BatchHeader;
 
 /// Where whole, consecutive batches lie.
@@ -233,7 +234,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let state = &mut *self.inner.state.borrow_mut();
             state.check_readable(offset).ok()?;
             state.drop_evicted();
-            let is_cached = state.tail.front().is_some_and(|it| it.base_offset <= offset);
+            let is_cached = state
+                .tail
+                .front()
+                .is_some_and(|it| it.base_offset <= offset);
             let segment = state.segments.iter().rfind(|it| it.base <= offset);
             Rc::clone(segment.filter(|it| !is_cached && !it.is_missing.get())?)
         };
@@ -363,7 +367,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 }
             }
         };
-        if max_bytes == 0 && !minimum_one_batch {
+        if max_bytes < BATCH_HEADER_BYTES as u64 && !minimum_one_batch {
             return Ok(Break(ReadOutcome::cut_short()));
         }
         let read = |uses_index| self.inner.read_file(&segment, offset, limits, uses_index);
@@ -509,6 +513,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 None => return Ok(Break(ReadOutcome::loading())),
             }
         }
+        // Write-back gives way to a reader that is behind it, also while that looks at headers.
+        let is_behind = may_load && readable.is_none_or(|it| !it.1.has_loaded);
+        let scheduler = self.core.disk.scheduler();
+        let _turn = is_behind.then(|| {
+            scheduler
+                .account(IoClass::CatchUp, &|| true)
+                .bypass(0, false)
+        });
         let mut locator = Locator::new(self, segment, &open);
         let (mut found, mut due) = (locator.find(offset).await?, offset);
         while skips_empty

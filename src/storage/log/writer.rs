@@ -266,7 +266,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             group.end -= group.end % BLOCK;
             // One that is queued may have been woken for something else.
             let has_enough =
-                group.end >= start + state.config.stage_bytes_min as u64 && !state.commit.is_queued;
+                group.end >= start + state.stage_bytes_min() as u64 && !state.commit.is_queued;
             let is_wanted = state.commit.stage_through.is_some() && group.end > start;
             if !has_enough && !is_wanted {
                 state.commit.stage_through = None;
@@ -517,6 +517,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             }
         }
         state.pending_bytes -= written_bytes;
+        state.commit.has_staged = true;
         self.stir(&mut state);
         self.core.note_unwritten(0, written_bytes);
         segment.written_bytes.set(state.written.position);
@@ -639,6 +640,14 @@ impl<F: DiskFile> LogState<F> {
     /// Whether what is written next is in the commit log already.
     pub(super) fn is_staging(&self, has_commit_log: bool) -> bool {
         has_commit_log && self.is_strict() && !self.drains && self.commit.route == Route::Inline
+    }
+
+    /// What is enough for a write of logged batches. Each log's first is smaller by a part of its own. Otherwise evenly loaded
+    /// logs would write nothing at first, and then all together, beside the first release of commit files.
+    pub(super) fn stage_bytes_min(&self) -> usize {
+        let bytes = self.config.stage_bytes_min;
+        let sixteenths = (self.config.jitter % 16) as usize * usize::from(!self.commit.has_staged);
+        bytes - bytes / 16 * sixteenths
     }
 
     fn is_flush_due(&self) -> bool {

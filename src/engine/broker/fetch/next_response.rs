@@ -32,7 +32,10 @@ impl Fetch {
             })
         });
         let count = served.iter().filter(|it| **it).count() + 1;
-        let located = self.broker.shard.fan_out(Locate, starts.take(count).collect());
+        let located = self
+            .broker
+            .shard
+            .fan_out(Locate, starts.take(count).collect());
         let located = Box::pin(async { located.await.await }).await;
         let mut extents: Vec<_> = located.into_iter().flatten().collect();
         extents.retain_mut(|extent| {

@@ -123,7 +123,13 @@ impl<F: DiskFile> Prefetch<F> {
             let (mut position, end) = (*position, position + len);
             while position < end {
                 let has = |it: &(u64, FileRead<F>)| it.1.contains(file, position);
-                if let Some(known) = self.untaken.reads.borrow_mut().iter_mut().find(|it| has(it)) {
+                if let Some(known) = self
+                    .untaken
+                    .reads
+                    .borrow_mut()
+                    .iter_mut()
+                    .find(|it| has(it))
+                {
                     (known.0, position) = (self.response.get(), known.1.end());
                     continue;
                 }

@@ -37,7 +37,11 @@ pub(super) struct ReadAhead<'a, F: DiskFile> {
 }
 
 impl<'a, F: DiskFile> ReadAhead<'a, F> {
-    pub fn new(pieces: &'a [Extent<F::Shared>], charge: &'a ReplyCharge, prefetch: Option<&'a Prefetch<F>>) -> Self {
+    pub fn new(
+        pieces: &'a [Extent<F::Shared>],
+        charge: &'a ReplyCharge,
+        prefetch: Option<&'a Prefetch<F>>,
+    ) -> Self {
         charge.mark_bounded(Bounded::ReadAhead);
         let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
         let unstarted_bytes = in_files.map(Extent::len).sum();

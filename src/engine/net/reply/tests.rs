@@ -199,6 +199,42 @@ fn a_client_that_does_not_read_holds_one_window_and_no_place_in_the_ring() {
 }
 
 #[test]
+fn the_next_response_takes_what_was_read_ahead_for_its_own_file_only() {
+    on_an_executor(|dir| async move {
+        let (a, b) = (open(&dir, "a").await, open(&dir, "b").await);
+        let _taken: Vec<_> = std::iter::from_fn(Pipe::take).collect();
+        let (transport, client) = connect().await;
+        let (core, received) = (Rc::new(CoreUnsent::default()), receive(client));
+        let connection = ConnectionUnsent::new(Rc::clone(&core));
+        let charge = connection.charge();
+        let prefetch = Prefetch::<RealFile>::new(&charge);
+        let mut expected = Vec::new();
+        // What is sent, what is named as next, and how much was read ahead.
+        for (sent, next, prefetched) in [
+            ((&a, 0, 9), vec![range(&a, 1_001, 1500 * KIB)], 0),
+            ((&b, 1_001, 9), vec![], 0),
+            (
+                (&a, 2_000, 2000 * KIB),
+                vec![range(&a, FILE_BYTES - 5, KIB)],
+                1500 * KIB - 999,
+            ),
+            ((&a, FILE_BYTES - 5, 5), vec![range(&b, 0, 900 * KIB)], 5),
+        ] {
+            let pieces = vec![memory(7), range(sent.0, sent.1, sent.2)];
+            expected.extend(bytes_of(&pieces));
+            let sending =
+                send_to_client(&transport, Reply { pieces, next }, &charge, Some(&prefetch));
+            assert_eq!(sending.await.unwrap().prefetched, prefetched);
+            assert_eq!(connection.held_bytes(), 0);
+        }
+        assert_eq!(core.held_bytes() as u64, 900 * KIB);
+        wait_until("unused reads are dropped", || core.held_bytes() == 0).await;
+        transport.shutdown();
+        assert!(received.await == expected, "the contents differ");
+    });
+}
+
+#[test]
 fn a_range_beyond_the_end_of_its_file_is_an_error() {
     on_an_executor(|dir| async move {
         let pieces = vec![range(&open(&dir, "runs").await, FILE_BYTES - 10, 11)];

@@ -177,7 +177,7 @@ impl Session<'_> {
                 )
                 .await?;
                 let metrics = self.shard.metrics();
-                metrics.count_fetched_from_files(sent.spliced, sent.read);
+                metrics.count_fetched_from_files(sent.spliced, sent.read, 0);
                 metrics.count_fetched_from_memory(bytes - sent.spliced - sent.read);
             }
             executor::yield_if_needed().await;

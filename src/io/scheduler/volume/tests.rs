@@ -227,6 +227,42 @@ fn many_small_groups_are_named_as_a_lack_of_operations_and_become_fewer() {
     assert_eq!(usage.bottleneck, Some(Resource::Operations));
 }
 
+/// Feeds samples in which appends stall half of the time, with the disk's rates and those of its groups and their entries.
+fn after_stalls(samples: impl IntoIterator<Item = (Pair<u64>, u64, u64)>) -> Volume {
+    let (mut volume, mut now, mut written) = (Volume::default(), Duration::ZERO, [0, 0]);
+    for (rates, groups, entry_bytes) in samples {
+        let group = (Append::Group, (entry_bytes / groups) as usize);
+        for _ in 0..groups / 2 {
+            volume.note_append(now, group, STEP, STEP);
+        }
+        now += SAMPLE;
+        volume.note_append(now, group, SAMPLE / 2, SAMPLE / 2);
+        written = [BYTES, OPERATIONS].map(|at| written[at] + rates[at] / 2);
+        volume.end_sample(now, written);
+    }
+    volume
+}
+
+#[test]
+fn a_lack_of_operations_has_appends_written_once_unless_their_groups_cause_it() {
+    for (groups, is_once) in [(700, true), (2_600, false)] {
+        let volume = after_stalls([([90_000_000, 3_000], groups, 45_000_000); 4]);
+        assert_eq!(volume.usage().bottleneck, Some(Resource::Operations));
+        assert_eq!(volume.advice().writes_once, is_once, "{groups}");
+    }
+}
+
+#[test]
+fn a_sample_that_makes_up_for_the_one_before_does_not_hide_the_limit() {
+    let samples = [32, 49, 40, 40].map(|it| ([it * 1_000_000, 1_000], 90, 15_000_000));
+    let limits = after_stalls(samples).usage().limits;
+    assert!(
+        (38e6..48e6).contains(&(limits[BYTES].unwrap() as f64)),
+        "{limits:?}"
+    );
+    assert_eq!(limits[OPERATIONS], None);
+}
+
 #[test]
 fn a_fast_disk_makes_no_group_wait_and_soon_none_after_a_pause() {
     let mut scene = Scene::new(NVME, 8, 200e6);

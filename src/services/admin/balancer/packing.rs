@@ -22,6 +22,11 @@ use ringmain_observability::cpu_use::CpuUse;
 
 const RETRY_ROUNDS_MAX: u32 = 32;
 
+/// A move takes a write and an fsync. Unless a node has to spread and its disks have no limit, it moves one set in each
+/// [`PROBE_INTERVAL`]: this part of what is due, or on a volume only the fewest.
+const PACED_PART: usize = 16;
+const PACED_MOVES_MIN: usize = 4;
+
 #[derive(Default)]
 pub(super) struct Packer {
     policy: Packing,
@@ -47,6 +52,9 @@ pub(super) struct Packer {
     written: BTreeSet<ShardId>,
     probe_at: Duration,
     round_at: Duration,
+    move_at: Duration,
+    /// The last change was for a lack of capacity.
+    is_spreading: bool,
 }
 
 /// A partition that packing has moved.
@@ -75,10 +83,25 @@ impl Packer {
         self.hosting.guest_counts.contains_key(&shard)
     }
 
+    /// How many partitions move together, and the pause after them.
+    fn pace(&self) -> (usize, Duration) {
+        match self.last_round.iter().any(Reading::has_limited_disk) {
+            true => (PACED_MOVES_MIN, PROBE_INTERVAL),
+            false if self.is_spreading => (MOVES_AT_A_TIME, Duration::ZERO),
+            false => {
+                let count = self.due.len() / PACED_PART;
+                (
+                    count.clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME),
+                    PROBE_INTERVAL,
+                )
+            }
+        }
+    }
+
     /// When [`Balancer::pack`] is due.
     pub fn next_at(&self) -> Option<Instant> {
         let at = if !self.due.is_empty() {
-            Duration::ZERO
+            self.move_at
         } else if !self.hosting.guest_counts.is_empty() {
             self.probe_at.min(self.round_at)
         } else if self.policy.is_enabled() {
@@ -154,7 +177,7 @@ impl Balancer {
             packer.round_at = now + ROUND_INTERVAL;
             self.measure_round(packer).await;
         }
-        if is_round || !packer.due.is_empty() {
+        if (is_round || !packer.due.is_empty()) && now >= packer.move_at {
             self.move_due(memory).await;
         }
     }
@@ -241,6 +264,8 @@ impl Balancer {
     }
 
     fn follow_change(&self, change: Change, packer: &mut Packer) {
+        packer.is_spreading = !matches!(change, Change::Packed(_));
+        packer.move_at = Duration::ZERO;
         let reason = match change {
             Change::Packed(peak) => {
                 format!("the load was at most {:.0} % of a core", 100.0 * peak.cpu)
@@ -292,7 +317,8 @@ impl Balancer {
     async fn move_due(&self, memory: &mut Memory) {
         let (image, packer) = (self.state.image(), &mut memory.packer);
         let (mut moves, mut planned) = (Vec::new(), BTreeMap::new());
-        while moves.len() < MOVES_AT_A_TIME
+        let (count_max, pause) = packer.pace();
+        while moves.len() < count_max
             && let Some(key) = packer.due.pop()
         {
             let Some(topic) = image.topic_by_id(key.topic_id) else {
@@ -323,6 +349,7 @@ impl Balancer {
         }
         let stayed = self.carry_out(&moves, memory).await;
         let packer = &mut memory.packer;
+        packer.move_at = monotonic_now() + pause;
         for (key, packed) in planned {
             if stayed.contains(&key) {
                 packer

@@ -43,6 +43,10 @@ impl<D: Disk> BacklogFiles<D> {
         }
     }
 
+    pub fn has_file(&self) -> bool {
+        self.current.is_some()
+    }
+
     /// The file and the log id for a group with so many runs.
     pub fn target(&mut self, runs: usize) -> Option<(Rc<D::File>, u64)> {
         self.runs += runs;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::{CommitLog, CommitMember};
 use ringmain_io::disk::Disk;
 
-/// The credit for ten committed bytes. The surplus shortens the queue.
+/// The credit for ten committed bytes. The surplus shortens the queue. A release that waits gets one more.
 const CREDIT_PER_TEN_BYTES: i64 = 11;
 
 /// Writes that skip the queue are paid for afterwards, up to this.
@@ -33,6 +33,10 @@ pub(super) struct Pace {
 impl Pace {
     pub fn has_debt(&self) -> bool {
         self.credit_bytes < 0
+    }
+
+    pub fn has_queue(&self) -> bool {
+        !self.queue.is_empty()
     }
 
     pub fn clear(&mut self) {
@@ -68,11 +72,12 @@ impl<D: Disk> CommitLog<D> {
     /// A group of either lane is written.
     pub(super) fn pace_after_group(&self, bytes: usize, has_small_commits: bool) {
         let is_on = has_small_commits || self.is_limited();
-        {
+        let tenths = {
             let pace = &mut self.state.borrow_mut().pace;
             (pace.is_on, pace.has_groups_since_tick) = (is_on, true);
-        }
-        self.earn(bytes as i64 * CREDIT_PER_TEN_BYTES / 10);
+            CREDIT_PER_TEN_BYTES + i64::from(pace.is_release_due)
+        };
+        self.earn(bytes as i64 * tenths / 10);
     }
 
     /// Due once a second.

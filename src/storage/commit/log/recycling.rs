@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::yield_now;
 
@@ -17,15 +18,53 @@ const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
 /// Members that are emptied at the same time.
 const RELEASED_AT_A_TIME: usize = 4;
 
-/// A release that is spread out ends when so many more files are full, of the two that are left.
+/// A release that is spread out ends when so many more files are full, of the two that are left. The rest is the time for
+/// a checkpoint, which is less of a file if that takes so many ticks to fill.
 const SPREAD_FILES: f64 = 1.5;
+const SLOWLY_SPREAD_FILES: f64 = 1.75;
+const SLOW_FILE_TICKS: u32 = 4;
 
 /// It waits for credit only until it is so far behind.
 const BEHIND_FILES_MAX: f64 = 0.15;
 
+/// Commits that are further ahead of it are slowed down, if it needs this much more time.
+const AHEAD_FILES_MAX: f64 = 0.2;
+const AWAITED_TIME_MIN: Duration = Duration::from_millis(300);
+const GROUP_DELAY_MAX: Duration = Duration::from_millis(200);
+
 /// It has so many steps, unless it falls behind. The members of one share a commit of the file system's journal.
-const SPREAD_STEPS: usize = 200;
+const SPREAD_STEPS: usize = 400;
 const SPREAD_AT_A_TIME_MAX: usize = 32;
+
+/// The release that is in progress, or the last one.
+#[derive(Debug, Default)]
+pub(super) struct Release {
+    /// `None` once all members are emptied.
+    began: Option<Instant>,
+    /// Of its members, those that are emptied.
+    part: f64,
+    /// They are emptied in step with the commits, instead of at once.
+    is_spread: bool,
+    is_slow: bool,
+}
+
+impl Release {
+    /// A file is full after so many ticks.
+    pub fn note_full_file(&mut self, ticks: u32, is_limited: bool) {
+        // At a higher rate, a checkpoint needs the time that spreading would take.
+        self.is_spread = ticks > 1 || is_limited;
+        if self.began.is_none() || ticks < SLOW_FILE_TICKS - 1 {
+            self.is_slow = ticks >= SLOW_FILE_TICKS;
+        }
+    }
+
+    fn spread_files(&self) -> f64 {
+        match self.is_slow {
+            true => SLOWLY_SPREAD_FILES,
+            false => SPREAD_FILES,
+        }
+    }
+}
 
 /// What tells the cost of recycling.
 #[derive(Debug, Clone, Copy)]
@@ -94,17 +133,21 @@ impl<D: Disk> CommitLog<D> {
     pub(crate) fn is_recycling_urgent(&self) -> bool {
         let state = self.state.borrow();
         let span = match self.is_release_spread() {
-            true => SPREAD_FILES,
+            true => state.release.spread_files(),
             false => 0.75,
         };
-        let is_behind = self.files_since_release() > 0.25 + span * state.released_part;
+        let is_behind = self.files_since_release() > 0.25 + span * state.release.part;
         is_behind || state.is_stopping || self.is_overloaded()
     }
 
     /// Whether members are emptied in step with the commits.
     pub(crate) fn is_release_spread(&self) -> bool {
         let state = self.state.borrow();
-        state.is_release_spread && state.pace.is_on && !state.is_stopping && !state.has_failed
+        state.release.is_spread && state.pace.is_on && !state.is_stopping && !state.has_failed
+    }
+
+    fn spread_files(&self) -> f64 {
+        self.state.borrow().release.spread_files()
     }
 
     /// How far the commits have come since the full files became due.
@@ -116,6 +159,35 @@ impl<D: Disk> CommitLog<D> {
         (state.files.len() - 1) as f64 + part.min(1.0) - RELEASED_FILES_MIN as f64
     }
 
+    /// Whether members queue for their markers. They go first, since a member that defers has nothing left to release.
+    fn is_changing_route(&self) -> bool {
+        let state = self.state.borrow();
+        state.advice.writes_once && state.backlog.has_file() && state.pace.has_queue()
+    }
+
+    /// How long the next group of the commit lane waits, so that the free files last until a slow release ends. Appends
+    /// would otherwise fill them, and then stall for all the rest of it.
+    pub(super) fn release_delay(&self) -> Duration {
+        let state = self.state.borrow();
+        let Some(began) = state.release.began.filter(|_| !self.is_changing_route()) else {
+            return Duration::ZERO;
+        };
+        let (files, part) = (self.files_since_release(), state.release.part);
+        let needed = (began.elapsed()).mul_f64((1.0 - part) / part.max(0.01));
+        if files < AHEAD_FILES_MAX + state.release.spread_files() * part
+            || needed < AWAITED_TIME_MIN
+        {
+            return Duration::ZERO;
+        }
+        let free_files = (files::FILE_COUNT - RELEASED_FILES_MIN) as f64 - files;
+        let bytes = state
+            .lane(Lane::Commit)
+            .arrived_bytes
+            .min(self.group_bytes_max) as f64;
+        let share = bytes / (free_files * self.file_bytes as f64).max(bytes + 1.0);
+        needed.mul_f64(share).min(GROUP_DELAY_MAX)
+    }
+
     /// Resolves when the members from this part on are due, or at the next tick.
     async fn wait_for_commits(&self, part: f64) {
         let ticks = self.state.borrow().ticks_in_file;
@@ -123,7 +195,10 @@ impl<D: Disk> CommitLog<D> {
             && !self.is_short_of_room()
             && self.state.borrow().ticks_in_file <= ticks
         {
-            let behind_files = self.files_since_release() - SPREAD_FILES * part;
+            let behind_files = match self.is_changing_route() {
+                true => f64::NEG_INFINITY,
+                false => self.files_since_release() - self.spread_files() * part,
+            };
             let has_debt = self.state.borrow().pace.has_debt();
             if behind_files >= if has_debt { BEHIND_FILES_MAX } else { 0.0 } {
                 break;
@@ -151,14 +226,16 @@ impl<D: Disk> CommitLog<D> {
         while let Some(full) = self.full_files() {
             let mut failure = None;
             let (count, mut rest) = (full.members.len(), &full.members[..]);
+            self.state.borrow_mut().release.began = Some(Instant::now());
             while !rest.is_empty() {
                 let part = 1.0 - rest.len() as f64 / count as f64;
-                self.state.borrow_mut().released_part = part;
+                self.state.borrow_mut().release.part = part;
                 self.wait_for_commits(part).await;
                 let step = match self.is_release_spread() {
                     true => {
-                        let behind =
-                            (self.files_since_release() - BEHIND_FILES_MAX) / SPREAD_FILES - part;
+                        let behind = (self.files_since_release() - BEHIND_FILES_MAX)
+                            / self.spread_files()
+                            - part;
                         let due = (behind * count as f64) as usize;
                         (due.max(count.div_ceil(SPREAD_STEPS))).min(SPREAD_AT_A_TIME_MAX)
                     }
@@ -171,6 +248,7 @@ impl<D: Disk> CommitLog<D> {
                 }
                 yield_now().await;
             }
+            self.state.borrow_mut().release.began = None;
             let is_stopping = self.state.borrow().is_stopping;
             let result = match failure {
                 None if is_stopping => return Ok(()),

@@ -221,8 +221,14 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Near a volume's limit, a small group waits for the interval that all cores share.
+    /// Near a volume's limit, a small group waits for the interval that all cores share. Any may wait for a release.
     async fn wait_for_turn(&self, lane: Lane) {
+        if lane == Lane::Commit
+            && let delay = self.release_delay()
+            && !delay.is_zero()
+        {
+            self.disk.scheduler().pause(delay).await;
+        }
         let last_turn = {
             let state = self.state.borrow();
             let own = state.lane(lane);
@@ -417,9 +423,8 @@ impl<D: Disk> CommitLog<D> {
                         members: Vec::new(),
                     });
                     state.lane_mut(Lane::Commit).position = BLOCK;
-                    // At a higher rate, a checkpoint needs the time that spreading would take.
-                    let is_slow = std::mem::take(&mut state.ticks_in_file) > 1;
-                    state.is_release_spread = is_slow || state.advice.is_limited;
+                    let (ticks, advice) = (std::mem::take(&mut state.ticks_in_file), state.advice);
+                    state.release.note_full_file(ticks, advice.is_limited);
                     drop(state);
                     self.start_releasing();
                     return true;

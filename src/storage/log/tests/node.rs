@@ -213,14 +213,14 @@ impl Node {
         Self::start_cores(disk, spawn, cores, partitions, flaw, announce, is_tolerated).await
     }
 
-    /// With one core.
     pub async fn start_sized(
         disk: &SimDisk,
         spawn: &Spawn,
+        core_count: usize,
         partitions: usize,
         sizes: Sizes,
     ) -> Self {
-        let (cores, partitions) = ((1, sizes), &Vec::from_iter(0..partitions));
+        let (cores, partitions) = ((core_count, sizes), &Vec::from_iter(0..partitions));
         let started = Self::start_cores(
             disk,
             spawn,

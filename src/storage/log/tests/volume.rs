@@ -30,6 +30,16 @@ fn live<T>(
     commit_log_bytes: u64,
     life: impl AsyncFnOnce(&Node) -> T,
 ) -> T {
+    live_on(1, disk, partitions, commit_log_bytes, life)
+}
+
+fn live_on<T>(
+    cores: usize,
+    disk: &SimDisk,
+    partitions: usize,
+    commit_log_bytes: u64,
+    life: impl AsyncFnOnce(&Node) -> T,
+) -> T {
     let sizes = Sizes {
         commit_log_bytes,
         backlog: BacklogSetup::new(u64::MAX, commit_log_bytes, 1, |_| Ok(())),
@@ -39,7 +49,7 @@ fn live<T>(
     let executor = SimExecutor::new(1);
     let spawn = executor.spawn();
     let lived = executor.run(async {
-        let node = Node::start_sized(disk, &spawn, partitions, sizes).await;
+        let node = Node::start_sized(disk, &spawn, cores, partitions, sizes).await;
         for held in &node.partitions {
             held.log().set_config(LogConfig {
                 jitter: held.partition as u64 * 37,
@@ -216,6 +226,53 @@ fn readers_in_any_order_have_each_file_read_once() {
             );
         });
     }
+}
+
+#[test]
+#[ignore = "gate"]
+fn cores_that_have_partitions_in_one_file_read_it_once_together() {
+    const CORES: usize = 4;
+    let disk = volume();
+    live_on(CORES, &disk, 24, 16 << 20, async |node| {
+        node.move_partitions(&Vec::from_iter(&node.partitions), 0)
+            .await;
+        defer(node, 20).await;
+        for core in 1..CORES {
+            let own = Vec::from_iter(node.partitions.iter().skip(core).step_by(CORES));
+            node.move_partitions(&own, core).await;
+        }
+        assert!(usage(node).spans > 24, "{:?}", usage(node));
+        node.force_overload(false);
+        let (reads, bytes) = reads_of(&disk, pass_seconds(node, 12)).await;
+        assert_eq!(usage(node), BacklogUsage::default());
+        let stored = stored_bytes(node);
+        assert!(
+            bytes < stored * 15 / 10 && reads < stored / OPERATION_BYTES,
+            "{reads} {bytes} of {stored}"
+        );
+        for partition in 0..24 {
+            read_all(node, partition, 1 << 20).await;
+        }
+    });
+}
+
+#[test]
+fn on_a_volume_logs_begin_to_defer_in_step_with_the_commits() {
+    live(&volume(), 100, 16 << 20, async |node| {
+        produce(node, 0, 40).await;
+        node.force_overload(true);
+        let marked = || {
+            node.partitions
+                .iter()
+                .filter(|it| it.log().has_markers())
+                .count()
+        };
+        // Each log has had two batches since, and has 20 KB pending.
+        produce(node, 0, 8).await;
+        assert!((1..20).contains(&marked()), "{}", marked());
+        produce(node, 0, 140).await;
+        assert_eq!(marked(), 100);
+    });
 }
 
 #[test]

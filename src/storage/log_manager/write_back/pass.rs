@@ -19,6 +19,7 @@ use futures_util::stream;
 
 use crate::backlog::BacklogFile;
 use crate::backlog::blocks::{Block, Place, dense_blocks};
+use crate::backlog::sharing::Participant;
 use crate::error::is_full;
 use crate::log::{Copying, SegmentCopy};
 use crate::log_manager::{LogManager, ManagedLog};
@@ -44,12 +45,18 @@ struct Plan<D: Disk, L: ManagedLog<D>> {
     file: Arc<BacklogFile>,
     handle: Option<Rc<D::File>>,
     copies: Vec<SegmentCopy<D, L::Derived>>,
+    /// If the core has spans in the file.
+    participant: Option<Participant>,
+    /// How many times the core's spans the file has.
+    core_count: usize,
 }
 
 struct Window<D: Disk, L: ManagedLog<D>> {
     plan: Rc<Plan<D, L>>,
     /// In the file.
     positions: Range<u64>,
+    /// Where the window before it begins.
+    former_start: Option<u64>,
     /// Ranges of segments, by their index in the plan.
     parts: Vec<(usize, Range<u32>)>,
     places: Vec<Place>,
@@ -144,12 +151,32 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
             let is_urgent = || manager.storage.is_short_of_space() || backlog.is_stopping.get();
             let scheduler = manager.storage.disk.scheduler();
             let account = scheduler.account(IoClass::WriteBack, &is_urgent);
-            let indexes = dense_blocks(std::mem::take(&mut window.places).into_iter());
-            let is_in_the_way = backlog.has_demand() && !backlog.is_wanted(&plan.file);
+            let is_wanted = backlog.is_wanted(&plan.file);
+            let indexes = dense_blocks(
+                &std::mem::take(&mut window.places),
+                plan.core_count,
+                is_wanted,
+            );
+            let is_in_the_way = backlog.has_demand() && !is_wanted;
             if !indexes.is_empty() && plan.file.number > manager.forced_through() && !is_in_the_way
             {
                 // Readers that are behind catch up meanwhile. They then share these blocks, and read nothing themselves.
                 scheduler.yield_to_fetches().await;
+            }
+            if let Some(participant) = plan.participant.as_ref().filter(|_| !indexes.is_empty()) {
+                match window.former_start {
+                    Some(start) => {
+                        participant
+                            .wait_until_loaded(start, &scheduler, is_urgent)
+                            .await
+                    }
+                    None if participant.lacks_others() => {
+                        let node = backlog.node().filter(|_| is_wanted && participant.is_first);
+                        node.inspect(|it| it.invite(&plan.file));
+                        participant.wait_for_others(&scheduler, is_urgent).await;
+                    }
+                    None => {}
+                }
             }
             let loads =
                 stream::iter(indexes).map(|it| plan.file.load_block(&**handle, it, &account));
@@ -157,12 +184,21 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
             let blocks: Vec<_> = loads.buffer_unordered(AT_A_TIME).collect().await;
             window.blocks = blocks.into_iter().flatten().collect();
         }
+        let until = if window.is_last {
+            u64::MAX
+        } else {
+            window.positions.end
+        };
+        plan.participant
+            .as_ref()
+            .inspect(|it| it.note_loaded(until));
         backlog.note_loaded(&plan.file, window.positions.clone());
         Some(window)
     }
 
     fn next_file(&mut self) -> Option<Arc<BacklogFile>> {
         let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
+        backlog.follow_invitations();
         // On a full disk, each file has to make room for the next.
         let is_short = manager.storage.is_short_of_space();
         if is_short {
@@ -233,12 +269,20 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         let positions = || runs.iter().map(|it| it.2.0);
         let start = positions().min().unwrap_or(0);
         let len = positions().max().unwrap_or(0) + 1 - start;
-        let bytes_max = (copies.len() as u64 * WINDOW_BYTES_PER_SEGMENT)
+        // The segments of other cores count too, since their runs lie between these.
+        let bytes_max = (file.span_count() as u64 * WINDOW_BYTES_PER_SEGMENT)
             .max(WINDOW_BYTES_MIN)
             .min(backlog.file_bytes() / WINDOW_PART_MAX);
         let count = len.div_ceil(bytes_max.max(1));
         let bytes = len.div_ceil(count);
+        let span_count: usize = copies.iter().map(|it| it.spans.len()).sum();
         let plan = Rc::new(Plan {
+            core_count: file
+                .span_count()
+                .checked_div(span_count)
+                .unwrap_or(1)
+                .max(1),
+            participant: (span_count > 0).then(|| Participant::join(&file, span_count)),
             file,
             handle,
             copies,
@@ -246,6 +290,7 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         self.unread.extend((0..count).map(|nth| Window {
             plan: Rc::clone(&plan),
             positions: start + nth * bytes..start + (nth + 1) * bytes,
+            former_start: nth.checked_sub(1).map(|it| start + it * bytes),
             parts: Vec::new(),
             places: Vec::new(),
             blocks: Vec::new(),
