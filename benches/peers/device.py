@@ -29,14 +29,17 @@ class Counters(NamedTuple):
     at: float
     bytes_read: int
     bytes_written: int
-    # Reads and writes before the kernel merges them, which is how its limits count.
+    # Reads and writes as the device gets them, which is how a cloud volume counts.
     operations: int
+    # The same before the kernel merges them, which is how its own limits count.
+    unmerged_operations: int
 
-    def rates_since(self, before: "Counters") -> tuple[float, float]:
-        """Bytes and operations a second, in both directions."""
+    def rates_since(self, before: "Counters") -> tuple[float, ...]:
+        """Bytes and both counts of operations a second, in both directions."""
         moved = self.bytes_read + self.bytes_written - before.bytes_read - before.bytes_written
-        seconds = self.at - before.at
-        return moved / seconds, (self.operations - before.operations) / seconds
+        operations = self.operations - before.operations
+        unmerged = self.unmerged_operations - before.unmerged_operations
+        return tuple(it / (self.at - before.at) for it in (moved, operations, unmerged))
 
 
 def counters(directory: Path) -> Counters | None:
@@ -46,7 +49,8 @@ def counters(directory: Path) -> Counters | None:
         fields = line.split()
         if os.makedev(int(fields[0]), int(fields[1])) == device:
             read, written = (int(fields[at]) * SECTOR_BYTES for at in (5, 9))
-            return Counters(time.monotonic(), read, written, sum(int(fields[at]) for at in (3, 4, 7, 8)))
+            operations, merged = (int(fields[at]) + int(fields[at + 4]) for at in (3, 4))
+            return Counters(time.monotonic(), read, written, operations, operations + merged)
     return None
 
 

@@ -21,7 +21,7 @@ from tables import CPU, RATE
 from testbed import DELETE_SECONDS_MAX
 from volume import Volume
 from volume_rows import JAVA, LOADS, OPERATIONS_PER_SECOND, PART, Row, chosen
-from volume_tables import PEAK_BYTES, PEAK_OPERATIONS, READ, WRITTEN
+from volume_tables import PEAK_BYTES, PEAK_OPERATIONS, PEAK_UNMERGED, READ, WRITTEN
 
 RELAXED = {"log.flush.interval.messages": 2**63 - 1}
 # Of the measured time. Ringmain learns the volume's limits in it, and Kafka reaches its limit of dirty pages.
@@ -108,7 +108,9 @@ class VolumeRuns:
             yield system, disk
 
     def measure(self, row: Row, system: System, disk: Volume) -> None:
-        lead_in = LEAD_IN_SHARE * self.seconds * (2 if partitions(row) >= MANY_PARTITIONS else 1)
+        # Creating many files, filling several tail caches and packing cores all take longer.
+        is_large = partitions(row) >= MANY_PARTITIONS or row.shards > 1
+        lead_in = LEAD_IN_SHARE * self.seconds * (2 if is_large else 1)
         if row.is_read_back:
             run = self.read_back(row, system, disk, lead_in)
         else:
@@ -184,5 +186,5 @@ def disk_use(samples: list[device.Counters], megabytes_per_second: float) -> Run
     means = last.rates_since(first)
     peaks = map(max, zip(*map(device.Counters.rates_since, samples[1:], samples), strict=True))
     run = {WRITTEN: written / (megabytes_per_second * 1e6), "disk_operations_per_second": means[1]}
-    keys = (PEAK_BYTES, PEAK_OPERATIONS)
+    keys = (PEAK_BYTES, PEAK_OPERATIONS, PEAK_UNMERGED)
     return run | {key: peak / mean for key, peak, mean in zip(keys, peaks, means, strict=True) if mean}

@@ -11,6 +11,7 @@ from volume_rows import FIXED_RATE_MEGABYTES, FULL_SPEED_MEGABYTES, OPERATIONS_P
 
 WRITTEN, READ = "bytes_written_per_byte", "bytes_read_per_byte"
 PEAK_BYTES, PEAK_OPERATIONS = "peak_bytes_over_mean", "peak_operations_over_mean"
+PEAK_UNMERGED = "peak_unmerged_operations_over_mean"
 OTHERS = ("baseline", "epoll")
 HEAD = ["Load", "Figure", "Ringmain", "Kafka, no fsync", "Ratio", *(NAMES[it] for it in OTHERS)]
 
@@ -67,6 +68,7 @@ def quantities(row: Row) -> tuple[Quantity, ...]:
             TAIL,
             Quantity("Largest 100 ms over the mean: bytes", PEAK_BYTES),
             Quantity("The same for operations", PEAK_OPERATIONS),
+            Quantity("The same before merging", PEAK_UNMERGED),
         )
     cost = ("Bytes read per byte", READ) if row.is_read_back else ("Bytes written per byte", WRITTEN)
     return Quantity("Part of the volume's rate", RATE, row.volume_megabytes), Quantity(*cost)

@@ -82,13 +82,11 @@ impl<D: Disk> CoreBacklog<D> {
             return Ok(readable);
         };
         let reading = self.keep_files_of(segment.spans_in(&range));
-        let is_limited = self.disk.scheduler().advice().is_limited;
         for span in &reading.spans {
             let (file, mut at) = (&span.file, range.start.max(span.start.into()));
             let part = at as u32..range.end.min(span.end.into()) as u32;
             let (_, places) = self.locate(id, file, part).await?;
-            // After a restart, a volume has not shown its limit yet.
-            let operation_bytes = match is_limited || file.is_from_earlier_run {
+            let operation_bytes = match self.may_be_on_volume(file) {
                 true => VOLUME_OPERATION_BYTES,
                 false => DISK_OPERATION_BYTES,
             };
@@ -135,6 +133,11 @@ impl<D: Disk> CoreBacklog<D> {
             }
         }
         Ok(readable)
+    }
+
+    /// After a restart, a volume has not shown its limit yet.
+    pub(crate) fn may_be_on_volume(&self, file: &BacklogFile) -> bool {
+        file.is_from_earlier_run || self.disk.scheduler().advice().is_limited
     }
 
     /// A fetch has got so much from the blocks in memory.

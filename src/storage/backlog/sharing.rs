@@ -37,7 +37,7 @@ pub(crate) struct Participant {
 }
 
 impl Participant {
-    /// With the number of spans that the core has in the file.
+    /// With the number of spans that the core has in the file, at least one.
     pub fn join(file: &Arc<BacklogFile>, span_count: usize) -> Self {
         let own = Arc::new(Progress {
             span_count,
@@ -58,10 +58,23 @@ impl Participant {
         all.iter().filter_map(Weak::upgrade).collect()
     }
 
+    fn joined_spans(&self) -> usize {
+        self.all().iter().map(|it| it.span_count).sum()
+    }
+
     /// Whether the file has spans that no participant has.
     pub fn lacks_others(&self) -> bool {
-        let joined: usize = self.all().iter().map(|it| it.span_count).sum();
-        joined < self.file.span_count()
+        self.joined_spans() < self.file.span_count()
+    }
+
+    /// How many times this core's spans all participants have.
+    pub fn core_count(&self) -> usize {
+        self.joined_spans() / self.own.span_count
+    }
+
+    /// The same if all had joined.
+    pub fn core_count_max(&self) -> usize {
+        self.file.span_count().div_ceil(self.own.span_count)
     }
 
     /// Due before the first window is loaded.

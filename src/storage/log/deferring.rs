@@ -172,13 +172,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             drop(state);
             self.ask_for_marker(commit_log);
         } else if !std::mem::replace(&mut state.commit.is_queued, true) {
-            commit_log.queue_for_staging(self.clone());
+            commit_log.queue_for_marker(self.clone());
         }
     }
 
     /// In that turn. Returns what it is charged in bytes, if it asks.
     pub(super) fn take_marker_turn(self: &Rc<Self>) -> Option<usize> {
-        let commit_log = self.core.commit_log().filter(|it| it.is_limited())?;
+        // The log may have been drained since it was queued.
+        let commit_log =
+            (self.core.commit_log()).filter(|it| it.is_limited() && !self.is_awaited())?;
         let state = self.state.borrow();
         let is_due = Self::lacks_marker(&state, &commit_log) && !state.commit.deferring.is_rolling;
         let bytes = is_due.then_some(state.pending_bytes + MARKER_BYTES)?;

@@ -359,6 +359,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             self.clone().no_room();
             return;
         }
+        commit_log.note_logging_again();
         let waits = std::mem::replace(&mut self.state.borrow_mut().commit.is_waiting, true);
         if !waits {
             commit_log.submit(self.clone());

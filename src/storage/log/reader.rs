@@ -244,7 +244,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let position = segment.known_position(offset)?;
         let range = position..(position + max_bytes).min(segment.written_bytes.get());
         let first_run = segment.backlog.spans_in(&range).first().map(|it| it.start);
-        let end = first_run.map_or(range.end, u64::from);
+        let damage = segment.damage_from(offset).map(|it| it.bytes.start);
+        let end = (first_run.map_or(range.end, u64::from)).min(damage.unwrap_or(u64::MAX));
         let len = end.checked_sub(position).filter(|it| *it > 0)?;
         let open = self.inner.open_for_reading(&segment).await.ok()?;
         let file = open.file().share().ok()?;

@@ -8,6 +8,9 @@ use ringmain_base::Offset;
 use ringmain_base::limits::SPLICED_SCATTERED_BYTES_MIN;
 use ringmain_io::disk::Extent;
 
+/// Each may have to open a file before this response is sent.
+const PARTITIONS_MAX: usize = 64;
+
 impl Fetch {
     /// Nothing, unless the connection's responses are read directly and this one has much from files.
     pub(super) async fn next_extents(
@@ -32,6 +35,7 @@ impl Fetch {
             })
         });
         let count = served.iter().filter(|it| **it).count() + 1;
+        let count = count.min(PARTITIONS_MAX);
         let located = self
             .broker
             .shard

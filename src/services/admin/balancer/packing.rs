@@ -23,7 +23,7 @@ use ringmain_observability::cpu_use::CpuUse;
 const RETRY_ROUNDS_MAX: u32 = 32;
 
 /// A move takes a write and an fsync. Unless a node has to spread and its disks have no limit, it moves one set in each
-/// [`PROBE_INTERVAL`]: this part of what is due, or on a volume only the fewest.
+/// [`PROBE_INTERVAL`]: this part of what is due, or only the fewest while it packs on a volume.
 const PACED_PART: usize = 16;
 const PACED_MOVES_MIN: usize = 4;
 
@@ -85,16 +85,12 @@ impl Packer {
 
     /// How many partitions move together, and the pause after them.
     fn pace(&self) -> (usize, Duration) {
-        match self.last_round.iter().any(Reading::has_limited_disk) {
-            true => (PACED_MOVES_MIN, PROBE_INTERVAL),
-            false if self.is_spreading => (MOVES_AT_A_TIME, Duration::ZERO),
-            false => {
-                let count = self.due.len() / PACED_PART;
-                (
-                    count.clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME),
-                    PROBE_INTERVAL,
-                )
-            }
+        let part = (self.due.len() / PACED_PART).clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME);
+        let is_limited = self.last_round.iter().any(Reading::has_limited_disk);
+        match (self.is_spreading, is_limited) {
+            (true, false) => (MOVES_AT_A_TIME, Duration::ZERO),
+            (false, true) => (PACED_MOVES_MIN, PROBE_INTERVAL),
+            (true, true) | (false, false) => (part, PROBE_INTERVAL),
         }
     }
 

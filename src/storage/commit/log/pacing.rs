@@ -25,6 +25,8 @@ pub(super) struct Pace {
     /// Nothing is saved up: it is zero or a debt between two calls.
     credit_bytes: i64,
     queue: VecDeque<Rc<dyn CommitMember>>,
+    /// Whether a member has queued for its marker since the queue was last empty.
+    pub has_marker_requests: bool,
     pub has_groups_since_tick: bool,
     /// The release of commit files waits for credit, and goes before the queue.
     pub is_release_due: bool,
@@ -33,10 +35,6 @@ pub(super) struct Pace {
 impl Pace {
     pub fn has_debt(&self) -> bool {
         self.credit_bytes < 0
-    }
-
-    pub fn has_queue(&self) -> bool {
-        !self.queue.is_empty()
     }
 
     pub fn clear(&mut self) {
@@ -53,6 +51,12 @@ impl<D: Disk> CommitLog<D> {
     /// Calls [`CommitMember::stage`] when it is the member's turn.
     pub(crate) fn queue_for_staging(&self, member: Rc<dyn CommitMember>) {
         self.state.borrow_mut().pace.queue.push_back(member);
+    }
+
+    /// The same for one that will then begin to defer.
+    pub(crate) fn queue_for_marker(&self, member: Rc<dyn CommitMember>) {
+        self.state.borrow_mut().pace.has_marker_requests = true;
+        self.queue_for_staging(member);
     }
 
     /// For a write that has not waited in the queue.
@@ -103,6 +107,8 @@ impl<D: Disk> CommitLog<D> {
         {
             credit_bytes -= member.stage() as i64;
         }
-        self.state.borrow_mut().pace.credit_bytes = credit_bytes.clamp(-DEBT_BYTES_MAX, 0);
+        let pace = &mut self.state.borrow_mut().pace;
+        pace.credit_bytes = credit_bytes.clamp(-DEBT_BYTES_MAX, 0);
+        pace.has_marker_requests &= !pace.queue.is_empty();
     }
 }

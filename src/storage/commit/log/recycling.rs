@@ -39,8 +39,10 @@ const SPREAD_AT_A_TIME_MAX: usize = 32;
 /// The release that is in progress, or the last one.
 #[derive(Debug, Default)]
 pub(super) struct Release {
-    /// `None` once all members are emptied.
-    began: Option<Instant>,
+    /// The time that its steps have taken. `None` once all members are emptied.
+    busy: Option<Duration>,
+    /// Whether this step and the last have waited for a group, which delaying the groups would only prolong.
+    needs_groups: [bool; 2],
     /// Of its members, those that are emptied.
     part: f64,
     /// They are emptied in step with the commits, instead of at once.
@@ -53,9 +55,14 @@ impl Release {
     pub fn note_full_file(&mut self, ticks: u32, is_limited: bool) {
         // At a higher rate, a checkpoint needs the time that spreading would take.
         self.is_spread = ticks > 1 || is_limited;
-        if self.began.is_none() || ticks < SLOW_FILE_TICKS - 1 {
+        if self.busy.is_none() || ticks < SLOW_FILE_TICKS - 1 {
             self.is_slow = ticks >= SLOW_FILE_TICKS;
         }
+    }
+
+    fn end_step(&mut self, took: Duration) {
+        self.busy = self.busy.map(|it| it + took);
+        self.needs_groups = [false, self.needs_groups[0]];
     }
 
     fn spread_files(&self) -> f64 {
@@ -159,21 +166,38 @@ impl<D: Disk> CommitLog<D> {
         (state.files.len() - 1) as f64 + part.min(1.0) - RELEASED_FILES_MIN as f64
     }
 
-    /// Whether members queue for their markers. They go first, since a member that defers has nothing left to release.
+    /// Whether members queue for their markers. They go first while a file is free, since a member that defers has nothing
+    /// left to release.
     fn is_changing_route(&self) -> bool {
         let state = self.state.borrow();
-        state.advice.writes_once && state.backlog.has_file() && state.pace.has_queue()
+        state.pace.has_marker_requests
+            && state.backlog.has_file()
+            && self.files_since_release() < 1.0
+    }
+
+    /// A member's release waits for the next group.
+    pub(crate) fn note_logging_again(&self) {
+        self.state.borrow_mut().release.needs_groups = [true; 2];
     }
 
     /// How long the next group of the commit lane waits, so that the free files last until a slow release ends. Appends
     /// would otherwise fill them, and then stall for all the rest of it.
     pub(super) fn release_delay(&self) -> Duration {
         let state = self.state.borrow();
-        let Some(began) = state.release.began.filter(|_| !self.is_changing_route()) else {
+        let Release {
+            part,
+            busy,
+            needs_groups,
+            ..
+        } = state.release;
+        let can_help = part > 0.0 && needs_groups == [false; 2];
+        let Some(busy) = busy.filter(|_| can_help && !self.is_changing_route()) else {
             return Duration::ZERO;
         };
-        let (files, part) = (self.files_since_release(), state.release.part);
-        let needed = (began.elapsed()).mul_f64((1.0 - part) / part.max(0.01));
+        let (files, needed) = (
+            self.files_since_release(),
+            busy.mul_f64((1.0 - part) / part),
+        );
         if files < AHEAD_FILES_MAX + state.release.spread_files() * part
             || needed < AWAITED_TIME_MIN
         {
@@ -226,7 +250,7 @@ impl<D: Disk> CommitLog<D> {
         while let Some(full) = self.full_files() {
             let mut failure = None;
             let (count, mut rest) = (full.members.len(), &full.members[..]);
-            self.state.borrow_mut().release.began = Some(Instant::now());
+            self.state.borrow_mut().release.busy = Some(Duration::ZERO);
             while !rest.is_empty() {
                 let part = 1.0 - rest.len() as f64 / count as f64;
                 self.state.borrow_mut().release.part = part;
@@ -243,12 +267,14 @@ impl<D: Disk> CommitLog<D> {
                 };
                 let some;
                 (some, rest) = rest.split_at(step.min(rest.len()));
+                let began = Instant::now();
                 for result in self.release_some(some, full.number).await {
                     failure = failure.or(result.err());
                 }
+                self.state.borrow_mut().release.end_step(began.elapsed());
                 yield_now().await;
             }
-            self.state.borrow_mut().release.began = None;
+            self.state.borrow_mut().release.busy = None;
             let is_stopping = self.state.borrow().is_stopping;
             let result = match failure {
                 None if is_stopping => return Ok(()),

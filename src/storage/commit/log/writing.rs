@@ -227,7 +227,7 @@ impl<D: Disk> CommitLog<D> {
             && let delay = self.release_delay()
             && !delay.is_zero()
         {
-            self.disk.scheduler().pause(delay).await;
+            self.stall(self.disk.scheduler().pause(delay)).await;
         }
         let last_turn = {
             let state = self.state.borrow();
@@ -447,17 +447,18 @@ impl<D: Disk> CommitLog<D> {
             self.start_releasing();
             self.advanced.notify_all();
             self.disk.scheduler().note_full_log();
-            self.set_stalled(true);
-            let since = Instant::now();
-            freed.await;
-            self.state.borrow_mut().full_time += since.elapsed();
-            self.set_stalled(false);
+            self.stall(freed).await;
         }
     }
 
-    fn set_stalled(&self, is_stalled: bool) {
-        let pressure = &mut self.state.borrow_mut().backlog.pressure;
-        pressure.set_stalled(Instant::now(), is_stalled);
+    /// Waits because the segments are behind.
+    async fn stall(&self, until: impl Future<Output = ()>) {
+        let since = Instant::now();
+        (self.state.borrow_mut().backlog.pressure).set_stalled(since, true);
+        until.await;
+        let (state, now) = (&mut *self.state.borrow_mut(), Instant::now());
+        state.full_time += now - since;
+        state.backlog.pressure.set_stalled(now, false);
     }
 
     pub(super) fn has_room(&self, state: &State<D>, lane: Lane) -> bool {

@@ -257,6 +257,23 @@ fn cores_that_have_partitions_in_one_file_read_it_once_together() {
 }
 
 #[test]
+fn a_log_that_has_left_its_core_gets_no_marker_from_its_old_turn() {
+    live(&volume(), 100, 16 << 20, async |node| {
+        produce(node, 0, 40).await;
+        node.force_overload(true);
+        produce(node, 0, 8).await;
+        let log = node.partitions[99].log();
+        assert!(!log.has_markers());
+        let _kept = log.keep_segments().await;
+        log.take_apart().await.unwrap();
+        for _ in 0..140 {
+            produce(node, 0, 1).await;
+        }
+        assert!(node.partitions[98].log().has_markers() && !log.has_markers());
+    });
+}
+
+#[test]
 fn on_a_volume_logs_begin_to_defer_in_step_with_the_commits() {
     live(&volume(), 100, 16 << 20, async |node| {
         produce(node, 0, 40).await;

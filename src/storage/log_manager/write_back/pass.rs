@@ -45,10 +45,8 @@ struct Plan<D: Disk, L: ManagedLog<D>> {
     file: Arc<BacklogFile>,
     handle: Option<Rc<D::File>>,
     copies: Vec<SegmentCopy<D, L::Derived>>,
-    /// If the core has spans in the file.
+    /// If the core has spans in the file, and operations may be scarce.
     participant: Option<Participant>,
-    /// How many times the core's spans the file has.
-    core_count: usize,
 }
 
 struct Window<D: Disk, L: ManagedLog<D>> {
@@ -151,11 +149,15 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
             let is_urgent = || manager.storage.is_short_of_space() || backlog.is_stopping.get();
             let scheduler = manager.storage.disk.scheduler();
             let account = scheduler.account(IoClass::WriteBack, &is_urgent);
-            let is_wanted = backlog.is_wanted(&plan.file);
-            let indexes = dense_blocks(
-                &std::mem::take(&mut window.places),
-                plan.core_count,
-                is_wanted,
+            let (is_wanted, places) = (
+                backlog.is_wanted(&plan.file),
+                std::mem::take(&mut window.places),
+            );
+            let dense = |core_count| dense_blocks(&places, core_count, is_wanted);
+            let mut indexes = dense(
+                plan.participant
+                    .as_ref()
+                    .map_or(1, Participant::core_count_max),
             );
             let is_in_the_way = backlog.has_demand() && !is_wanted;
             if !indexes.is_empty() && plan.file.number > manager.forced_through() && !is_in_the_way
@@ -176,6 +178,9 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
                         participant.wait_for_others(&scheduler, is_urgent).await;
                     }
                     None => {}
+                }
+                if participant.lacks_others() {
+                    indexes = dense(participant.core_count());
                 }
             }
             let loads =
@@ -277,12 +282,8 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         let bytes = len.div_ceil(count);
         let span_count: usize = copies.iter().map(|it| it.spans.len()).sum();
         let plan = Rc::new(Plan {
-            core_count: file
-                .span_count()
-                .checked_div(span_count)
-                .unwrap_or(1)
-                .max(1),
-            participant: (span_count > 0).then(|| Participant::join(&file, span_count)),
+            participant: (span_count > 0 && backlog.may_be_on_volume(&file))
+                .then(|| Participant::join(&file, span_count)),
             file,
             handle,
             copies,
