@@ -75,7 +75,7 @@ fn pinned_seeds_reach_every_event() {
         "interrupted disk move",
         "topic created again",
     ];
-    run_pinned(&[14, 15], &expected, run);
+    run_pinned(&[3, 14], &expected, run);
 }
 
 #[test]

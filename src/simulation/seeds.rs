@@ -117,7 +117,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [10, 20, 30, 42, 45, 50, 59, 64, 76, 81];
+    let pinned = [0, 4, 7, 20, 30, 34, 42, 45, 50, 76];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
@@ -190,7 +190,7 @@ fn random_runs_catch_broken_rules() {
     let rows = [
         (0, (Flaw::ProgressBeforeFlush, lacks_records)),
         (0, (Flaw::CommitBelowMinIsr, lacks_records)),
-        (22, (Flaw::ProposedMembersIgnored, lacks_records)),
+        (67, (Flaw::ProposedMembersIgnored, lacks_records)),
         (51, (Flaw::NoDivergenceCheck, "replicas disagree")),
         (0, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (

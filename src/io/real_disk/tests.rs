@@ -19,6 +19,8 @@ fn a_probe_file_without_direct_io_is_refused() {
 #[test]
 fn listing_the_files_of_a_directory_leaves_its_access_time() {
     on_an_executor(|dir| async move {
+        let dir = dir.join("partition");
+        std::fs::create_dir(&dir).unwrap();
         std::fs::write(dir.join("a"), "abc").unwrap();
         let times = std::fs::FileTimes::new().set_accessed(UNIX_EPOCH);
         std::fs::File::open(&dir).unwrap().set_times(times).unwrap();

@@ -267,7 +267,7 @@ impl Volume {
         self.choose_route(elapsed, cause, &former);
         self.choose_interval();
         let part = |at: usize| Some(self.last.all[at] / self.limits[at]?.rate);
-        let near = |at: &usize| part(*at).is_some_and(|it| it >= 0.9 * TARGET_PARTS[*at]);
+        let near = |at: &usize| part(*at).is_some_and(|it| it >= 0.8 * TARGET_PARTS[*at]);
         let at = cause.or_else(|| [BYTES, OPERATIONS].into_iter().find(near));
         self.bottleneck = at.map(|it| Resource::ALL[it]);
     }

@@ -12,7 +12,7 @@ const WINDOW_BYTES_MIN: u64 = 16 << 20;
 
 /// A reader that takes so much at this rate is lone at once. Whoever starts after it reads from a disk that is fast.
 const FAST_BYTES_MIN: u64 = 64 << 20;
-const FAST_BYTES_PER_SECOND: f64 = 250e6;
+const FAST_BYTES_PER_SECOND: f64 = 400e6;
 
 #[derive(Default)]
 pub(super) struct LoneReaders(HashMap<SocketAddr, Window>);
@@ -85,7 +85,7 @@ mod tests {
     fn a_very_fast_reader_is_lone_before_its_first_window_ends() {
         let reader = SocketAddr::from(([127, 0, 0, 1], 1));
         for (milliseconds, is_shared, is_lone) in
-            [(100, false, true), (100, true, false), (300, false, false)]
+            [(100, false, true), (100, true, false), (200, false, false)]
         {
             let (mut readers, start) = (LoneReaders::default(), Instant::now());
             readers.record(reader, FAST_BYTES_MIN, start);

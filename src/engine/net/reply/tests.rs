@@ -202,7 +202,6 @@ fn a_client_that_does_not_read_holds_one_window_and_no_place_in_the_ring() {
 fn the_next_response_takes_what_was_read_ahead_for_its_own_file_only() {
     on_an_executor(|dir| async move {
         let (a, b) = (open(&dir, "a").await, open(&dir, "b").await);
-        let _taken: Vec<_> = std::iter::from_fn(Pipe::take).collect();
         let (transport, client) = connect().await;
         let (core, received) = (Rc::new(CoreUnsent::default()), receive(client));
         let connection = ConnectionUnsent::new(Rc::clone(&core));
@@ -211,12 +210,12 @@ fn the_next_response_takes_what_was_read_ahead_for_its_own_file_only() {
         let mut expected = Vec::new();
         // What is sent, what is named as next, and how much was read ahead.
         for (sent, next, prefetched) in [
-            ((&a, 0, 9), vec![range(&a, 1_001, 1500 * KIB)], 0),
+            ((&a, 0, 9), vec![range(&a, 1_001, 50 * KIB)], 0),
             ((&b, 1_001, 9), vec![], 0),
             (
-                (&a, 2_000, 2000 * KIB),
+                (&a, 2_000, 60 * KIB),
                 vec![range(&a, FILE_BYTES - 5, KIB)],
-                1500 * KIB - 999,
+                50 * KIB - 999,
             ),
             ((&a, FILE_BYTES - 5, 5), vec![range(&b, 0, 900 * KIB)], 5),
         ] {

@@ -80,11 +80,12 @@ fn simulate(consumers: &[Consumer], log_mib: u64, limit_mib: u64) -> Seen {
 }
 
 #[test]
-fn five_readers_a_second_apart_share_one_read_at_any_speed() {
-    for mib_per_tick in [1, 5, 20, 100] {
+fn five_readers_a_second_apart_share_one_read_except_for_the_lead_of_a_very_fast_one() {
+    // The first is lone from the tick in which it passes 64 MiB, until it ends or the second comes.
+    for (mib_per_tick, direct_mib) in [(1, 0), (5, 0), (20, 1020 - 80), (100, 1024 - 100)] {
         let consumers = [0, 1, 2, 3, 4].map(|second| consumer(second, mib_per_tick));
         let seen = simulate(&consumers, 1024, 4096);
-        assert_eq!(seen.read, 1024, "{mib_per_tick} MiB a tick");
+        assert_eq!(seen.read, 1024 + direct_mib, "{mib_per_tick} MiB a tick");
     }
 }
 
@@ -139,7 +140,7 @@ fn a_late_reader_reads_again_only_what_was_dropped_before_it_came() {
 
 #[test]
 fn kept_pages_stay_within_the_limit() {
-    let seen = simulate(&[consumer(0, 20)], 2048, 200);
+    let seen = simulate(&[consumer(0, 5)], 2048, 200);
     assert!((100..=106).contains(&seen.cached_max(0)));
     let seen = simulate(&[consumer(0, 20), consumer(0, 1)], 2048, 200);
     assert!((200..=212).contains(&seen.cached_max(0)));

@@ -27,6 +27,16 @@ const RETRY_ROUNDS_MAX: u32 = 32;
 const PACED_PART: usize = 16;
 const PACED_MOVES_MIN: usize = 4;
 
+/// How many of the partitions that are due move together, and the pause after them.
+fn pace(due: usize, is_spreading: bool, is_limited: bool) -> (usize, Duration) {
+    let part = (due / PACED_PART).clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME);
+    match (is_spreading, is_limited) {
+        (true, false) => (MOVES_AT_A_TIME, Duration::ZERO),
+        (false, true) => (PACED_MOVES_MIN, PROBE_INTERVAL),
+        (true, true) | (false, false) => (part, PROBE_INTERVAL),
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Packer {
     policy: Packing,
@@ -81,17 +91,6 @@ impl Packer {
     /// Whether the core runs partitions of others.
     pub fn is_host(&self, shard: ShardId) -> bool {
         self.hosting.guest_counts.contains_key(&shard)
-    }
-
-    /// How many partitions move together, and the pause after them.
-    fn pace(&self) -> (usize, Duration) {
-        let part = (self.due.len() / PACED_PART).clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME);
-        let is_limited = self.last_round.iter().any(Reading::has_limited_disk);
-        match (self.is_spreading, is_limited) {
-            (true, false) => (MOVES_AT_A_TIME, Duration::ZERO),
-            (false, true) => (PACED_MOVES_MIN, PROBE_INTERVAL),
-            (true, true) | (false, false) => (part, PROBE_INTERVAL),
-        }
     }
 
     /// When [`Balancer::pack`] is due.
@@ -313,7 +312,8 @@ impl Balancer {
     async fn move_due(&self, memory: &mut Memory) {
         let (image, packer) = (self.state.image(), &mut memory.packer);
         let (mut moves, mut planned) = (Vec::new(), BTreeMap::new());
-        let (count_max, pause) = packer.pace();
+        let is_limited = packer.last_round.iter().any(Reading::has_limited_disk);
+        let (count_max, pause) = pace(packer.due.len(), packer.is_spreading, is_limited);
         while moves.len() < count_max
             && let Some(key) = packer.due.pop()
         {
@@ -396,5 +396,19 @@ impl Balancer {
             self.shards.publish_hosting(&hosting).await;
             packer.hosting = hosting;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_spread_on_a_disk_without_a_limit_moves_partitions_without_a_pause() {
+        assert_eq!(pace(5_000, true, false), (MOVES_AT_A_TIME, Duration::ZERO));
+        assert_eq!(pace(800, true, true), (50, PROBE_INTERVAL));
+        assert_eq!(pace(800, false, false), (50, PROBE_INTERVAL));
+        assert_eq!(pace(800, false, true), (4, PROBE_INTERVAL));
+        assert_eq!(pace(1, false, false), (4, PROBE_INTERVAL));
     }
 }

@@ -31,6 +31,7 @@ const BEHIND_FILES_MAX: f64 = 0.15;
 const AHEAD_FILES_MAX: f64 = 0.2;
 const AWAITED_TIME_MIN: Duration = Duration::from_millis(300);
 const GROUP_DELAY_MAX: Duration = Duration::from_millis(200);
+const DELAY_STEP: Duration = Duration::from_millis(2);
 
 /// It has so many steps, unless it falls behind. The members of one share a commit of the file system's journal.
 const SPREAD_STEPS: usize = 400;
@@ -41,8 +42,7 @@ const SPREAD_AT_A_TIME_MAX: usize = 32;
 pub(super) struct Release {
     /// The time that its steps have taken. `None` once all members are emptied.
     busy: Option<Duration>,
-    /// Whether this step and the last have waited for a group, which delaying the groups would only prolong.
-    needs_groups: [bool; 2],
+    needs_group: bool,
     /// Of its members, those that are emptied.
     part: f64,
     /// They are emptied in step with the commits, instead of at once.
@@ -60,9 +60,19 @@ impl Release {
         }
     }
 
-    fn end_step(&mut self, took: Duration) {
-        self.busy = self.busy.map(|it| it + took);
-        self.needs_groups = [false, self.needs_groups[0]];
+    /// How long a group waits, so that the free files last until a slow release ends. Appends would otherwise fill them, and
+    /// then stall for all the rest of it. The arguments are what is committed since it became due, and the group, in files.
+    fn delay(&self, files: f64, group_files: f64) -> Duration {
+        let Some(busy) = self.busy.filter(|_| self.part > 0.0) else {
+            return Duration::ZERO;
+        };
+        let needed = busy.mul_f64((1.0 - self.part) / self.part);
+        if files < AHEAD_FILES_MAX + self.spread_files() * self.part || needed < AWAITED_TIME_MIN {
+            return Duration::ZERO;
+        }
+        let free_files = (files::FILE_COUNT - RELEASED_FILES_MIN) as f64 - files;
+        let share = group_files / free_files.max(group_files).max(f64::EPSILON);
+        needed.mul_f64(share).min(GROUP_DELAY_MAX)
     }
 
     fn spread_files(&self) -> f64 {
@@ -175,41 +185,34 @@ impl<D: Disk> CommitLog<D> {
             && self.files_since_release() < 1.0
     }
 
-    /// A member's release waits for the next group.
+    /// A member's release waits for the next group, which is therefore not delayed.
     pub(crate) fn note_logging_again(&self) {
-        self.state.borrow_mut().release.needs_groups = [true; 2];
+        self.state.borrow_mut().release.needs_group = true;
     }
 
-    /// How long the next group of the commit lane waits, so that the free files last until a slow release ends. Appends
-    /// would otherwise fill them, and then stall for all the rest of it.
-    pub(super) fn release_delay(&self) -> Duration {
-        let state = self.state.borrow();
-        let Release {
-            part,
-            busy,
-            needs_groups,
-            ..
-        } = state.release;
-        let can_help = part > 0.0 && needs_groups == [false; 2];
-        let Some(busy) = busy.filter(|_| can_help && !self.is_changing_route()) else {
-            return Duration::ZERO;
+    /// Before a group of the commit lane. The [delay](Release::delay) shrinks as the release goes on.
+    pub(super) async fn wait_for_release(&self) {
+        let must_wait = |waited: &Duration| {
+            let state = self.state.borrow();
+            let bytes = (state.lane(Lane::Commit).arrived_bytes).min(self.group_bytes_max);
+            let group_files = bytes as f64 / self.file_bytes as f64;
+            state.release.busy.is_some()
+                && !state.release.needs_group
+                && *waited < state.release.delay(self.files_since_release(), group_files)
+                && !self.is_changing_route()
         };
-        let (files, needed) = (
-            self.files_since_release(),
-            busy.mul_f64((1.0 - part) / part),
-        );
-        if files < AHEAD_FILES_MAX + state.release.spread_files() * part
-            || needed < AWAITED_TIME_MIN
-        {
-            return Duration::ZERO;
+        if must_wait(&Duration::ZERO) {
+            let pauses = async {
+                for _ in (0..u32::MAX)
+                    .map(|it| it * DELAY_STEP)
+                    .take_while(must_wait)
+                {
+                    self.disk.scheduler().pause(DELAY_STEP).await;
+                }
+            };
+            Box::pin(self.stall(pauses)).await;
         }
-        let free_files = (files::FILE_COUNT - RELEASED_FILES_MIN) as f64 - files;
-        let bytes = state
-            .lane(Lane::Commit)
-            .arrived_bytes
-            .min(self.group_bytes_max) as f64;
-        let share = bytes / (free_files * self.file_bytes as f64).max(bytes + 1.0);
-        needed.mul_f64(share).min(GROUP_DELAY_MAX)
+        self.state.borrow_mut().release.needs_group = false;
     }
 
     /// Resolves when the members from this part on are due, or at the next tick.
@@ -271,7 +274,9 @@ impl<D: Disk> CommitLog<D> {
                 for result in self.release_some(some, full.number).await {
                     failure = failure.or(result.err());
                 }
-                self.state.borrow_mut().release.end_step(began.elapsed());
+                if let Some(busy) = &mut self.state.borrow_mut().release.busy {
+                    *busy += began.elapsed();
+                }
                 yield_now().await;
             }
             self.state.borrow_mut().release.busy = None;
@@ -339,5 +344,40 @@ impl<D: Disk> CommitLog<D> {
             );
         }
         results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP_FILES: f64 = 1.0 / 64.0;
+
+    /// The longest wait of an append, beside a release that takes so long. Without delays, a file fills in half a second.
+    fn longest_wait(release_time: Duration) -> Duration {
+        let (mut now, mut files, mut longest) = (Duration::ZERO, 0.0, Duration::ZERO);
+        while now < release_time {
+            let release = Release {
+                busy: Some(now),
+                part: now.div_duration_f64(release_time),
+                ..Release::default()
+            };
+            let wait = match files + GROUP_FILES > 2.0 {
+                true => release_time - now,
+                false => release.delay(files, GROUP_FILES),
+            };
+            (files, longest) = (files + GROUP_FILES, longest.max(wait));
+            now += wait + Duration::from_secs_f64(GROUP_FILES / 2.0);
+        }
+        longest
+    }
+
+    #[test]
+    fn commits_wait_a_little_each_for_a_slow_release_and_not_for_a_fast_one() {
+        assert_eq!(longest_wait(Duration::from_millis(600)), Duration::ZERO);
+        for seconds in [2, 5, 15] {
+            let wait = longest_wait(Duration::from_secs(seconds));
+            assert!(wait <= AWAITED_TIME_MIN, "{seconds}: {wait:?}");
+        }
     }
 }

@@ -223,11 +223,8 @@ impl<D: Disk> CommitLog<D> {
 
     /// Near a volume's limit, a small group waits for the interval that all cores share. Any may wait for a release.
     async fn wait_for_turn(&self, lane: Lane) {
-        if lane == Lane::Commit
-            && let delay = self.release_delay()
-            && !delay.is_zero()
-        {
-            self.stall(self.disk.scheduler().pause(delay)).await;
+        if lane == Lane::Commit {
+            self.wait_for_release().await;
         }
         let last_turn = {
             let state = self.state.borrow();
@@ -452,7 +449,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Waits because the segments are behind.
-    async fn stall(&self, until: impl Future<Output = ()>) {
+    pub(super) async fn stall(&self, until: impl Future<Output = ()>) {
         let since = Instant::now();
         (self.state.borrow_mut().backlog.pressure).set_stalled(since, true);
         until.await;
