@@ -294,7 +294,7 @@ impl Volume {
     fn learn(&mut self, now: Duration, cause: Option<usize>) {
         self.memory = self.memory.max(MEMORY_MIN);
         for (at, limit) in self.limits.iter_mut().enumerate() {
-            let rate = self.last.all[at];
+            let rate = self.recent_rates[0][at];
             match limit {
                 Some(Limit { seen_at: None, .. }) => {}
                 Some(known) if cause == Some(at) => {
