@@ -82,7 +82,7 @@ fn pinned_seeds_reach_every_event() {
 #[ignore = "gate"]
 fn a_flaw_in_a_handover_fails_a_seed() {
     let rows = [
-        (36, Flaw::MoveWithoutCheckpoint),
+        (46, Flaw::MoveWithoutCheckpoint),
         (1, Flaw::HandoverWithoutInstall),
     ];
     assert_seeds_catch(&rows, |seed, flaw| {

@@ -344,9 +344,15 @@ impl Volume {
             self.calm = Duration::ZERO;
             return;
         };
-        if bytes > ONCE_UNTIL_PART * limit.min(began_at) {
+        let (calm_bytes, stalled_part) = (
+            ONCE_UNTIL_PART * limit.min(began_at),
+            self.last.stalled_part,
+        );
+        // Stalls lower the rate, but a light load can have them too: each of its groups takes more operations on this route.
+        let is_light = bytes < calm_bytes * (0.5 - stalled_part);
+        if bytes > calm_bytes {
             self.calm = Duration::ZERO;
-        } else if self.last.stalled_part < SATURATED_PART {
+        } else if stalled_part < SATURATED_PART || is_light {
             self.calm += elapsed;
         }
         self.once_since_bytes

@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use super::carried::FORMER_FILES;
 use super::deferring::Deferring;
-use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Mark, Route};
+use super::{BLOCK, CommitState, Condition, LogIdentity, LogInner, LogState, Mark, Route};
 use crate::backlog::BacklogFile;
 use crate::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};
 use crate::commit::log::{Ack, Lane, LoggedRun};
@@ -342,6 +342,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.commit.stage_through = Some(end);
             if let Some(commit_log) = self.core.commit_log() {
                 commit_log.charge_staging(state.pending_bytes);
+                let left_from = state.tail.back().map(|it| it.range().end / BLOCK * BLOCK);
+                let mut left = state
+                    .pending()
+                    .filter(|it| Some(it.range().end) > left_from);
+                let logs_again = left.next().is_some_and(|it| it.base_offset < end);
+                drop(left);
+                state.commit.stages_all |= logs_again && commit_log.is_release_wide();
             }
         }
         self.wake_writer();

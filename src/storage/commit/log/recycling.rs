@@ -43,6 +43,7 @@ pub(super) struct Release {
     /// The time that its steps have taken. `None` once all members are emptied.
     busy: Option<Duration>,
     needs_group: bool,
+    member_count: usize,
     /// Of its members, those that are emptied.
     part: f64,
     /// They are emptied in step with the commits, instead of at once.
@@ -163,6 +164,12 @@ impl<D: Disk> CommitLog<D> {
         state.release.is_spread && state.pace.is_on && !state.is_stopping && !state.has_failed
     }
 
+    /// Whether its steps have several members. Those write their last partial block too: logging that again would add a
+    /// group to nearly every step.
+    pub(crate) fn is_release_wide(&self) -> bool {
+        self.is_release_spread() && self.state.borrow().release.member_count > SPREAD_STEPS
+    }
+
     fn spread_files(&self) -> f64 {
         self.state.borrow().release.spread_files()
     }
@@ -254,6 +261,7 @@ impl<D: Disk> CommitLog<D> {
             let mut failure = None;
             let (count, mut rest) = (full.members.len(), &full.members[..]);
             self.state.borrow_mut().release.busy = Some(Duration::ZERO);
+            self.state.borrow_mut().release.member_count = count;
             while !rest.is_empty() {
                 let part = 1.0 - rest.len() as f64 / count as f64;
                 self.state.borrow_mut().release.part = part;

@@ -141,8 +141,8 @@ fn no_tenth_of_a_second_has_much_more_than_the_mean_of_the_writes() {
             for nth in 0..warm_up * 3 / 2 {
                 let before = [written_bytes(node), disk.operations()];
                 produce(node, nth * REQUESTS_PER_TENTH, REQUESTS_PER_TENTH).await;
-                // As many for each commit file as with the default size.
-                if nth % (10 * commit_log_bytes as usize / (256 << 20)) == 0 {
+                // A file of the default size takes four ticks at this rate, and so do these.
+                if partitions == 1_000 && nth % 5 == 0 {
                     node.tick();
                 }
                 tenths.push([
