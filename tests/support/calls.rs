@@ -250,7 +250,7 @@ pub fn fetch_all_unless_deleted(
     partition: i32,
     mut offset: i64,
 ) -> Option<Vec<Received>> {
-    let mut all = Vec::new();
+    let (mut all, mut progress_at) = (Vec::new(), std::time::Instant::now());
     loop {
         let answer = fetch(wire, topic, partition, offset);
         if answer.error_code == code::OFFSET_OUT_OF_RANGE
@@ -264,13 +264,17 @@ pub fn fetch_all_unless_deleted(
         );
         let got = batches(&answer);
         let Some(last) = got.last() else {
+            // A fetch waits only half a second for the write-back of small runs. Clients then ask again.
+            if offset < answer.high_watermark && progress_at.elapsed() < super::waiting::PATIENCE {
+                continue;
+            }
             assert_eq!(
                 offset, answer.high_watermark,
                 "the fetch ends at the high watermark"
             );
             return Some(all);
         };
-        offset = last.last_offset() + 1;
+        (offset, progress_at) = (last.last_offset() + 1, std::time::Instant::now());
         all.extend(got);
     }
 }
