@@ -257,6 +257,14 @@ impl<S> Extent<S> {
         }
     }
 
+    /// The length of a file range; 0 for bytes in memory.
+    pub fn file_bytes(&self) -> u64 {
+        match self {
+            Self::Memory(_) => 0,
+            Self::File { len, .. } => *len,
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

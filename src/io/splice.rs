@@ -48,7 +48,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use eviction::{is_lone_reader, report_direct_read};
+pub use eviction::{ReaderGuard, is_lone_reader, report_direct_read};
 pub use self_test::configure;
 pub(crate) use self_test::is_enabled;
 pub use source::SpliceSource;

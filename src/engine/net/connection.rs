@@ -25,6 +25,7 @@ use super::frame_reader::{Frame, FrameError, FrameReader};
 use super::reply::{self, Prefetch, Reply, SentBytes};
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
+use ringmain_io::splice::ReaderGuard;
 use ringmain_base::limits::{GATHERED_REPLY_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
 use ringmain_io::disk::DiskFile;
 use ringmain_io::executor;
@@ -410,14 +411,16 @@ async fn write_replies<F: DiskFile, S: Service<F>>(
     reading: ReplyCharge,
 ) {
     // Most connections never read from a file.
-    let mut prefetch = None;
+    let mut file_reads = None;
     while let Some(outcome) = outbound.next().await {
         // A flush makes many replies ready at once: one system call sends them.
         let batch = outbound.gather(outcome).await;
-        if prefetch.is_none() && batch.reply.len() > batch.reply.memory_bytes() as u64 {
-            prefetch = Some(Box::new(Prefetch::<F>::new(&reading)));
+        if file_reads.is_none() && batch.reply.has_file_ranges() {
+            let reader = ReaderGuard(transport.socket().peer());
+            file_reads = Some(Box::new((Prefetch::<F>::new(&reading), reader)));
         }
-        let sending = reply::send_to_client(&transport, batch.reply, &reading, prefetch.as_deref());
+        let prefetch = file_reads.as_ref().map(|it| &it.0);
+        let sending = reply::send_to_client(&transport, batch.reply, &reading, prefetch);
         let failure = match sending.await {
             Ok(sent_bytes) => {
                 service.count_sent(sent_bytes);

@@ -60,6 +60,10 @@ impl<S> Reply<S> {
         self.pieces.iter().all(Extent::is_empty)
     }
 
+    pub fn has_file_ranges(&self) -> bool {
+        self.pieces.iter().any(|it| it.file_bytes() > 0)
+    }
+
     /// Bytes that this reply keeps in memory until it is sent.
     pub fn memory_bytes(&self) -> usize {
         let in_memory = |piece: &Extent<S>| match piece {
@@ -133,10 +137,9 @@ async fn send_pieces<F: DiskFile>(
         true => COPIED_PEER_PIECE_BYTES_MAX,
         false => COPIED_PIECE_BYTES_MAX,
     };
-    let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
     let mut sent_bytes = SentBytes {
         all: pieces.iter().map(Extent::len).sum(),
-        read: in_files.map(Extent::len).sum(),
+        read: pieces.iter().map(Extent::file_bytes).sum(),
         ..SentBytes::default()
     };
     if sent_bytes.read == 0

@@ -236,6 +236,19 @@ fn classes_get_the_time_by_their_shares_however_many_pieces_they_queue() {
 }
 
 #[test]
+fn commits_that_are_late_beside_no_read_do_not_throttle_readers() {
+    let mut window = window::Window::default();
+    let at_first = window.bytes();
+    for nth in 0..3000 {
+        window.interval.background_bytes += 1 << 20;
+        window.interval.was_limiting = true;
+        let took = Duration::from_micros(if nth % 50 == 49 { 5000 } else { 500 });
+        window.note_commit(Duration::from_millis(nth), 4096, took, true, false);
+    }
+    assert_eq!(window.bytes(), 4 * at_first);
+}
+
+#[test]
 fn a_reader_keeps_up_with_appends_even_if_that_delays_them() {
     let mut scene = Scene::new(CLOUD_VOLUME, Some(64 << 10));
     scene.add(IoClass::CatchUp, false, 4);

@@ -68,6 +68,9 @@ const TARGET_PARTS: Pair<f64> = [0.95, 0.9];
 const INTERVAL_MIN: Duration = Duration::from_micros(500);
 const INTERVAL_MAX: Duration = Duration::from_millis(16);
 
+/// A rate is reported as the bottleneck from this part of its limit on. The interval keeps operations further below theirs.
+const BOTTLENECK_PARTS: Pair<f64> = [0.85, 0.72];
+
 /// What a group costs beside its entries, as measured on ext4. Fewer groups help only if that is this part of the limit.
 const GROUP_OVERHEAD_BYTES: f64 = 16_384.0;
 const GROUP_OVERHEAD_PART: f64 = 0.06;
@@ -267,7 +270,7 @@ impl Volume {
         self.choose_route(elapsed, cause, &former);
         self.choose_interval();
         let part = |at: usize| Some(self.last.all[at] / self.limits[at]?.rate);
-        let near = |at: &usize| part(*at).is_some_and(|it| it >= 0.8 * TARGET_PARTS[*at]);
+        let near = |at: &usize| part(*at).is_some_and(|it| it >= BOTTLENECK_PARTS[*at]);
         let at = cause.or_else(|| [BYTES, OPERATIONS].into_iter().find(near));
         self.bottleneck = at.map(|it| Resource::ALL[it]);
     }

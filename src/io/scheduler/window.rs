@@ -123,8 +123,10 @@ impl Window {
             self.usual = (self.usual * (self.usual_count - 1) + took) / self.usual_count;
         }
         // Without a usual time they count as late, which brings the pauses that show it.
-        let late = took.saturating_sub(2 * self.usual);
         let interval = &mut self.interval;
+        // A finished read delays nothing. A finished write can, through the disk's cache, and so can a volume's limit.
+        let is_noise = was_alone && !is_limited && interval.scheduled_write_bytes == 0;
+        let late = took.saturating_sub(2 * self.usual) * u32::from(!is_noise);
         if now > interval.moment + MOMENT {
             (interval.moment, interval.late_in_moment) = (now, Duration::ZERO);
         }

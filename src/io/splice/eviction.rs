@@ -43,11 +43,24 @@ static THREAD: LazyLock<Option<SyncSender<Report>>> = LazyLock::new(|| {
 /// As of the thread's last period.
 static LONE_READERS: LazyLock<Mutex<HashSet<SocketAddr>>> = LazyLock::new(Mutex::default);
 
-struct Report {
-    reader: SocketAddr,
-    source: SpliceSource,
-    range: Range<u64>,
-    is_direct: bool,
+enum Report {
+    Read {
+        reader: SocketAddr,
+        source: SpliceSource,
+        range: Range<u64>,
+        is_direct: bool,
+    },
+    Closed(SocketAddr),
+}
+
+/// Held by a connection that reads from files. Once it is dropped, no pages are kept for that connection.
+#[derive(Debug)]
+pub struct ReaderGuard(pub SocketAddr);
+
+impl Drop for ReaderGuard {
+    fn drop(&mut self) {
+        send(Report::Closed(self.0));
+    }
 }
 
 /// The connection to `reader` has brought a range of a file into the page cache.
@@ -66,13 +79,17 @@ pub fn report_direct_read(reader: SocketAddr, source: &SpliceSource, range: Rang
 }
 
 fn report(reader: SocketAddr, source: &SpliceSource, range: Range<u64>, is_direct: bool) {
+    send(Report::Read {
+        reader,
+        source: source.clone(),
+        range,
+        is_direct,
+    });
+}
+
+fn send(report: Report) {
     if let Some(thread) = &*THREAD {
-        let _ = thread.try_send(Report {
-            reader,
-            source: source.clone(),
-            range,
-            is_direct,
-        });
+        let _ = thread.try_send(report);
     }
 }
 
@@ -93,14 +110,24 @@ fn run(reports: &Receiver<Report>) {
             .chain(reports.try_iter())
             .take(REPORTS_MAX)
         {
-            let descriptor = &report.source.descriptor;
+            let (reader, descriptor, range, is_direct) = match report {
+                Report::Read {
+                    reader,
+                    source,
+                    range,
+                    is_direct,
+                } => (reader, source.descriptor, range, is_direct),
+                Report::Closed(reader) => {
+                    pages.remove_reader(reader);
+                    continue;
+                }
+            };
             let link = format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd());
             if let Ok(path) = std::fs::read_link(link) {
-                let (reader, range) = (report.reader, report.range);
                 let bytes = range.end - range.start;
-                match report.is_direct {
+                match is_direct {
                     true => pages.record_direct(reader, &path, range.end, now),
-                    false => pages.record(reader, &path, Arc::downgrade(descriptor), range, now),
+                    false => pages.record(reader, &path, Arc::downgrade(&descriptor), range, now),
                 }
                 lone.record(reader, bytes, now);
             }

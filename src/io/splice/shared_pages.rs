@@ -31,7 +31,7 @@ const RETRIED_BYTES: u64 = 4 * CACHED_BEHIND_READER_BYTES;
 /// For how long after a reader's start others are expected.
 pub(super) const GRACE: Duration = Duration::from_secs(2);
 
-/// A reader that has read nothing for this long has left, or has reached the tail cache.
+/// A reader that has read nothing for this long has paused, or has reached the tail cache.
 pub(super) const READER_IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// How long a block waits for a reader that is far behind.
@@ -107,6 +107,12 @@ impl<F: Clone> SharedPages<F> {
                     .filter(move |it| shares(it.1))
                     .map(|it| *it.0)
             })
+    }
+
+    pub fn remove_reader(&mut self, reader: SocketAddr) {
+        for partition in self.partitions.values_mut() {
+            partition.readers.remove(&reader);
+        }
     }
 
     /// `reader` has read the file at `path` up to `position`. Returns the file's name and the reader's start.

@@ -62,7 +62,7 @@ pub(super) fn embedded_snapshot(offset: Offset, snapshot: &[u8]) -> Option<(Offs
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Flushes what was appended so far, saves the derived state, and says from where recovery may
+    /// Makes what was appended so far durable, saves the derived state, and says from where recovery may
     /// begin once the answer is on stable media. Where the log cannot flush now, the answer is the
     /// former checkpoint.
     pub async fn checkpoint(&self) -> PartitionCheckpoint {
@@ -182,9 +182,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         })
     }
 
-    /// Resolves when records below `end` are on stable media, in the segments or in the commit log,
-    /// and all that the segments have is flushed. False where the commit log has no room for the
-    /// records now: it gets some when there is a checkpoint, so that this must not wait for it.
+    /// Resolves when the records below `end` are durable, in the segments or in the commit log, and flushes the segments.
+    /// Returns false if the commit log is full: only a checkpoint frees it, so this must not wait for room.
     async fn secure(&self, end: Offset) -> io::Result<bool> {
         let inner = &self.inner;
         let commit_log = inner.core.commit_log();
@@ -202,13 +201,21 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 state.flushed.offset >= end || is_enough
             })
             .await?;
-        let (written, is_durable) = {
+        let (written, is_durable, can_wait) = {
             let state = inner.state.borrow();
-            (state.written.offset, state.durable >= end)
+            let active = state.active();
+            let is_logged = state.is_strict()
+                && !state.commit.has_unlogged_writes
+                && !active.backlog.has_marker()
+                && state.flushed.segment_base == active.base;
+            (state.written.offset, state.durable >= end, is_logged)
         };
-        self.flush_through(written)
-            .await
-            .map_err(io::Error::other)?;
+        // The next release flushes the logs one by one. Here, all their journal commits would come in one burst.
+        if !(can_wait && commit_log.is_some_and(|it| it.is_releasing_evenly())) {
+            self.flush_through(written)
+                .await
+                .map_err(io::Error::other)?;
+        }
         Ok(is_durable)
     }
 

@@ -348,7 +348,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     .filter(|it| Some(it.range().end) > left_from);
                 let logs_again = left.next().is_some_and(|it| it.base_offset < end);
                 drop(left);
-                state.commit.stages_all |= logs_again && commit_log.is_release_wide();
+                // Logging the last partial block again would add a group to nearly every step of the release.
+                state.commit.stages_all |= logs_again && commit_log.is_release_spread();
             }
         }
         self.wake_writer();

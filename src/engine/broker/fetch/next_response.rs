@@ -21,16 +21,15 @@ impl Fetch {
         let mut room = charge.prefetch_bytes_max().min(self.bytes_max as u64);
         let extents = parts.iter().filter_map(Part::read);
         let extents = extents.flat_map(|it| &it.read.extents);
-        let in_files = extents.filter(|it| matches!(it, Extent::File { .. }));
-        if room == 0 || in_files.map(Extent::len).sum::<u64>() < SPLICED_SCATTERED_BYTES_MIN {
+        if room == 0 || extents.map(Extent::file_bytes).sum::<u64>() < SPLICED_SCATTERED_BYTES_MIN {
             return Vec::new();
         }
         let served: Vec<bool> = parts.iter().map(|it| it.bytes() > 0).collect();
         let starts = next_order(&served, self.open.is_incremental()).filter_map(|at| {
-            let (item, found) = parts[at].item.zip(parts[at].read())?;
-            found.read.has_more.then_some(ReadStart {
+            let (item, found) = (parts[at].item?, parts[at].read());
+            parts[at].may_have_records().then_some(ReadStart {
                 key: item.key,
-                offset: Offset(item.offset.0 + found.records as i64),
+                offset: Offset(item.offset.0 + found.map_or(0, |it| it.records as i64)),
                 bytes_max: room.min(item.bytes_max as u64),
             })
         });

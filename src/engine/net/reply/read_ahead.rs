@@ -43,8 +43,7 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
         prefetch: Option<&'a Prefetch<F>>,
     ) -> Self {
         charge.mark_bounded(Bounded::ReadAhead);
-        let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
-        let unstarted_bytes = in_files.map(Extent::len).sum();
+        let unstarted_bytes = pieces.iter().map(Extent::file_bytes).sum();
         Self {
             charge,
             pieces,

@@ -145,3 +145,17 @@ fn kept_pages_stay_within_the_limit() {
     let seen = simulate(&[consumer(0, 20), consumer(0, 1)], 2048, 200);
     assert!((200..=212).contains(&seen.cached_max(0)));
 }
+
+#[test]
+fn a_reader_does_not_share_pages_with_a_closed_connection() {
+    let mut pages = SharedPages::new(1024 * MIB);
+    let [old, new] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let (path, start) = (Path::new("/data/t-0/0.log"), Instant::now());
+    pages.record(old, path, 0, 0..MIB, start);
+    pages.record(old, path, 0, 100 * MIB..101 * MIB, start + GRACE);
+    pages.remove_reader(old);
+    let now = start + GRACE + TICK;
+    assert_eq!(pages.take_unneeded(now).len(), 2);
+    pages.record(new, path, 0, 0..MIB, now);
+    assert_eq!(pages.sharing_readers().count(), 0);
+}

@@ -43,19 +43,21 @@ pub(super) struct Release {
     /// The time that its steps have taken. `None` once all members are emptied.
     busy: Option<Duration>,
     needs_group: bool,
-    member_count: usize,
     /// Of its members, those that are emptied.
     part: f64,
     /// They are emptied in step with the commits, instead of at once.
     is_spread: bool,
     is_slow: bool,
+    /// How long the last file took to fill.
+    file_ticks: u32,
 }
 
 impl Release {
     /// A file is full after so many ticks.
     pub fn note_full_file(&mut self, ticks: u32, is_limited: bool) {
-        // At a higher rate, a checkpoint needs the time that spreading would take.
-        self.is_spread = ticks > 1 || is_limited;
+        // If two files fill within a tick, a checkpoint needs the time that spreading would take.
+        let former_ticks = std::mem::replace(&mut self.file_ticks, ticks);
+        self.is_spread = ticks.saturating_add(former_ticks) > 1 || is_limited;
         if self.busy.is_none() || ticks < SLOW_FILE_TICKS - 1 {
             self.is_slow = ticks >= SLOW_FILE_TICKS;
         }
@@ -164,10 +166,9 @@ impl<D: Disk> CommitLog<D> {
         state.release.is_spread && state.pace.is_on && !state.is_stopping && !state.has_failed
     }
 
-    /// Whether its steps have several members. Those write their last partial block too: logging that again would add a
-    /// group to nearly every step.
-    pub(crate) fn is_release_wide(&self) -> bool {
-        self.is_release_spread() && self.state.borrow().release.member_count > SPREAD_STEPS
+    /// Whether such a release is in progress, or writes its checkpoint.
+    pub(crate) fn is_releasing_evenly(&self) -> bool {
+        self.is_release_spread() && self.state.borrow().is_releasing
     }
 
     fn spread_files(&self) -> f64 {
@@ -261,7 +262,6 @@ impl<D: Disk> CommitLog<D> {
             let mut failure = None;
             let (count, mut rest) = (full.members.len(), &full.members[..]);
             self.state.borrow_mut().release.busy = Some(Duration::ZERO);
-            self.state.borrow_mut().release.member_count = count;
             while !rest.is_empty() {
                 let part = 1.0 - rest.len() as f64 / count as f64;
                 self.state.borrow_mut().release.part = part;
