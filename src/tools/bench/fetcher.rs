@@ -134,8 +134,6 @@ impl Fetcher {
             let Some(counts) = admit(&lane.cursors) else {
                 continue;
             };
-            // Another partition comes first each time: each gets its share of a full response.
-            lane.cursors.rotate_left(1);
             let correlation_id = self.next_correlation_id;
             self.next_correlation_id = correlation_id.wrapping_add(1);
             self.request.clear();
@@ -217,6 +215,9 @@ impl Fetcher {
             _ => 0,
         };
         lane.empty_responses = empty_responses;
+        // As in librdkafka, the first partition goes last, so that each gets its share of a full response.
+        let first = lane.cursors.len().min(1);
+        lane.cursors.rotate_left(first);
         lane.cursors.retain(|cursor| !cursor.is_done());
         if !lane.cursors.is_empty() {
             self.idle.push_back(lane);
