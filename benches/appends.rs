@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Parser;
-use ringmain::io::disk::{Disk, DiskFile, OpenMode, Space};
-use ringmain::io::executor::{ExecutorSettings, spawn_pinned};
-use ringmain::io::local::Notify;
-use ringmain::io::real_disk::RealDisk;
-use ringmain::io::splice::SpliceSource;
-use ringmain::storage::LogConfig;
-use ringmain::storage::trial::{self, Trial, TrialFigures};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode, Space};
+use ringmain_io::executor::{ExecutorSettings, spawn_pinned};
+use ringmain_io::local::Notify;
+use ringmain_io::real_disk::RealDisk;
+use ringmain_io::splice::SpliceSource;
+use ringmain_storage::LogConfig;
+use ringmain_storage::trial::{self, Trial, TrialFigures};
 
 /// The broker's.
 #[global_allocator]
@@ -68,7 +68,7 @@ const WAYS: [(Way, &str); 3] = [
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let options = Options::parse();
-    println!("I/O backend: {}\n", ringmain::io::probe::backend_name());
+    println!("I/O backend: {}\n", ringmain_io::probe::backend_name());
     println!(
         "| record | partitions | way | appends/s | MB/s | CPU-s a million | p50 / p99 ms | written / appended |"
     );

@@ -14,25 +14,23 @@ use bytes::{Bytes, BytesMut};
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use kafka_protocol::messages::{self, TopicName};
 use kafka_protocol::protocol::{Encodable, StrBytes};
-use ringmain::base::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs,
-};
-use ringmain::io::blocks::BlockPool;
-use ringmain::io::executor::{ExecutorSettings, spawn_pinned};
-use ringmain::io::sim_disk::SimRandom;
-use ringmain::partition::producers::{AppendedBatch, ProducerStates};
-use ringmain::protocol::batch::{BatchHeader, Compression, assign};
-use ringmain::protocol::builder::BatchBuilder;
-use ringmain::protocol::fetch::{
+use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use ringmain_engine::partition::producers::{AppendedBatch, ProducerStates};
+use ringmain_io::blocks::BlockPool;
+use ringmain_io::executor::{ExecutorSettings, spawn_pinned};
+use ringmain_io::sim_disk::SimRandom;
+use ringmain_protocol::batch::{BatchHeader, Compression, assign};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::fetch::{
     FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse, TopicRef,
     encode_response,
 };
-use ringmain::protocol::frame::RequestHeader;
-use ringmain::protocol::produce::ProduceRequest;
-use ringmain::protocol::records::{ValidationRules, validate};
-use ringmain::storage::index::{IndexedBatch, SegmentIndex};
-use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
+use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::ingest::Ingest;
+use ringmain_protocol::produce::ProduceRequest;
+use ringmain_protocol::records::{ValidationRules, validate};
+use ringmain_storage::index::{IndexedBatch, SegmentIndex};
 
 use engine::{Engine, Failure, NOW, placed};
 

@@ -16,15 +16,13 @@ use bytes::{Bytes, BytesMut};
 use clap::Parser;
 use futures_lite::future::or;
 use hdrhistogram::Histogram;
-use ringmain::base::{FilePosition, LeaderEpoch, Offset, TimestampMs};
-use ringmain::io::executor::{
-    ExecutorSettings, process_cpu_time, sleep, spawn_local, spawn_pinned,
-};
-use ringmain::io::real_disk::RealDisk;
-use ringmain::protocol::batch::{Compression, assign};
-use ringmain::protocol::builder::BatchBuilder;
-use ringmain::storage::names::{FileKind, file_name};
-use ringmain::storage::{
+use ringmain_base::{FilePosition, LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::executor::{ExecutorSettings, process_cpu_time, sleep, spawn_local, spawn_pinned};
+use ringmain_io::real_disk::RealDisk;
+use ringmain_protocol::batch::{Compression, assign};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_storage::names::{FileKind, file_name};
+use ringmain_storage::{
     CompactionPace, CompactionRules, Log, LogConfig, PartitionCheckpoint, Retention,
 };
 
@@ -65,7 +63,7 @@ struct Options {
 
 fn main() -> Result<(), Failure> {
     let options = Options::parse();
-    println!("I/O backend: {}\n", ringmain::io::probe::backend_name());
+    println!("I/O backend: {}\n", ringmain_io::probe::backend_name());
     let dir = tempfile::tempdir_in(&options.data_dir)?;
     let path = dir.path().to_owned();
     let first_file = path.join("first");

@@ -45,7 +45,7 @@ fn main() -> ExitCode {
                 .lines()
                 .for_each(|_| println!("{}", COUNT.load(Ordering::Relaxed)))
         });
-        return ringmain::cli::main();
+        return ringmain_cli::main();
     }
     let data = support::temp_dir();
     let settings = [

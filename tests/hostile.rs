@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 use rdkafka::producer::{BaseRecord, Producer};
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 use clients::{Deliveries, consume, consumer, producer, send};
 use support::batch::{self, Batch};

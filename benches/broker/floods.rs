@@ -49,7 +49,7 @@ pub fn what_floods_cost_a_good_client() {
             again_and_again(stop, || come_and_go_with_topics(broker, 1000));
         }),
     ];
-    ringmain::io::probe::raise_open_files_limit();
+    ringmain_io::probe::raise_open_files_limit();
     for (what, attack) in floods {
         let config = "group.initial.rebalance.delay.ms = 0\n";
         let broker = Settings::default().config(config).start();

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use ringmain::base::{LeaderEpoch, ShardId, TimestampMs};
-use ringmain::io::disk::Spawn;
-use ringmain::io::executor::spawn_local;
-use ringmain::io::real_disk::RealDisk;
-use ringmain::protocol::batch::assign;
-use ringmain::storage::commit::CommitLog;
-use ringmain::storage::commit::format::FileHeader;
-use ringmain::storage::commit::log::LocalResult;
-use ringmain::storage::{
+use ringmain_base::{LeaderEpoch, ShardId, TimestampMs};
+use ringmain_io::disk::Spawn;
+use ringmain_io::executor::spawn_local;
+use ringmain_io::real_disk::RealDisk;
+use ringmain_protocol::batch::assign;
+use ringmain_storage::commit::CommitLog;
+use ringmain_storage::commit::format::FileHeader;
+use ringmain_storage::commit::log::LocalResult;
+use ringmain_storage::{
     AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup, PartitionCheckpoint,
 };
 

@@ -115,7 +115,6 @@ pub struct ProducerSession {
 
 impl ProducerSession {
     /// The session with which an id begins.
-    #[doc(hidden)]
     pub const fn first(id: ProducerId) -> Self {
         let epoch = ProducerEpoch(0);
         Self { id, epoch }

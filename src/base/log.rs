@@ -2,7 +2,6 @@
 //!
 //! Operators filter by names such as `ringmain::storage::log`, where `tracing` would say `ringmain_storage::log`.
 
-#[doc(hidden)]
 pub use tracing;
 
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
@@ -59,7 +58,6 @@ pub const fn replace_prefix(path: &str) -> (&'static str, &str) {
     ("", path)
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_event {
     ($level:ident, target: $($event:tt)+) => {

@@ -21,7 +21,6 @@ impl TimestampMs {
 
     /// The milliseconds since this time, for a timeout that is checked regularly. A time in the future is moved to
     /// `now`, so a clock that was set back restarts the timeout instead of suspending it.
-    #[doc(hidden)]
     pub fn clamp_and_age_ms(&mut self, now: Self) -> i64 {
         *self = now.min(*self);
         now.0.saturating_sub(self.0)

@@ -24,7 +24,6 @@ const ACLS_PER_REQUEST: usize = 1000;
 
 impl Cluster {
     /// The ACLs that were changed, and the error that stopped the others.
-    #[doc(hidden)]
     pub fn change_acls(
         &mut self,
         acls: &[Acl],
@@ -53,7 +52,6 @@ impl Cluster {
     }
 
     /// Gives the brokers a moment to show a committed change.
-    #[doc(hidden)]
     pub fn await_acls(&self, acls: &[Acl], should_exist: bool) {
         if acls.is_empty() {
             return;
@@ -70,7 +68,6 @@ impl Cluster {
 
 impl Client {
     /// All ACLs, in no order.
-    #[doc(hidden)]
     pub fn acls(&mut self) -> Result<Vec<Acl>, ClientError> {
         const WHAT: &str = "cannot list ACLs";
         let api = ApiKey::DescribeAcls;
@@ -99,7 +96,6 @@ impl Client {
     }
 
     /// A result for each ACL. One that exists already is no error.
-    #[doc(hidden)]
     pub fn create_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
         let api = ApiKey::CreateAcls;
         let creations = acls.iter().map(|acl| {
@@ -119,7 +115,6 @@ impl Client {
     }
 
     /// Deletes exactly these, with a result for each. One that does not exist is no error.
-    #[doc(hidden)]
     pub fn delete_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
         let api = ApiKey::DeleteAcls;
         let filters = acls.iter().map(|acl| {

@@ -44,7 +44,6 @@ impl<'a> Scope<'a> {
 
 impl Cluster {
     /// A broker's effective settings, or the cluster defaults that are set. In name order.
-    #[doc(hidden)]
     pub fn broker_configs(
         &mut self,
         scope: Scope<'_>,
@@ -61,7 +60,6 @@ impl Cluster {
     }
 
     /// Applies all changes or none.
-    #[doc(hidden)]
     pub fn alter_broker_configs(
         &mut self,
         scope: Scope<'_>,
@@ -79,7 +77,6 @@ impl Cluster {
     }
 
     /// Gives the brokers a moment to apply committed changes, so that the next command sees them.
-    #[doc(hidden)]
     pub fn await_broker_configs(
         &mut self,
         scope: Scope<'_>,

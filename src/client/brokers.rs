@@ -24,7 +24,6 @@ pub struct RegisteredBroker {
 
 impl Client {
     /// Unlike Metadata, it has the fenced ones.
-    #[doc(hidden)]
     pub fn registered_brokers(&mut self) -> Result<Vec<RegisteredBroker>, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let (_, brokers) = self.describe_cluster(2, &request, "cannot list the brokers")?;
@@ -79,7 +78,6 @@ impl Client {
     }
 
     /// Succeeds if the broker is not registered, so that it can be retried.
-    #[doc(hidden)]
     pub fn unregister_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
         self.call_and_read(ApiKey::UnregisterBroker, 0, &request, Status::read)?
@@ -89,7 +87,6 @@ impl Client {
             )
     }
 
-    #[doc(hidden)]
     pub fn is_cordoned(&mut self, id: i32) -> Result<bool, ClientError> {
         match self.config_value(Resource::Broker(id), CORDONED) {
             // Kafka has no such setting, and describes no other broker.
@@ -98,7 +95,6 @@ impl Client {
         }
     }
 
-    #[doc(hidden)]
     pub fn set_cordoned(&mut self, id: i32, is_cordoned: bool) -> Result<(), ClientError> {
         match self.set_config(
             Resource::Broker(id),
@@ -116,7 +112,6 @@ impl Client {
     }
 
     /// Returns once this broker has all metadata that was committed before: an empty change goes through the quorum too.
-    #[doc(hidden)]
     pub fn sync_metadata(&mut self) -> Result<(), ClientError> {
         self.alter_configs(
             Resource::BrokerDefault,
@@ -125,7 +120,6 @@ impl Client {
         )
     }
 
-    #[doc(hidden)]
     pub fn config_value(
         &mut self,
         resource: Resource<'_>,
@@ -139,7 +133,6 @@ impl Client {
     }
 
     /// `None` deletes the setting.
-    #[doc(hidden)]
     pub fn set_config(
         &mut self,
         resource: Resource<'_>,

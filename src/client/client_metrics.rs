@@ -11,7 +11,6 @@ use ringmain_protocol::wire::WireError;
 
 impl Client {
     /// Their names, sorted.
-    #[doc(hidden)]
     pub fn client_subscriptions(&mut self) -> Result<Vec<String>, ClientError> {
         // Version 0 lists nothing else.
         let version = self.version(ApiKey::ListConfigResources, 0, 0)?;
@@ -24,7 +23,6 @@ impl Client {
     }
 
     /// Applies all changes or none. A subscription exists while it has a config.
-    #[doc(hidden)]
     pub fn alter_client_subscription(
         &mut self,
         name: &str,

@@ -72,7 +72,6 @@ impl Cluster {
     }
 
     /// The same with TLS and SASL. A failure of those is not tried on the other brokers.
-    #[doc(hidden)]
     pub fn connect_with(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut failure = None;
         let addresses = bootstrap_addresses(bootstrap);
@@ -96,7 +95,6 @@ impl Cluster {
     }
 
     /// Connects to controller listeners. The voters take the place of the brokers, and there are no topics.
-    #[doc(hidden)]
     pub fn connect_to_controllers(
         bootstrap: &str,
         connector: &Connector,
@@ -107,7 +105,6 @@ impl Cluster {
         Ok(cluster)
     }
 
-    #[doc(hidden)]
     pub fn uses_controllers(&self) -> bool {
         self.uses_controllers
     }
@@ -133,7 +130,6 @@ impl Cluster {
         &self.connector.options
     }
 
-    #[doc(hidden)]
     pub fn connector(&self) -> &Connector {
         &self.connector
     }
@@ -185,7 +181,6 @@ impl Cluster {
     }
 
     /// [`Cluster::patiently`] for what needs the quorum: it also leaves a `home` that cannot reach the controller.
-    #[doc(hidden)]
     pub fn with_failover<T>(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
@@ -201,7 +196,6 @@ impl Cluster {
         })
     }
 
-    #[doc(hidden)]
     pub fn live_brokers(&mut self) -> Result<Vec<BrokerInfo>, ClientError> {
         Ok(self.metadata(Some(&[]))?.brokers)
     }
@@ -217,7 +211,6 @@ impl Cluster {
     }
 
     /// A setting of any one broker; `None` if it knows no such setting.
-    #[doc(hidden)]
     pub fn broker_setting(&mut self, name: &str) -> Result<Option<ConfigEntry>, ClientError> {
         self.with_failover(|cluster| match cluster.live_brokers()?.first() {
             Some(it) => Ok(cluster
@@ -246,7 +239,6 @@ impl Cluster {
     }
 
     /// Prepares a value that was set aside for another use. `None` if `home` has become unusable.
-    #[doc(hidden)]
     pub fn reused(mut self) -> Option<Self> {
         self.others.retain(|_, client| client.is_reusable());
         self.home.is_reusable().then_some(self)
@@ -273,7 +265,6 @@ impl Cluster {
     }
 
     /// Asks `home` once, and remembers the brokers.
-    #[doc(hidden)]
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
         let info = match self.uses_controllers {
             true => self.home.controllers()?,
@@ -284,7 +275,6 @@ impl Cluster {
     }
 
     /// Learns the other brokers while `home` can still name them.
-    #[doc(hidden)]
     pub fn discover(&mut self) -> Result<(), ClientError> {
         if self.known.is_empty() {
             self.metadata(Some(&[]))?;
@@ -426,7 +416,6 @@ impl Cluster {
 
     /// Gives each broker a moment to show the expected partition count (0 without the topic), so that
     /// the next command sees a change through any of them. The change itself is already committed.
-    #[doc(hidden)]
     pub fn await_metadata(&self, name: &str, is_expected: impl Fn(usize) -> bool) {
         if self.known.len() < 2 {
             return;
@@ -440,7 +429,6 @@ impl Cluster {
     }
 
     /// Gives each known broker a moment to show a committed change. One that fails is skipped.
-    #[doc(hidden)]
     pub fn await_brokers(&self, is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>) {
         let timeout = self.options().timeout.min(PROPAGATION_WAIT_MAX);
         let connector = self.connector.with_timeout(timeout);

@@ -144,7 +144,6 @@ impl Client {
         Ok(entries.collect())
     }
 
-    #[doc(hidden)]
     pub fn describe_configs(
         &mut self,
         owner: Resource<'_>,
@@ -168,7 +167,6 @@ impl Client {
     }
 
     /// All settings of each topic, or those named, by its name.
-    #[doc(hidden)]
     pub fn describe_topics_configs(
         &mut self,
         topics: &[&str],
@@ -187,7 +185,6 @@ impl Client {
 
     /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
     /// are left out.
-    #[doc(hidden)]
     pub fn topic_overrides(
         &mut self,
         topics: &[&str],

@@ -437,17 +437,14 @@ impl Client {
     }
 
     /// For a caller that writes and reads frames itself. It must heed [`Self::must_reauthenticate`].
-    #[doc(hidden)]
     pub fn stream_mut(&mut self) -> &mut Stream {
         &mut self.stream
     }
 
-    #[doc(hidden)]
     pub fn stream(&self) -> &Stream {
         &self.stream
     }
 
-    #[doc(hidden)]
     pub fn client_id(&self) -> &str {
         &self.connector.options.client_id
     }

@@ -96,7 +96,6 @@ impl FetchedBatch {
         })
     }
 
-    #[doc(hidden)]
     pub fn is_transactional(&self) -> bool {
         self.contents.header.attributes.is_transactional()
     }
@@ -136,7 +135,6 @@ pub struct ConsumerOptions {
 
 impl Consumer {
     /// Starts to read. Fails if a partition that has something to read has no leader.
-    #[doc(hidden)]
     pub fn start_topics(
         cluster: &mut Cluster,
         topics: &[(&TopicInfo, Vec<Stretch>)],
@@ -189,7 +187,6 @@ impl Consumer {
     }
 
     /// The topic of the last event, as an index into the list of [`Consumer::start_topics`].
-    #[doc(hidden)]
     pub fn topic_index(&self) -> usize {
         self.topic_index
     }

@@ -23,7 +23,6 @@ use ringmain_protocol::wire::{Reader, WireError};
 impl Cluster {
     /// Deletes the records below an offset in each partition, and adds each new start offset to
     /// `starts`. After an error, `starts` has the partitions that succeeded.
-    #[doc(hidden)]
     pub fn delete_records(
         &mut self,
         topic: &TopicInfo,
@@ -99,7 +98,6 @@ impl Client {
     }
 
     /// Deletes a group's committed offsets in one topic. Ask its coordinator.
-    #[doc(hidden)]
     pub fn delete_offsets(
         &mut self,
         group: &str,

@@ -31,7 +31,6 @@ pub struct DescribedDir {
 }
 
 impl Client {
-    #[doc(hidden)]
     pub fn describe_dirs(&mut self) -> Result<Vec<DescribedDir>, ClientError> {
         let api = ApiKey::DescribeLogDirs;
         let version = self.version(api, 2, 4)?;
@@ -49,7 +48,6 @@ impl Client {
     }
 
     /// Asks for moves of replicas to the directory `path`. Returns the error codes of those that are refused.
-    #[doc(hidden)]
     pub fn move_to_dir(
         &mut self,
         path: &str,

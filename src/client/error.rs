@@ -172,7 +172,6 @@ impl ClientError {
         }
     }
 
-    #[doc(hidden)]
     pub fn no_leader(topic: &str, partition: i32) -> Self {
         let topic = topic.to_owned();
         Self::NoLeader { topic, partition }
@@ -212,7 +211,6 @@ impl ClientError {
     }
 
     /// What is said of a broker that was not named by the person but by the cluster.
-    #[doc(hidden)]
     pub fn of_advertised(self) -> Self {
         match self {
             _ if self.is_security_failure() => self,

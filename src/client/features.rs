@@ -30,7 +30,6 @@ pub struct LevelChange<'a> {
 
 impl Client {
     /// In name order.
-    #[doc(hidden)]
     pub fn features(&mut self) -> Result<Vec<Feature>, ClientError> {
         // Version 3 leaves out the features that can be turned off.
         let version = self.version(ApiKey::ApiVersions, 3, 4)?;
@@ -41,7 +40,6 @@ impl Client {
     }
 
     /// Asks for no downgrade that would lose metadata.
-    #[doc(hidden)]
     pub fn update_features(
         &mut self,
         changes: &[LevelChange<'_>],

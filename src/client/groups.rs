@@ -103,7 +103,6 @@ impl Cluster {
 }
 
 impl Client {
-    #[doc(hidden)]
     pub fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
         let version = self.version(ApiKey::ListGroups, 0, 5)?;
         let request = ListGroupsRequest::default();

@@ -22,7 +22,6 @@ pub mod broker_settings;
 mod brokers;
 pub mod client_metrics;
 pub mod cluster;
-mod compat;
 pub mod configs;
 pub mod connection;
 pub mod connector;

@@ -54,7 +54,6 @@ pub struct Membership {
 
 impl Membership {
     /// Joins a group; `member_id` is empty, or that of the membership before. Waits for the other members.
-    #[doc(hidden)]
     pub fn join_topics(
         cluster: &mut Cluster,
         group: &str,

@@ -74,7 +74,6 @@ impl Client {
     }
 
     /// [`Self::metadata`], which also tells the topic, number and leader epoch of each partition.
-    #[doc(hidden)]
     pub fn metadata_with_epochs(
         &mut self,
         topics: Option<&[&str]>,

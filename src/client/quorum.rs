@@ -20,7 +20,6 @@ pub struct QuorumInfo {
 }
 
 impl Client {
-    #[doc(hidden)]
     pub fn describe_quorum(&mut self) -> Result<QuorumInfo, ClientError> {
         let api = ApiKey::DescribeQuorum;
         let topic = TopicData::default()
@@ -32,7 +31,6 @@ impl Client {
     }
 
     /// Sends no directory id and no address, which Ringmain knows and Kafka requires.
-    #[doc(hidden)]
     pub fn set_voter(
         &mut self,
         node: i32,

@@ -33,7 +33,6 @@ pub fn check_new_entity(entity: &Entity) -> Result<(), String> {
 
 impl Cluster {
     /// As [`Client::alter_quotas`], and gives the brokers a moment to show the change.
-    #[doc(hidden)]
     pub fn change_quotas(
         &mut self,
         entity: &Entity,
@@ -51,7 +50,6 @@ impl Cluster {
 }
 
 impl Client {
-    #[doc(hidden)]
     pub fn quotas(&mut self) -> Result<BTreeMap<Entity, Limits>, ClientError> {
         let request = DescribeClientQuotasRequest::default().with_strict(false);
         let (status, entries) =

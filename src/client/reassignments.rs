@@ -54,7 +54,6 @@ pub enum Election {
 impl Cluster {
     /// Returns each partition's error code: 0, or that it needs no election, has no candidate or does not exist.
     /// Any other code fails the call.
-    #[doc(hidden)]
     pub fn elect_leaders(
         &mut self,
         partitions: &[TopicPartition],
@@ -69,7 +68,6 @@ impl Cluster {
 }
 
 impl Client {
-    #[doc(hidden)]
     pub fn reassignments(&mut self) -> Result<Reassignments, ClientError> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         let (status, running) =
@@ -84,7 +82,6 @@ impl Client {
     }
 
     /// Sets each partition's target replicas; `None` cancels. Partitions that no longer exist are skipped.
-    #[doc(hidden)]
     pub fn reassign(
         &mut self,
         targets: &[(&TopicPartition, Option<&[i32]>)],

@@ -16,7 +16,6 @@ use ringmain_protocol::builder::BatchBuilder;
 impl Cluster {
     /// Returns the record's partition and offset. It is sent once: a leader that reports a failure, even the loss of
     /// its leadership, may have stored it.
-    #[doc(hidden)]
     pub fn produce_one(
         &mut self,
         topic: &TopicInfo,

@@ -67,7 +67,6 @@ pub type Committed = Result<Vec<SourceOffset>, i16>;
 
 impl Client {
     /// Fetches `read_uncommitted`. One result for each of `wanted`; `None` if the response lacks it.
-    #[doc(hidden)]
     pub fn fetch_from_source(
         &mut self,
         wanted: &[SourceFetch<'_>],
@@ -79,7 +78,6 @@ impl Client {
     }
 
     /// Like [`Self::fetch_from_source`], and partitions without news cost no bytes.
-    #[doc(hidden)]
     pub fn fetch_in_session(
         &mut self,
         session: &mut FetchSession,
@@ -128,7 +126,6 @@ impl Client {
     }
 
     /// The offset or the error code of each partition, at a time such as [`super::topics::LATEST`]. Ask their leader.
-    #[doc(hidden)]
     pub fn source_offsets(
         &mut self,
         wanted: &[(&str, i32)],
@@ -158,7 +155,6 @@ impl Client {
     }
 
     /// One result for each group. With `must_be_stable`, offsets of open transactions are told apart. Ask their coordinator.
-    #[doc(hidden)]
     pub fn source_group_offsets(
         &mut self,
         groups: &[&str],

@@ -28,7 +28,6 @@ pub struct Token {
 
 impl Client {
     /// `None` stands for the caller as the owner, and for the broker's longest lifetime. Each call makes another token.
-    #[doc(hidden)]
     pub fn create_token(
         &mut self,
         owner: Option<&str>,
@@ -56,7 +55,6 @@ impl Client {
     }
 
     /// All that the caller may see, in no order.
-    #[doc(hidden)]
     pub fn tokens(&mut self) -> Result<Vec<Token>, ClientError> {
         let request = DescribeDelegationTokenRequest::default().with_owners(None);
         let (api, what) = (ApiKey::DescribeDelegationToken, "cannot list tokens");
@@ -64,7 +62,6 @@ impl Client {
     }
 
     /// Returns the new expiry time. `None` stands for the broker's period.
-    #[doc(hidden)]
     pub fn renew_token(
         &mut self,
         token: &Token,
@@ -80,7 +77,6 @@ impl Client {
     }
 
     /// Returns the new expiry time. `None` deletes the token at once.
-    #[doc(hidden)]
     pub fn expire_token(
         &mut self,
         token: &Token,

@@ -100,7 +100,6 @@ impl Client {
         self.grow_topic(name, count, timeout_ms, false)
     }
 
-    #[doc(hidden)]
     pub fn grow_topic(
         &mut self,
         name: &str,
@@ -186,7 +185,6 @@ impl Client {
     }
 
     /// The paths of the directories that the broker reports with an error.
-    #[doc(hidden)]
     pub fn failed_log_dirs(&mut self) -> Result<Vec<String>, ClientError> {
         let version = self.version(ApiKey::DescribeLogDirs, 1, 4)?;
         let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
@@ -198,7 +196,6 @@ impl Client {
     }
 
     /// [`Self::log_dirs`], and whether no directory has usable space.
-    #[doc(hidden)]
     pub fn log_dirs_and_fullness(&mut self) -> Result<Option<(LogDirs, bool)>, ClientError> {
         let found = self.describe_log_dirs(None)?;
         let is_full = |usable: &[i64]| !usable.is_empty() && usable.iter().all(|it| *it == 0);
@@ -207,7 +204,6 @@ impl Client {
 
     /// The directories without their partitions, and the usable bytes of each: -1 if it is offline, and
     /// no list before Kafka 3.3.
-    #[doc(hidden)]
     pub fn log_dir_space(&mut self) -> Result<Option<(LogDirs, Vec<i64>)>, ClientError> {
         self.describe_log_dirs(Some(Vec::new()))
     }

@@ -75,7 +75,6 @@ impl Cluster {
 
 impl Client {
     /// All users, or the one with this name if it exists.
-    #[doc(hidden)]
     pub fn users(
         &mut self,
         name: Option<&str>,
@@ -132,7 +131,6 @@ impl Client {
     }
 
     /// A credential that does not exist is no error, so that the call can be repeated.
-    #[doc(hidden)]
     pub fn delete_credential(
         &mut self,
         user: &str,

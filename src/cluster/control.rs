@@ -32,8 +32,6 @@ use ringmain_storage::log_manager::PartitionKey;
 
 mod batch;
 
-#[allow(deprecated)]
-pub use super::compat::run;
 pub use batch::{Batch, Request};
 
 /// The commands that may wait. Beyond it, [`ControlHandle::submit`] waits.
@@ -45,7 +43,6 @@ type Answer<T = Reply> = Result<T, ControllerError>;
 pub struct ControlReceiver(flume::Receiver<Request>);
 
 impl ControlReceiver {
-    #[doc(hidden)]
     pub fn requests(&self) -> &flume::Receiver<Request> {
         &self.0
     }
@@ -69,7 +66,6 @@ impl ControlHandle {
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn alter_named_configs(
         &self,
         kind: Named,
@@ -87,7 +83,6 @@ impl ControlHandle {
 
     /// Changes ACLs, credentials or quotas. Resolves as [`ControlHandle::submit`] does. A change that is in effect already
     /// succeeds, so a batch that is decided again after an unknown outcome gives the same answer.
-    #[doc(hidden)]
     pub async fn alter_security(
         &self,
         changes: Vec<SecurityChange>,
@@ -107,27 +102,23 @@ impl ControlHandle {
     }
 
     /// Resolves when the shards' image has all changes that any node had acknowledged before the call.
-    #[doc(hidden)]
     pub async fn await_current_image(&self) -> Answer<()> {
         self.alter_security(Vec::new(), false).await.map(drop)
     }
 
     /// Stores the users that have no credential yet, once in a cluster's life. An empty list does not count as that once.
     /// Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
         self.call(|reply| Request::StoreInitialUsers(users, reply))
             .await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn change_tokens(&self, command: TokenCommand) -> Answer<TokenResult> {
         self.call(|reply| Request::Tokens(command, reply)).await
     }
 
     /// `None` asks for all partitions. Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn elect_leaders(
         &self,
         kind: ElectionType,
@@ -148,37 +139,31 @@ impl ControlHandle {
     }
 
     /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
-    #[doc(hidden)]
     pub async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
         self.call(|reply| Request::Reassign(request, reply)).await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn change_tiers(&self, request: TierRequest) -> Answer<()> {
         self.call(|reply| Request::Tiers(request, reply)).await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn change_link(&self, name: String, command: LinkCommand) -> Answer<LinkReply> {
         self.call(|reply| Request::Link(name, command, reply)).await
     }
 
-    #[doc(hidden)]
     pub async fn unregister_broker(&self, node: NodeId) -> Answer<()> {
         self.call(|reply| Request::Unregister(node, reply)).await
     }
 
     /// A node that is no registered controller gets `BrokerIdNotRegistered`.
-    #[doc(hidden)]
     pub async fn unregister_controller(&self, node: NodeId) -> Answer<()> {
         self.call(|reply| Request::UnregisterController(node, reply))
             .await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    #[doc(hidden)]
     pub async fn take_stop_permit(&self, request: PermitRequest) -> Answer<()> {
         self.call(|reply| Request::StopPermit(request, reply)).await
     }
@@ -198,7 +183,6 @@ impl ControlHandle {
     }
 
     /// Resolves with the leader's view after the request. A change is committed by then.
-    #[doc(hidden)]
     pub async fn ask_quorum(&self, request: QuorumRequest) -> Answer<QuorumDescription> {
         self.call(|reply| Request::Quorum(request, reply)).await
     }

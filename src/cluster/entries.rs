@@ -40,7 +40,6 @@ pub enum MetadataEntry {
         overrides: Overrides,
     },
     /// All configs of a subscription to client metrics. An empty map removes it.
-    #[doc(hidden)]
     ClientSubscriptionReplaced {
         name: String,
         overrides: Overrides,
@@ -125,15 +124,6 @@ impl MetadataEntry {
             .into_iter()
             .map(|(id, changes)| Self::PartitionsChanged { id, changes })
             .collect()
-    }
-
-    /// The batch as plain records, if it has nothing else.
-    pub(crate) fn as_records(entries: &[Self]) -> Option<Vec<MetadataRecord>> {
-        let records = entries.iter().map(|entry| match entry {
-            Self::Record(record) => Some(record.clone()),
-            _ => None,
-        });
-        records.collect()
     }
 }
 

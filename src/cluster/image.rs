@@ -91,7 +91,6 @@ impl TopicImage {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    #[doc(hidden)]
     pub fn key(&self, partition: PartitionIndex) -> PartitionKey {
         PartitionKey {
             topic_id: self.id,
@@ -99,7 +98,6 @@ impl TopicImage {
         }
     }
 
-    #[doc(hidden)]
     pub fn keys(&self) -> impl Iterator<Item = PartitionKey> {
         (0..)
             .take(self.partitions.len())
@@ -208,13 +206,11 @@ impl MetadataImage {
         }
     }
 
-    #[doc(hidden)]
     pub fn links(&self) -> &Links {
         &self.links
     }
 
     /// ACLs, SCRAM credentials and quotas.
-    #[doc(hidden)]
     pub fn security(&self) -> &SecurityImage {
         &self.security
     }
@@ -287,21 +283,18 @@ impl MetadataImage {
     }
 
     /// The configs that were set for a group; empty where none were.
-    #[doc(hidden)]
     pub fn group_overrides(&self, group: &str) -> &Overrides {
         static NONE: Overrides = Overrides::new();
         self.group_overrides.get(group).map_or(&NONE, |it| it)
     }
 
     /// The groups that have configs, by id.
-    #[doc(hidden)]
     pub fn configured_groups(&self) -> impl Iterator<Item = (&str, &Overrides)> {
         let groups = self.group_overrides.iter();
         groups.map(|(group, overrides)| (&**group, &**overrides))
     }
 
     /// The configs of each subscription to client metrics, by its name.
-    #[doc(hidden)]
     pub fn client_subscriptions(&self) -> &Arc<BTreeMap<String, Overrides>> {
         &self.client_subscriptions
     }
@@ -325,7 +318,6 @@ impl MetadataImage {
         stored.unwrap_or_else(|| if is_offered() { SHARE_VERSION.max } else { 0 })
     }
 
-    #[doc(hidden)]
     pub fn has_stored_feature(&self, name: &str) -> bool {
         self.feature_levels.contains_key(name)
     }

@@ -33,8 +33,6 @@ pub mod plane;
 
 pub mod tier;
 
-mod compat;
-
 pub use control::{ControlHandle, control_channel};
 pub use controller::{
     Command, ConfigResource, ControllerContext, ControllerError, ControllerErrorKind, Defaults,

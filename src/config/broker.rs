@@ -79,7 +79,6 @@ pub struct BrokerConfig {
 
 impl BrokerConfig {
     /// A setting in milliseconds that has a default and cannot be negative.
-    #[doc(hidden)]
     pub fn duration(&self, name: &str) -> Duration {
         Duration::from_millis(Reader(|name: &str| self.settings.value(name)).unsigned(name))
     }
@@ -179,7 +178,6 @@ impl BrokerConfig {
     }
 
     /// The same broker with sizes that were derived from its host, as if its file had them.
-    #[doc(hidden)]
     pub fn with_static(&self, derived: &Entries) -> Self {
         let mut settings = self.settings.clone();
         settings.static_entries.extend(derived.clone());
@@ -188,7 +186,6 @@ impl BrokerConfig {
     }
 
     /// The same broker with the port that its admin server has bound, by which commands find that.
-    #[doc(hidden)]
     pub fn with_admin_port(self, port: u16) -> Self {
         if self.admin.port == port {
             return self;
@@ -213,7 +210,6 @@ impl BrokerConfig {
     }
 
     /// One for each disk; never empty. `data_dir` is the first, and in a running node the one with the metadata.
-    #[doc(hidden)]
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let text = self.settings.static_entries.get("log.dirs");
         // From the command line it is one path, commas and all.
@@ -224,7 +220,6 @@ impl BrokerConfig {
         }
     }
 
-    #[doc(hidden)]
     pub fn metadata_log_dir(&self) -> Option<PathBuf> {
         let text = Reader(|name: &str| self.settings.value(name)).text("metadata.log.dir")?;
         Some(text.trim())
@@ -233,36 +228,30 @@ impl BrokerConfig {
     }
 
     /// False on a dedicated controller.
-    #[doc(hidden)]
     pub fn has_broker_role(&self) -> bool {
         super::cluster::has_broker_role(&self.settings)
     }
 
-    #[doc(hidden)]
     pub fn has_controller_role(&self) -> bool {
         super::cluster::has_controller_role(&self.settings)
     }
 
     /// In the order of `listeners`; empty only on a dedicated controller.
-    #[doc(hidden)]
     pub fn client_listeners(&self) -> Vec<ClientListener> {
         client_listeners(&self.settings).expect("`from_settings` checked the listeners")
     }
 
     /// Parses the settings on each call: keep the result.
-    #[doc(hidden)]
     pub fn cluster(&self) -> ClusterConfig {
         ClusterConfig::from_settings(&self.settings, self.node_id)
             .expect("`from_settings` checked the cluster settings")
     }
 
     /// How many shards there are, unless there is a pinned one on each core.
-    #[doc(hidden)]
     pub fn unpinned_shards(&self) -> Option<usize> {
         Some(self.unsigned("ringmain.shards")).filter(|count| *count > 0)
     }
 
-    #[doc(hidden)]
     pub fn backlog_bytes(&self) -> u64 {
         self.unsigned("ringmain.backlog.bytes")
     }
@@ -271,70 +260,57 @@ impl BrokerConfig {
         self.unsigned("ringmain.producer.state.bytes")
     }
 
-    #[doc(hidden)]
     pub fn producer_id_expiration_check_interval_ms(&self) -> u64 {
         self.unsigned("producer.id.expiration.check.interval.ms")
     }
 
     /// In bytes per second; `None` for the default, which is no limit.
-    #[doc(hidden)]
     pub fn throttled_rate(&self, setting: &str) -> Option<u64> {
         Some(self.unsigned(setting)).filter(|rate| *rate < i64::MAX as u64)
     }
 
-    #[doc(hidden)]
     pub fn scrub_bytes_per_second(&self) -> u64 {
         self.unsigned("ringmain.scrub.bytes.per.second")
     }
 
-    #[doc(hidden)]
     pub fn scrub_interval(&self) -> Duration {
         Duration::from_millis(self.unsigned("ringmain.scrub.interval.ms"))
     }
 
-    #[doc(hidden)]
     pub fn log_dir_io_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("ringmain.log.dir.io.timeout.ms"))
     }
 
     /// A timeout that the operator has set holds for a frozen file system too.
-    #[doc(hidden)]
     pub fn waits_for_frozen_dirs(&self) -> bool {
         !self.settings.is_explicit("ringmain.log.dir.io.timeout.ms")
     }
 
-    #[doc(hidden)]
     pub fn log_dir_failure_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("log.dir.failure.timeout.ms"))
     }
 
-    #[doc(hidden)]
     pub fn offsets_commit_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
     }
 
-    #[doc(hidden)]
     pub fn consumer_assignment_interval_ms(&self) -> u64 {
         self.unsigned("group.consumer.assignment.interval.ms")
     }
 
-    #[doc(hidden)]
     pub fn offsets_load_buffer_bytes(&self) -> usize {
         self.unsigned("offsets.load.buffer.size")
     }
 
-    #[doc(hidden)]
     pub fn transactions_load_buffer_bytes(&self) -> usize {
         self.unsigned("transaction.state.log.load.buffer.size")
     }
 
-    #[doc(hidden)]
     pub fn metadata_bytes_between_snapshots(&self) -> u64 {
         self.unsigned("metadata.log.max.record.bytes.between.snapshots")
     }
 
     /// The part of the deduplication buffer that keys may fill, across all cores.
-    #[doc(hidden)]
     pub fn cleaner_key_bytes(&self) -> usize {
         let reader = Reader(|name: &str| self.settings.value(name));
         let factor = reader.double("log.cleaner.io.buffer.load.factor");

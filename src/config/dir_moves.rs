@@ -41,7 +41,6 @@ pub fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
 }
 
 impl BrokerConfig {
-    #[doc(hidden)]
     pub fn cordoned_dirs(&self) -> CordonedDirs {
         let entries = Reader(|name: &str| self.settings.value(name)).list(CORDONED_DIRS);
         CordonedDirs::parse(&entries.join(","))
@@ -49,7 +48,6 @@ impl BrokerConfig {
 
     /// # Errors
     /// `cordoned.log.dirs` names something that is not a data directory of this broker.
-    #[doc(hidden)]
     pub fn check_cordoned_dirs(&self) -> Result<(), String> {
         let (cordoned, dirs) = (self.cordoned_dirs(), self.log_dirs());
         let is_unknown = |entry: &&String| !dirs.iter().any(|dir| is_same(entry, dir));

@@ -46,7 +46,6 @@ impl Endpoint {
     }
 
     /// The addresses to connect to, in the order to try them; at least one. Blocks while a name is looked up.
-    #[doc(hidden)]
     pub fn resolve_all(&self) -> io::Result<Vec<SocketAddr>> {
         let addresses = ipv4_first((self.host.as_str(), self.port).to_socket_addrs()?);
         match addresses.is_empty() {

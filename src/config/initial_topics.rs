@@ -16,7 +16,6 @@ pub struct InitialTopic {
 
 impl BrokerConfig {
     /// Each entry, or the warning that it is malformed. The controller checks names and policies.
-    #[doc(hidden)]
     pub fn initial_topics(&self) -> Vec<Result<InitialTopic, String>> {
         parse(
             self.settings

@@ -32,7 +32,6 @@ impl fmt::Display for IoBackend {
 
 impl BrokerConfig {
     /// Records the choice, so that DescribeConfigs, status and metrics show it.
-    #[doc(hidden)]
     pub fn with_io_backend(&self, backend: IoBackend) -> Self {
         self.with_static(&Entries::from([(
             IO_BACKEND.to_owned(),
@@ -40,12 +39,10 @@ impl BrokerConfig {
         )]))
     }
 
-    #[doc(hidden)]
     pub fn is_splice_enabled(&self) -> bool {
         Reader(|name: &str| self.settings.value(name)).boolean("ringmain.io.splice.enable")
     }
 
-    #[doc(hidden)]
     pub fn io_shares(&self) -> Shares {
         let reader = Reader(|name: &str| self.settings.value(name));
         let key = |class: IoClass| format!("ringmain.io.share.{}", class.name().replace('_', "."));
@@ -61,7 +58,6 @@ impl BrokerConfig {
     }
 
     /// `None` for `auto`, until the broker has chosen.
-    #[doc(hidden)]
     pub fn io_backend(&self) -> Option<IoBackend> {
         let text = Reader(|name: &str| self.settings.value(name)).text(IO_BACKEND)?;
         [IoBackend::IoUring, IoBackend::Epoll]

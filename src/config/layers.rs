@@ -63,7 +63,6 @@ impl fmt::Debug for BrokerSettings {
 
 impl BrokerSettings {
     /// Settings without dynamic entries.
-    #[doc(hidden)]
     pub fn from_static(static_entries: Entries) -> Self {
         Self {
             static_entries,

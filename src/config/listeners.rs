@@ -124,7 +124,6 @@ fn check_no_client_listener(settings: &BrokerSettings) -> Result<(), Problem> {
 }
 
 impl super::BrokerConfig {
-    #[doc(hidden)]
     pub fn controller_listener_name(&self) -> Option<String> {
         controller_listener_name(&self.settings)
     }

@@ -68,7 +68,6 @@ impl BrokerConfig {
     }
 
     /// `is_single_node` tells whether a data directory holds a cluster of one node.
-    #[doc(hidden)]
     pub fn load_with(
         overrides: Overrides,
         extra: &ExtraSources,

@@ -100,13 +100,11 @@ impl BrokerConfig {
     }
 
     /// `None` until the broker's startup has resolved the default.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> Option<u64> {
         Some(number(&self.settings, MEMORY)).filter(|bytes| *bytes > 0)
     }
 
     /// They get what the static budgets leave, and keep their size while the broker runs.
-    #[doc(hidden)]
     pub fn internal_budgets(&self, shards: usize) -> InternalBudgets {
         let factor = self.internal_factor(shards);
         let shrunk = |bytes: usize| (bytes as f64 * factor) as usize;
@@ -119,7 +117,6 @@ impl BrokerConfig {
     }
 
     /// Says so if the budgets in force exceed the memory, and exceed those of `before`.
-    #[doc(hidden)]
     pub fn memory_excess(&self, before: &Self) -> Option<String> {
         let (memory, shards) = (self.memory_bytes()?, self.settings.running_cores()?.len());
         let configured = configured_bytes(&self.settings, shards);

@@ -143,7 +143,6 @@ impl NetworkLimits {
 }
 
 impl BrokerConfig {
-    #[doc(hidden)]
     pub fn moves_connections(&self) -> bool {
         Reader(|name: &str| self.settings.value(name))
             .boolean("ringmain.placement.connections.enable")

@@ -37,7 +37,6 @@ pub struct ConsoleConfig {
 }
 
 impl BrokerConfig {
-    #[doc(hidden)]
     pub fn metrics_limits(&self) -> MetricsLimits {
         let reader = Reader(|name: &str| self.settings.value(name));
         MetricsLimits {
@@ -47,7 +46,6 @@ impl BrokerConfig {
         }
     }
 
-    #[doc(hidden)]
     pub fn client_metrics_limits(&self) -> ClientMetricsLimits {
         let reader = Reader(|name: &str| self.settings.value(name));
         ClientMetricsLimits {
@@ -56,7 +54,6 @@ impl BrokerConfig {
         }
     }
 
-    #[doc(hidden)]
     pub fn log_format(&self) -> LogFormat {
         let reader = Reader(|name: &str| self.settings.value(name));
         match reader.text("ringmain.log.format") {
@@ -66,7 +63,6 @@ impl BrokerConfig {
     }
 
     /// `None` if slow requests are not logged.
-    #[doc(hidden)]
     pub fn slow_request_threshold(&self) -> Option<Duration> {
         let reader = Reader(|name: &str| self.settings.value(name));
         Some(reader.unsigned("ringmain.log.slow.request.ms"))
@@ -74,7 +70,6 @@ impl BrokerConfig {
             .map(Duration::from_millis)
     }
 
-    #[doc(hidden)]
     pub fn shutdown_timeout(&self) -> Option<Duration> {
         let reader = Reader(|name: &str| self.settings.value(name));
         Some(reader.unsigned("ringmain.shutdown.timeout.ms"))
@@ -82,7 +77,6 @@ impl BrokerConfig {
             .map(Duration::from_millis)
     }
 
-    #[doc(hidden)]
     pub fn console(&self) -> ConsoleConfig {
         let reader = Reader(|name: &str| self.settings.value(name));
         let hosts = reader.list("ringmain.console.allowed.hosts");

@@ -52,7 +52,6 @@ pub struct CoreConfig {
 
 impl BrokerConfig {
     /// The settings that can differ between cores, by name, as `core` has them.
-    #[doc(hidden)]
     pub fn effective_settings(&self, core: usize) -> Vec<EffectiveSetting> {
         let overrides = Overrides::of(&self.settings);
         let fitted = self.settings.static_entries.get(FITTED_KEYS);
@@ -77,7 +76,6 @@ impl BrokerConfig {
     }
 
     /// Parses the settings on each call: keep the result.
-    #[doc(hidden)]
     pub fn of_core(&self, core: usize) -> CoreConfig {
         let overrides = Overrides::of(&self.settings);
         let value = |name| overrides.listing(name, core).map(|it| it.1);
@@ -93,7 +91,6 @@ impl BrokerConfig {
     }
 
     /// The same broker on these cores, ascending. Unpinned shards count as cores 0 and up.
-    #[doc(hidden)]
     pub fn on_cores(&self, cores: &[usize]) -> Self {
         self.with_static(&Entries::from([(
             FITTED_CORES.to_owned(),
@@ -102,7 +99,6 @@ impl BrokerConfig {
     }
 
     /// [`Self::with_static`], with the entries marked as fitted to the host.
-    #[doc(hidden)]
     pub fn with_fitted(&self, fitted: &Entries) -> Self {
         let keys: Vec<&str> = fitted.keys().map(String::as_str).collect();
         let mut entries = fitted.clone();
@@ -113,7 +109,6 @@ impl BrokerConfig {
 
 impl BrokerSettings {
     /// The cores that this node runs on, ascending; `None` before [`BrokerConfig::on_cores`].
-    #[doc(hidden)]
     pub fn running_cores(&self) -> Option<Vec<usize>> {
         match CoreSelection::parse(self.static_entries.get(FITTED_CORES)?) {
             Ok(CoreSelection::List(cores)) => Some(cores),
@@ -122,7 +117,6 @@ impl BrokerSettings {
     }
 
     /// A sentence for each key of `entries` that lists a core which this node lacks.
-    #[doc(hidden)]
     pub fn missing_cores(&self, entries: &Entries) -> Vec<String> {
         let Some(running) = self.running_cores() else {
             return Vec::new();

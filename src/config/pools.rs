@@ -144,7 +144,6 @@ fn parse_cores_min(text: &str) -> Option<usize> {
 }
 
 impl BrokerConfig {
-    #[doc(hidden)]
     pub fn cores_in_use_min(&self) -> usize {
         let text = self
             .settings
@@ -156,7 +155,6 @@ impl BrokerConfig {
 }
 
 impl BrokerSettings {
-    #[doc(hidden)]
     pub fn pools(&self) -> BTreeMap<String, PoolSettings> {
         let entries = self.layers().into_iter().rev().flat_map(|(_, it)| it);
         from_entries(entries.map(|(key, text)| (key.as_str(), text.as_str())))

@@ -45,7 +45,6 @@ pub struct OutsideRegistry {
 }
 
 impl BrokerConfig {
-    #[doc(hidden)]
     pub fn outside_schema_registry(&self) -> Option<OutsideRegistry> {
         Some(OutsideRegistry {
             url: text(&self.settings, CONSOLE_URL)?,
@@ -55,14 +54,12 @@ impl BrokerConfig {
     }
 
     /// Where the registry listens. `None` if this node runs none, which a dedicated controller never does.
-    #[doc(hidden)]
     pub fn schema_registry(&self) -> Option<Endpoint> {
         let endpoint = endpoint(&self.settings).ok().flatten();
         endpoint.filter(|_| self.has_broker_role())
     }
 
     /// The name of the listener whose security the registry has, if one is set.
-    #[doc(hidden)]
     pub fn schema_registry_listener(&self) -> Option<String> {
         text(&self.settings, SECURITY_LISTENER)
     }

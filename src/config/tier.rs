@@ -205,7 +205,6 @@ pub struct TierTuning {
 
 impl BrokerConfig {
     /// `None` without tiered storage.
-    #[doc(hidden)]
     pub fn object_store(&self, shards: usize) -> Option<StoreConfig> {
         let location = location(&self.settings).ok()??;
         let memory_bytes = self.memory_bytes().unwrap_or(u64::MAX);
@@ -218,7 +217,6 @@ impl BrokerConfig {
     }
 
     /// Of each shard. By default all of them take at most half of the memory that has no other budget.
-    #[doc(hidden)]
     pub fn tier_cache_bytes(&self, shards: usize) -> usize {
         let bytes: u64 = Reader(|name: &str| self.settings.value(name)).unsigned(CACHE);
         let share = self.memory_bytes().map(|it| it / 8 / shards.max(1) as u64);
@@ -226,13 +224,11 @@ impl BrokerConfig {
         usize::try_from(bytes.min(share.unwrap_or(bytes))).unwrap_or(usize::MAX)
     }
 
-    #[doc(hidden)]
     pub fn remote_fetch_wait(&self) -> Duration {
         let reader = Reader(|name: &str| self.settings.value(name));
         Duration::from_millis(reader.unsigned("remote.fetch.max.wait.ms"))
     }
 
-    #[doc(hidden)]
     pub fn tier_tuning(&self) -> TierTuning {
         let reader = Reader(|name: &str| self.settings.value(name));
         let duration = |name: &str| Duration::from_millis(reader.unsigned(name));
@@ -248,7 +244,6 @@ impl BrokerConfig {
     }
 
     /// For a topic with these entries of its own; `None` unless it is tiered, and this node has a store.
-    #[doc(hidden)]
     pub fn tier_config(&self, overrides: &Entries) -> Option<TierConfig> {
         let is_tiered = is_tiered(overrides) && self.topic_defaults.has_object_store();
         is_tiered.then(|| TierConfig {

@@ -40,13 +40,11 @@ impl TopicDefaults {
         self.has_object_store
     }
 
-    #[doc(hidden)]
     pub fn has_schema_registry(&self) -> bool {
         self.has_schema_registry
     }
 
     /// `max.decompressed.message.bytes` of a topic with these entries of its own.
-    #[doc(hidden)]
     pub fn record_bytes_max(&self, overrides: &Entries) -> u32 {
         Reader(|name: &str| self.effective(name, overrides))
             .unsigned("max.decompressed.message.bytes")

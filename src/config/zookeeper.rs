@@ -14,7 +14,6 @@ pub fn summary(node_id: i32) -> String {
 }
 
 impl BrokerConfig {
-    #[doc(hidden)]
     pub fn ignores_zookeeper(&self) -> bool {
         Reader(|name: &str| self.settings.value(name)).boolean(IGNORED)
     }

@@ -26,7 +26,6 @@
 //! Deliberately absent: clocks, sockets, random numbers (times and ids are arguments), and Kafka's
 //! requests and error codes (the broker translates).
 
-mod compat;
 pub mod consumer;
 pub mod embedded;
 pub mod error;

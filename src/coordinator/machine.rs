@@ -1,7 +1,6 @@
 //! All groups of one partition of `__consumer_offsets`: events in, decisions out.
 
 mod committing;
-mod compat;
 mod consumers;
 pub mod input;
 mod migrating;
@@ -89,7 +88,6 @@ pub struct GroupCoordinator {
     /// The groups that have offsets of each topic.
     groups_by_topic: BTreeMap<Text, BTreeSet<Text>>,
     transactions: Transactions,
-    unreturned: compat::Unreturned,
     /// As of the last decision, whose records are replayed at this age.
     age: Duration,
 }
@@ -165,7 +163,6 @@ impl GroupCoordinator {
             groups: BTreeMap::new(),
             groups_by_topic: BTreeMap::new(),
             transactions: Transactions::default(),
-            unreturned: compat::Unreturned::default(),
             age: Duration::ZERO,
         }
     }
@@ -176,12 +173,10 @@ impl GroupCoordinator {
     }
 
     /// Group configs from now on. They apply to a member from its next heartbeat.
-    #[doc(hidden)]
     pub fn set_configs(&mut self, configs: Rc<dyn GroupConfigs>) {
         self.configs = Some(configs);
     }
 
-    #[doc(hidden)]
     pub fn settings_of(&self, group: &str) -> Rc<GroupSettings> {
         let own = self.configs.as_ref().and_then(|it| it.settings(group));
         own.map_or_else(|| Rc::clone(&self.settings), Rc::new)
@@ -280,7 +275,6 @@ impl GroupCoordinator {
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event. `age` is the monotonic time since the load began.
-    #[doc(hidden)]
     pub fn decide(
         &mut self,
         now: TimestampMs,

@@ -21,7 +21,6 @@ impl MemoryBudget {
     }
 
     /// What is stored stays, even if it exceeds the new size.
-    #[doc(hidden)]
     pub fn resize(&self, bytes_max: usize) {
         self.bytes_max.set(bytes_max);
     }

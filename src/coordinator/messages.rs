@@ -165,7 +165,6 @@ pub struct CommitRequest {
 
 #[cfg(any(test, feature = "testing"))]
 impl CommitRequest {
-    #[doc(hidden)]
     pub fn plain(membership: Membership, offsets: Vec<OffsetToCommit>) -> Self {
         Self {
             membership,
@@ -198,7 +197,6 @@ pub struct OffsetToCommit {
 
 #[cfg(any(test, feature = "testing"))]
 impl OffsetToCommit {
-    #[doc(hidden)]
     pub fn plain(topic: &str, partition: i32, offset: i64) -> Self {
         Self {
             topic: topic.into(),

@@ -107,7 +107,6 @@ impl Offsets {
     }
 
     /// The offset that was written last, with its transaction if it is pending.
-    #[doc(hidden)]
     pub fn newest(
         &self,
         topic: &str,
@@ -177,7 +176,6 @@ impl Offsets {
     }
 
     /// Takes the offset of a record, at the coordinator's `age`. It displaces those of another topic of the same name.
-    #[doc(hidden)]
     pub fn replay(
         &mut self,
         (topic, partition): (&Text, PartitionIndex),

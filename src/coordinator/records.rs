@@ -77,7 +77,6 @@ impl CommittedOffset {
     }
 
     /// The leader epoch that clients are told.
-    #[doc(hidden)]
     pub fn client_epoch(&self) -> i32 {
         stored_epoch(self.leader_epoch, &Origin::Client).0
     }

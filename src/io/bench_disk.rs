@@ -82,7 +82,6 @@ pub struct Transfer {
 
 impl Transfer {
     /// Of transfers that ran one after the other.
-    #[doc(hidden)]
     pub fn sum(parts: &[Self]) -> Self {
         Self {
             bytes: parts.iter().map(|it| it.bytes).sum(),

@@ -81,7 +81,6 @@ impl BlockPool {
     }
 
     /// New blocks come from a region of this size. Those that are in use stay where they are.
-    #[doc(hidden)]
     pub fn resize(&self, bytes_max: usize) {
         self.bytes_max.set(bytes_max);
         if let Some(Some(region)) = self.region.take().get() {

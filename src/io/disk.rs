@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::executor;
-use super::pace::ReadThrottle;
 use super::scheduler::Scheduler;
 use super::splice::SpliceSource;
 use ringmain_base::TimestampMs;
@@ -52,7 +51,6 @@ pub struct Space {
 
 impl Space {
     /// Of the file system that has `path`. It blocks, so a shard uses [`Disk::space`].
-    #[doc(hidden)]
     pub fn of(path: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(path)?;
         Ok(Self {
@@ -77,7 +75,6 @@ pub trait Disk: Clone + 'static {
     /// Names and sizes in bytes of the plain files of a directory, in no order. Follows symbolic links.
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>>;
     /// The same for periodic checks. A simulated disk responds at once, so that they do not change what a seed does.
-    #[doc(hidden)]
     async fn poll_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         self.list_files(path).await
     }
@@ -132,7 +129,6 @@ pub trait Disk: Clone + 'static {
         Ok(())
     }
     /// Background work asks it for each piece of I/O.
-    #[doc(hidden)]
     fn scheduler(&self) -> Scheduler {
         Scheduler::fixed(None)
     }
@@ -226,9 +222,8 @@ pub trait DiskFile: 'static {
     fn share(&self) -> io::Result<Self::Shared>;
     /// What the kernel can splice the file from; nothing where it cannot.
     fn splice_source(shared: &Self::Shared) -> Option<SpliceSource>;
-    #[doc(hidden)]
-    fn read_throttle(_shared: &Self::Shared) -> ReadThrottle {
-        ReadThrottle(Scheduler::fixed(None))
+    fn scheduler_of(_shared: &Self::Shared) -> Scheduler {
+        Scheduler::fixed(None)
     }
     /// Whether both are the same open file. A disk that cannot tell says no.
     fn is_same_file(_one: &Self::Shared, _other: &Self::Shared) -> bool {

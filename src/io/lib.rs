@@ -23,7 +23,6 @@ pub mod local;
 pub mod memlock;
 pub mod mounts;
 pub mod open_files;
-pub mod pace;
 pub mod pipe;
 pub mod priority;
 pub mod probe;

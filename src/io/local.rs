@@ -15,7 +15,6 @@ use std::task::{Context, Poll, Waker};
 use futures_lite::future::poll_once;
 use slab::Slab;
 
-mod compat;
 #[cfg(test)]
 mod tests;
 
@@ -355,7 +354,6 @@ impl Semaphore {
         self.0.free()
     }
 
-    #[doc(hidden)]
     pub fn held(&self) -> usize {
         self.0.held.get()
     }
@@ -365,7 +363,6 @@ impl Semaphore {
     }
 
     /// Permits that are held stay valid. If they exceed the new capacity, others wait until enough have come back.
-    #[doc(hidden)]
     pub fn set_capacity(&self, capacity: usize) {
         self.0.capacity.set(capacity);
         self.0.grant();

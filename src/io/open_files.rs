@@ -50,7 +50,6 @@ pub struct OpenFiles {
 
 impl OpenFiles {
     /// The segments that the cores' caches keep open, beside those of responses.
-    #[doc(hidden)]
     pub fn cached_segments_max(&self) -> usize {
         self.segments_max.min(3 * shared_files_max(process_limit()))
     }

@@ -70,13 +70,11 @@ impl RealDisk {
         Self { device }
     }
 
-    #[doc(hidden)]
     pub fn device(&self) -> Option<&Arc<Device>> {
         self.device.as_ref()
     }
 
     /// Runs blocking work that may change files on this disk, and again after a [shortage].
-    #[doc(hidden)]
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl Fn() -> io::Result<T> + Send + Sync + 'static,

@@ -25,7 +25,6 @@
 
 mod bell;
 mod call;
-mod compat;
 mod driver;
 mod epoll;
 mod files;

@@ -23,7 +23,7 @@ pub trait Runtime: 'static {
 
     /// Monotonic.
     fn now() -> Duration;
-    /// The same clock, for released interfaces that take an `Instant`.
+    /// The same clock as an `Instant`, for timers.
     fn instant() -> Instant;
     /// The wall clock.
     fn timestamp() -> TimestampMs;

@@ -130,7 +130,6 @@ impl SimDisk {
     }
 
     /// Has background work use pieces of this size, as it does beside small commits.
-    #[doc(hidden)]
     pub fn set_piece_bytes(&self, bytes: Option<usize>) {
         self.lock().piece_bytes = bytes;
     }

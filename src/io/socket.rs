@@ -61,7 +61,6 @@ impl BoundListener {
     }
 
     /// Closes the connections that wait to be accepted.
-    #[doc(hidden)]
     pub fn close_pending(&self) {
         for _ in 0..LISTEN_BACKLOG {
             if net::accept(&self.0).is_err() {
@@ -71,7 +70,6 @@ impl BoundListener {
     }
 
     /// Sets the buffer sizes that connections inherit, and this listener's share of the backlog.
-    #[doc(hidden)]
     pub fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
         if let Some(bytes) = limits.send_buffer_bytes {
             net::sockopt::set_socket_send_buffer_size(&self.0, bytes)?;
@@ -163,7 +161,6 @@ pub struct Socket {
 
 impl Socket {
     /// Connects to another node. The caller bounds the time.
-    #[doc(hidden)]
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         let descriptor = tcp_socket(address)?;
         match net::connect(&descriptor, &address) {
@@ -177,7 +174,6 @@ impl Socket {
     }
 
     /// Has the kernel end the connection when the peer's host acknowledges nothing for `timeout`, also while idle.
-    #[doc(hidden)]
     pub fn detect_dead_peer(&self, timeout: Duration) -> io::Result<()> {
         const PROBE_INTERVAL: Duration = Duration::from_secs(2);
         net::sockopt::set_socket_keepalive(self, true)?;
@@ -188,7 +184,6 @@ impl Socket {
     }
 
     /// The next byte, without consuming it; `None` at the peer's end.
-    #[doc(hidden)]
     pub async fn peek(&self) -> io::Result<Option<u8>> {
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
@@ -203,7 +198,6 @@ impl Socket {
     }
 
     /// Brings a connected, non-blocking socket to the executor that calls.
-    #[doc(hidden)]
     pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
         let peer = net::getpeername(&descriptor)?;
         let mut peer: SocketAddr = peer.ok_or(io::ErrorKind::NotConnected)?.try_into()?;
@@ -218,7 +212,6 @@ impl Socket {
     }
 
     /// The same for any stream socket, such as one end of a pair, which stands for a connection from `peer`.
-    #[doc(hidden)]
     pub fn of_pair(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
         let descriptor = Rc::new(descriptor);
         Ok(Self {
@@ -262,7 +255,6 @@ impl Socket {
     }
 
     /// Up to `limit` bytes, in a buffer that is not allocated while it waits. Empty at the peer's end.
-    #[doc(hidden)]
     pub async fn read_chunk(&self, limit: usize) -> io::Result<BytesMut> {
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
@@ -300,7 +292,6 @@ impl Socket {
     }
 
     /// The same, where up to `buffered` of those bytes may have been read already.
-    #[doc(hidden)]
     pub fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
         self.expects_more.set(bytes > 1);
         let bytes = bytes.saturating_sub(buffered).max(1);
@@ -310,20 +301,17 @@ impl Socket {
     }
 
     /// Limits what the kernel takes and cannot send yet. Bytes in flight do not count, so a long link keeps its throughput.
-    #[doc(hidden)]
     pub fn limit_send_queue(&self, bytes: usize) {
         if self.send_queue_bytes.replace(bytes) != bytes {
             self.advise(libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes);
         }
     }
 
-    #[doc(hidden)]
     pub fn send_queue_bytes(&self) -> usize {
         self.send_queue_bytes.get()
     }
 
     /// For how long these calls have seen the peer take no byte of a waiting write. `None` if no write waits.
-    #[doc(hidden)]
     pub fn stalled_for(&self) -> Option<Duration> {
         let (known, since) = self.blocked.get()?;
         let queued = self.queued_bytes();
@@ -335,7 +323,6 @@ impl Socket {
     }
 
     /// What was written, and the peer has not acknowledged.
-    #[doc(hidden)]
     pub fn queued_bytes(&self) -> libc::c_int {
         let mut queued: libc::c_int = 0;
         // SAFETY: the kernel writes one integer (SIOCOUTQ in tcp(7)).
@@ -374,7 +361,6 @@ impl Socket {
     }
 
     /// Resolves when nothing can be sent any more. A peer that has only sent its end may still read. For the same task.
-    #[doc(hidden)]
     pub async fn broken(&self) {
         if !self.is_shut_down() {
             poll_fn(|context| self.watch.poll_broken(context)).await;
@@ -422,7 +408,6 @@ impl Socket {
     }
 
     /// Fails with `WouldBlock` where the socket's queue is full.
-    #[doc(hidden)]
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         let mut control = SendAncillaryBuffer::default();
@@ -451,7 +436,6 @@ impl Socket {
     }
 
     /// By this side.
-    #[doc(hidden)]
     pub fn is_shut_down(&self) -> bool {
         self.is_shut_down.get()
     }

@@ -21,7 +21,7 @@ use super::{NodeError, clean_stop, delegation_tokens, initial_topics, security};
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::identity::{IDENTITY_FILE_NAME, Identity};
+use ringmain_cluster::identity::Identity;
 use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::plane::{BrokerIdentity, Event};
 use ringmain_cluster::reports::{BrokerEpoch, Incarnation};
@@ -227,7 +227,6 @@ impl Lifecycle {
             listeners: std::mem::take(&mut self.listeners.sockets),
             open_files,
             metrics: self.metrics.clone(),
-            probe_file: self.config.data_dir.join(IDENTITY_FILE_NAME),
         };
         let link = ClusterLink {
             incarnation: self.incarnation,

@@ -44,13 +44,11 @@ impl MetricsRegistry {
         &self.shards
     }
 
-    #[doc(hidden)]
     pub fn node(&self) -> &NodeMetrics {
         &self.node
     }
 
     /// Of all groups that this node coordinates, whatever `/metrics` leaves out.
-    #[doc(hidden)]
     pub fn group_lags(&self) -> Vec<Arc<[GroupLag]>> {
         let now = Instant::now();
         let shards = self.shards.iter();
@@ -140,11 +138,5 @@ mod tests {
                 assert!(described.contains(name), "{line}");
             }
         }
-        let deprecated = text
-            .lines()
-            .filter_map(|line| line.split_once(" Deprecated: use "));
-        let successors: Vec<_> = deprecated.map(|(_, successor)| successor).collect();
-        assert_eq!(successors.len(), 9);
-        assert!(successors.iter().all(|name| described.contains(name)));
     }
 }

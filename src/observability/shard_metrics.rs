@@ -185,34 +185,28 @@ impl ShardMetrics {
         self.core
     }
 
-    #[doc(hidden)]
     pub fn node(&self) -> &Arc<NodeMetrics> {
         &self.node
     }
 
-    #[doc(hidden)]
     pub fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
     /// Of the Produce requests on this core's connections.
-    #[doc(hidden)]
     pub fn produce_latency(&self) -> HistogramSnapshot {
         let produce = self.apis.get(ApiKey::Produce);
         produce.map(|api| api.total.snapshot()).unwrap_or_default()
     }
 
-    #[doc(hidden)]
     pub fn damaged_replicas(&self) -> u64 {
         self.damaged_replicas.get()
     }
 
-    #[doc(hidden)]
     pub fn coordinator_bytes(&self) -> usize {
         self.coordinator_bytes.get() as usize
     }
 
-    #[doc(hidden)]
     pub fn is_disk_full(&self) -> bool {
         self.disk_full.get() != 0
     }
@@ -245,43 +239,35 @@ impl ShardMetrics {
     }
 
     /// `has_moved` is false for a connection that the other core has sent back.
-    #[doc(hidden)]
     pub fn connection_arrived(&self, has_moved: bool) {
         self.connections_arrived.add(1);
         self.connection_moves.add(has_moved.into());
     }
 
-    #[doc(hidden)]
     pub fn connection_departed(&self) {
         self.connections_departed.add(1);
     }
 
-    #[doc(hidden)]
     pub fn connection_rejected(&self) {
         self.connections_rejected.add(1);
     }
 
-    #[doc(hidden)]
     pub fn count_successful_authentication(&self) {
         self.successful_authentications.add(1);
     }
 
-    #[doc(hidden)]
     pub fn count_failed_authentication(&self) {
         self.failed_authentications.add(1);
     }
 
-    #[doc(hidden)]
     pub fn count_throttled_request(&self) {
         self.throttled_requests.add(1);
     }
 
-    #[doc(hidden)]
     pub fn count_schema_refusal(&self) {
         self.schema_refusals.add(1);
     }
 
-    #[doc(hidden)]
     pub fn count_share_records(&self, counts: &super::share::Counts) {
         self.share_delivered.add(counts.delivered);
         self.share_redelivered.add(counts.redelivered);
@@ -377,7 +363,6 @@ impl ShardMetrics {
     }
 
     /// How long the oldest open transaction has been open.
-    #[doc(hidden)]
     pub fn oldest_transaction_ms(&self) -> u64 {
         match self.oldest_transaction_start.get() {
             0 => 0,
@@ -391,14 +376,12 @@ impl ShardMetrics {
     }
 
     /// The use of `ringmain.producer.state.bytes`, and what it cost since the last call.
-    #[doc(hidden)]
     pub fn report_producer_state(&self, bytes: u64, refused: u64, evicted: u64) {
         self.producer_state_bytes.set(bytes);
         self.producers_refused.add(refused);
         self.producers_evicted.add(evicted);
     }
 
-    #[doc(hidden)]
     pub fn set_in_use(&self, is_in_use: bool) {
         self.is_guest.set((!is_in_use).into());
     }
@@ -408,34 +391,28 @@ impl ShardMetrics {
         self.parked_fetches.set(fetches);
     }
 
-    #[doc(hidden)]
     pub fn set_wakeups(&self, count: u64) {
         self.wakeups.set(count);
     }
 
-    #[doc(hidden)]
     pub fn set_tasks(&self, count: u64) {
         self.tasks.set(count);
     }
 
     /// Counted by the receiver.
-    #[doc(hidden)]
     pub fn count_cross_core_message(&self) {
         self.cross_core_messages.add(1);
     }
 
-    #[doc(hidden)]
     pub fn count_fetch_reads(&self, partitions: u64, bytes: u64) {
         self.fetch_partition_reads.add(partitions);
         self.fetch_located_bytes.add(bytes);
     }
 
-    #[doc(hidden)]
     pub fn set_unsent_response_bytes(&self, bytes: u64) {
         self.unsent_response_bytes.set(bytes);
     }
 
-    #[doc(hidden)]
     pub fn count_repairs(&self, repairs: u64) {
         self.replica_repairs.add(repairs);
     }
@@ -445,7 +422,6 @@ impl ShardMetrics {
         self.replica_repairs.get()
     }
 
-    #[doc(hidden)]
     pub fn set_repair_state(&self, damaged_replicas: u64, is_disk_full: bool) {
         self.damaged_replicas.set(damaged_replicas);
         self.disk_full.set(is_disk_full.into());

@@ -47,7 +47,6 @@ pub enum Compression {
 }
 
 impl Compression {
-    #[doc(hidden)]
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     pub fn from_code(code: i16) -> Option<Self> {

@@ -41,7 +41,6 @@ impl TopicRef {
         }
     }
 
-    #[doc(hidden)]
     pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Name(name) => name.capacity(),
@@ -83,7 +82,6 @@ impl ProduceRequest {
     }
 
     /// The same, into the memory of an earlier request.
-    #[doc(hidden)]
     pub fn decode_from(
         &mut self,
         mut frame: BytesMut,

@@ -67,7 +67,6 @@ pub struct RecordError {
 
 impl RecordError {
     /// For a message that is not static: a response repeats the batch's in place of an empty one.
-    #[doc(hidden)]
     pub fn with_message_of_batch(batch_index: i32) -> Self {
         Self {
             batch_index,

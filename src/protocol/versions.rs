@@ -162,7 +162,6 @@ pub const ELR_VERSION: FeatureRange = FeatureRange {
 pub const FIXED_FEATURES: &[FeatureRange] = &[ELR_VERSION, METADATA_VERSION];
 
 impl FeatureRange {
-    #[doc(hidden)]
     pub fn min(&self) -> i16 {
         if FIXED_FEATURES.contains(self) {
             self.max

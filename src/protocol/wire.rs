@@ -177,7 +177,6 @@ impl<'a> Reader<'a> {
 
     /// A nullable string that a client wrote. It is owned if, and only if, malformed UTF-8 was
     /// replaced; it may then exceed [`STRING_BYTES_MAX`].
-    #[doc(hidden)]
     pub fn read_nullable_string_lossy(
         &mut self,
         flexible: bool,
@@ -197,7 +196,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Reader::read_nullable_string_lossy`]; null is an error.
-    #[doc(hidden)]
     pub fn read_string_lossy(&mut self, flexible: bool) -> Result<Cow<'a, str>, WireError> {
         let at = self.at;
         self.read_nullable_string_lossy(flexible)?

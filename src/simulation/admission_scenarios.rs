@@ -46,7 +46,7 @@ fn refuse_the_first_batch_for_lack_of_memory() {
     let response = pipeline(&script, 1, 500);
     assert_eq!(
         response,
-        Err(CommitError::Busy(Busy::ProducerStateFull)),
+        Err(CommitError::Partition(Busy::ProducerStateFull.into())),
         "the second batch gets the error of the first"
     );
     assert_eq!(script.trace.count_of("sequence gap"), 1);

@@ -8,8 +8,8 @@ use super::requests::{Acks, Request};
 use super::shard::Replicas;
 use super::world::{World, partition_in};
 use ringmain_base::limits::PRODUCER_STATE_BYTES;
+use ringmain_engine::partition::PartitionError;
 use ringmain_engine::partition::admission::Admission;
-use ringmain_engine::partition::{PartitionError, ReplicaError};
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::produce::TopicRef;
 use ringmain_storage::log_manager::PartitionKey;
@@ -57,8 +57,8 @@ impl Broker {
         &self,
         key: PartitionKey,
         batch: &[u8],
-        error: ReplicaError,
-    ) -> ReplicaError {
+        error: PartitionError,
+    ) -> PartitionError {
         let replica = self.route(key).await;
         let response = self.admission(key).borrow_mut().refuse(
             key,

@@ -192,7 +192,7 @@ impl Broker {
                 routes: Rc::new(Routes::new(dirs.shard_count())),
                 metrics: Arc::clone(&metrics),
                 hooks: Rc::new(SimHooks),
-                incarnation: Some(self.incarnation),
+                incarnation: self.incarnation,
             };
             let mut setup = StoreSetup {
                 shard,

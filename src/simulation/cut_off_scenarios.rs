@@ -131,7 +131,7 @@ fn a_last_survivor_serves_reads_and_writes_again_with_its_follower() {
     assert_eq!(replica.end_of_epoch(epoch, later), Err(NotLeader));
     let read = async move {
         replica
-            .read(Offset(9), epoch, isolation, 1, true)
+            .read_on_leader(Offset(9), epoch, isolation, 1, true.into())
             .await
             .err()
     };

@@ -13,7 +13,7 @@ use ringmain_engine::partition::producers::verification::Opening;
 use ringmain_engine::partition::replica::commit::{CommitError, CommitTarget};
 use ringmain_engine::partition::replication::MarkerStamp;
 use ringmain_engine::partition::state::Isolation;
-use ringmain_engine::partition::{PartitionError, Produced, ReplicaError, StorageError};
+use ringmain_engine::partition::{PartitionError, Produced, StorageError};
 use ringmain_engine::replica_manager::coordinators::markers::confirm_marker;
 use ringmain_engine::replica_manager::reads::{ReadItem, ReadReplicas};
 use ringmain_protocol::marker::EndMarker;
@@ -73,7 +73,9 @@ impl Broker {
                     .delete_records_with(self.tiering(replica.key()), Some(before))
                     .await?;
                 let saved = self.owner(key).replicas.give_up_segments(&[key]).await;
-                saved.map_err(|error| StorageError::Checkpoint(error.to_string()))?;
+                saved.map_err(|error| {
+                    PartitionError::from(StorageError::Checkpoint(error.to_string()))
+                })?;
                 self.commit(replica, CommitTarget::LogStart(start)).await?;
                 self.world.trace.count(self.node, "DeleteRecords");
                 Ok(start)
@@ -128,7 +130,7 @@ impl Broker {
         key: PartitionKey,
         batch: &Batch,
         acks: Acks,
-    ) -> Result<(Replica, Produced), ReplicaError> {
+    ) -> Result<(Replica, Produced), PartitionError> {
         let records = batch.encode(self.world.clock.timestamp());
         self.route_batch(key, &records).await?;
         match self.append(key, batch, records.clone(), acks).await {
@@ -143,7 +145,7 @@ impl Broker {
         batch: &Batch,
         records: Bytes,
         acks: Acks,
-    ) -> Result<(Replica, Produced), ReplicaError> {
+    ) -> Result<(Replica, Produced), PartitionError> {
         let mut replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
         let (world, epoch) = (&self.world, replica.leader_epoch());
         let opening = Opening {
@@ -243,13 +245,7 @@ impl Broker {
             .await;
         let is_remote = (replica.earliest_offset()..replica.log_start()).contains(&from);
         assert!(
-            !is_remote
-                || !matches!(
-                    read,
-                    Err(ReplicaError::Partition(
-                        PartitionError::OffsetOutOfRange { .. }
-                    ))
-                ),
+            !is_remote || !matches!(read, Err(PartitionError::OffsetOutOfRange { .. })),
             "a consumer of remote records is reset"
         );
         let read = read?.read;
@@ -265,9 +261,12 @@ impl Broker {
         }
         let batches = bytes_of(read.extents)
             .await
-            .map_err(|error| StorageError::Read(error.to_string()))?;
+            .map_err(|error| PartitionError::from(StorageError::Read(error.to_string())))?;
         if was_damaged || is_damaged() {
-            return Err(StorageError::Corrupt("the consumer may see a bad CRC".to_owned()).into());
+            return Err(PartitionError::from(StorageError::Corrupt(
+                "the consumer may see a bad CRC".to_owned(),
+            ))
+            .into());
         }
         let (mut records, end) = decode(batches);
         records.retain(|record| record.offset >= from);

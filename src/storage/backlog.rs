@@ -121,10 +121,8 @@ impl BacklogSetup {
 #[derive(Debug)]
 pub struct BacklogFile {
     /// Ascending in the order of creation.
-    #[doc(hidden)]
     pub number: u64,
     /// The log id of its groups. Random, so that records cannot imitate a group or a table.
-    #[doc(hidden)]
     pub id: u64,
     size_bytes: AtomicU64,
     /// Spans, reads, and whoever writes or seals it.
@@ -214,7 +212,6 @@ impl BacklogFile {
         (name == format!("{number:020}-{id:016x}.log")).then_some((number, id))
     }
 
-    #[doc(hidden)]
     pub fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -30,7 +30,6 @@ impl<T> Slot<T> {
         value
     }
 
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         !self.is_loaded()
     }
@@ -100,12 +99,10 @@ impl Budget {
         self.used.get() + self.pinned()
     }
 
-    #[doc(hidden)]
     pub fn max(&self) -> usize {
         self.max.get()
     }
 
-    #[doc(hidden)]
     pub fn set_max(&self, max: usize) {
         self.max.set(max);
         self.make_room();
@@ -123,7 +120,6 @@ impl Budget {
 
     /// Sets the weight of `pinned`, and evicts values to make room for it.
     #[inline]
-    #[doc(hidden)]
     pub fn pin(&self, pinned: &Pinned, weight: usize) {
         if pinned.weight.get() != weight {
             let total = pinned.total.get_or_init(|| Rc::clone(&self.pinned));

@@ -59,7 +59,6 @@ pub struct PartitionCheckpoint {
 
 impl PartitionCheckpoint {
     /// Then the partition's folder is durable.
-    #[doc(hidden)]
     pub fn has_segments(&self) -> bool {
         self.flushed_offset > Offset::ZERO || self.position.0 > 0
     }

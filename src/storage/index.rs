@@ -14,7 +14,6 @@ use std::ops::Range;
 use paged::Counts;
 use ringmain_base::{Offset, TimestampMs};
 
-mod compat;
 pub(crate) mod paged;
 pub(crate) mod search;
 #[cfg(test)]
@@ -192,7 +191,6 @@ impl SegmentIndex {
     }
 
     /// Whether a scan from the last entry of `earlier` has found that entry again, and no time entry missing before it.
-    #[doc(hidden)]
     pub fn continues(&self, earlier: &Self) -> bool {
         let last = earlier.offsets.last().map_or(-1, |entry| entry.relative);
         let next_time = self.times.get(earlier.times.len());

@@ -38,8 +38,6 @@ pub mod truncation;
 
 pub mod waiters;
 
-mod compat;
-
 pub use aborted::AbortedTransaction;
 pub use batch_view::{BatchFault, BatchView};
 pub use checkpoint::PartitionCheckpoint;

@@ -29,7 +29,6 @@ mod append;
 mod backlog_reads;
 mod carried;
 mod compaction;
-mod compat;
 pub mod copy;
 mod damage;
 mod data_dir;
@@ -138,9 +137,7 @@ pub struct CoreStorage<D: Disk> {
     index_pages: IndexPages,
     spilling: Rc<Spilling>,
     commit_log: RefCell<Option<Rc<CommitLog<D>>>>,
-    #[doc(hidden)]
     pub backlog: Rc<CoreBacklog<D>>,
-    #[doc(hidden)]
     pub changed: Rc<super::changed::ChangedLogs>,
     /// Logs that the next tick looks at.
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
@@ -163,12 +160,10 @@ pub struct CoreStorage<D: Disk> {
     awaited_bytes: Cell<usize>,
     /// Notified when the unwritten bytes are down to `awaited_bytes`, when a log leaves, and
     /// when appends may have begun to be refused.
-    #[doc(hidden)]
     pub capacity_changed: Notify,
     /// At startup, each core of the last run had a whole one.
     pub(crate) found_all_checkpoints: Cell<bool>,
     /// Set when a log finds a segment missing.
-    #[doc(hidden)]
     pub has_new_gap: Cell<bool>,
     /// What its logs have added to the inventory.
     announced: RefCell<Vec<(PartitionKey, super::inventory::InventoryEntry)>>,
@@ -277,7 +272,6 @@ impl<D: Disk> CoreStorage<D> {
         self.direct_bytes_min.set(bytes);
     }
 
-    #[doc(hidden)]
     pub fn set_noted_keys_bytes_max(&self, bytes: usize) {
         self.noted_keys.bytes_max.set(bytes);
     }
@@ -306,13 +300,11 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// What the logs' writers have done since the start.
-    #[doc(hidden)]
     pub fn segment_writes(&self) -> DiskWrites {
         *self.segment_writes.borrow()
     }
 
     /// The part of their fsyncs' time for which producers have waited.
-    #[doc(hidden)]
     pub fn direct_fsync_time(&self) -> std::time::Duration {
         self.direct_fsync_time.get()
     }
@@ -323,7 +315,6 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// All who wait at one time name the same limit.
-    #[doc(hidden)]
     pub fn capacity_change(&self, unwritten_bytes_max: usize) -> Notified {
         self.awaited_bytes.set(unwritten_bytes_max);
         if let Some(commit_log) = self.commit_log() {
@@ -440,7 +431,6 @@ pub struct LogIdentity {
 }
 
 impl LogIdentity {
-    #[doc(hidden)]
     pub fn key(&self) -> PartitionKey {
         PartitionKey {
             topic_id: self.topic_id,
@@ -845,7 +835,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// [`LogConfig::direct_bytes_min`] from the next append on.
-    #[doc(hidden)]
     pub fn set_direct_bytes_min(&self, bytes: usize) {
         self.inner.state.borrow_mut().config.direct_bytes_min = bytes;
     }

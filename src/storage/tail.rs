@@ -118,7 +118,6 @@ impl Chunk {
     }
 
     /// The same without a copy. It keeps the whole chunk in memory, also after its eviction.
-    #[doc(hidden)]
     pub fn share(&self, range: Range<u64>) -> Option<Bytes> {
         let memory = self.memory.borrow();
         memory.as_ref()?.share(self.in_memory(&range))
@@ -161,14 +160,12 @@ impl TailCache {
     }
 
     /// Evicts what no longer fits. Batches that are in no segment yet follow when they are written.
-    #[doc(hidden)]
     pub fn resize(&self, budget_bytes: usize) {
         self.budget_bytes.set(budget_bytes);
         self.pool.resize(budget_bytes);
         self.evict();
     }
 
-    #[doc(hidden)]
     pub fn budget_bytes(&self) -> usize {
         self.budget_bytes.get()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
-use ringmain::client::partitioner::partition_of_key;
+use ringmain_client::partitioner::partition_of_key;
 use serde_json::Value;
 
 use crate::support::{Broker, broker_binary, temp_dir, unique_topic};

@@ -10,8 +10,8 @@ use rdkafka::types::RDKafkaRespErr::{
     RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION as NOT_LEADER,
     RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED as NOT_AUTHORIZED,
 };
-use ringmain::client::topics::LATEST;
-use ringmain::client::{Cluster, ConnectOptions};
+use ringmain_client::topics::LATEST;
+use ringmain_client::{Cluster, ConnectOptions};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 

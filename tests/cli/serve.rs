@@ -205,7 +205,7 @@ fn where_a_core_s_time_goes_and_what_its_ring_did_shows_in_the_metrics() {
     wait_until("an account of its time", || {
         ["busy", "polling", "parked"]
             .iter()
-            .all(|part| broker.metric(&format!("{part}_nanoseconds_total")) > 0)
+            .all(|part| broker.seconds(&format!("{part}_seconds_total")) > 0.0)
     });
     // The heartbeat after the flush has both.
     wait_until("a flush", || broker.metric("flushes_total") > 0);
@@ -287,7 +287,7 @@ fn what_the_commit_log_did_shows_in_the_metrics() {
     assert!(read("entries_total") >= 1);
     assert_eq!(read("bytes_total") % 4096, 0);
     assert!(read("used_bytes") > read("bytes_total"), "with the header");
-    assert!(read("write_nanoseconds_total") > 0);
+    assert!(broker.seconds("commit_log_write_seconds_total") > 0.0);
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
         "{status}"
     );
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    if ringmain::io::probe::parse_release(&release) >= Some((6, 12)) {
+    if ringmain_io::probe::parse_release(&release) >= Some((6, 12)) {
         // Also where the kernel charges no rings, so that the startup proves nothing.
         assert_eq!(broker.memory_bytes("VmPin"), 0);
     }

@@ -24,7 +24,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::protocol::Request;
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 use crate::support;
 use crate::support::batch::Batch;

@@ -151,7 +151,7 @@ fn without_a_quorum_leaders_go_on_but_metadata_does_not_change() {
         .wire()
         .call(7, &calls::create_topics("new", 1, &[]).with_timeout_ms(500));
     assert!(
-        ringmain::client::error::is_retriable(response.topics[0].error_code),
+        ringmain_client::error::is_retriable(response.topics[0].error_code),
         "{response:?}"
     );
     cluster[2].start();

@@ -24,7 +24,7 @@ const FRAME_START: &[u8] = &[0, 0, 0, 40, 0];
 
 /// Sockets from 127.0.0.`source`. Every other one sends `bytes`.
 fn stall(target: SocketAddr, source: u8, count: usize, bytes: &[u8]) -> Vec<TcpStream> {
-    ringmain::io::probe::raise_open_files_limit();
+    ringmain_io::probe::raise_open_files_limit();
     let open = |index| {
         let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
         net::bind(&socket, &SocketAddr::from(([127, 0, 0, source], 0))).unwrap();

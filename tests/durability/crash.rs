@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use rdkafka::Message;
 use rdkafka::producer::{BaseRecord, Producer};
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 use uuid::Uuid;
 
 use crate::clients;

@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringmain::base::ShardId;
-use ringmain::storage::commit::files::file_paths;
-use ringmain::storage::commit::format::FileHeader;
+use ringmain_base::ShardId;
+use ringmain_storage::commit::files::file_paths;
+use ringmain_storage::commit::format::FileHeader;
 
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, create_topics, delete_topic, fetch_all, produce_ok};

@@ -16,7 +16,7 @@ use rdkafka::consumer::{
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 use super::PARTITIONS;
 use super::child::{Role, leaving};

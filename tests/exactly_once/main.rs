@@ -27,7 +27,7 @@ use std::thread;
 use std::time::Duration;
 
 use child::{Child, Role};
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 use support::calls::{LATEST, create_topic, list_offsets_request};
 use support::{Broker, Settings, eventually, foreign_bootstrap, unique_topic};
 

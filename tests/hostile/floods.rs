@@ -82,7 +82,7 @@ fn five_thousand_idle_connections_are_served_when_they_ask() {
     if lacks_open_files(4096) {
         return;
     }
-    let limit = ringmain::io::probe::raise_open_files_limit();
+    let limit = ringmain_io::probe::raise_open_files_limit();
     let room = limit.map_or(usize::MAX, |limit| limit as usize / 2);
     beside_a_good_client(|broker| {
         let mut open: Vec<Wire> = (0..flood(5000).min(room)).map(|_| broker.wire()).collect();

@@ -1,8 +1,6 @@
 //! What `/metrics` shows of the work of librdkafka's clients.
 
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::process::{Command, Stdio};
 
 use futures_lite::future::block_on;
 use kafka_protocol::messages::{
@@ -16,6 +14,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::clients::{self, Deliveries};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
 use crate::http::Http;
+use crate::prometheus::server::promtool;
 use crate::support::batch::Batch;
 use crate::support::calls::{self, FETCH_BY_NAME, PRODUCE_BY_NAME};
 use crate::support::{Broker, Settings, pair_of_cores};
@@ -321,32 +320,10 @@ fn lag_has_escaped_labels_and_goes_with_its_group() {
 
 #[test]
 #[ignore = "gate"] // It needs promtool.
-fn promtool_objects_only_to_deprecated_names() {
+fn promtool_accepts_the_metrics_of_a_node_with_groups() {
     let (_broker, http) = start_with_groups();
-    let text = http.get("/metrics").text;
-    let mut promtool = Command::new("promtool")
-        .args(["check", "metrics"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("promtool; install the package prometheus");
-    promtool
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(text.as_bytes())
-        .unwrap();
-    let output = promtool.wait_with_output().unwrap();
-    let remarks = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(text.matches(" Deprecated: ").count(), 9);
-    for remark in remarks.lines() {
-        let name = remark.split(' ').next().unwrap();
-        assert!(
-            text.contains(&format!("# HELP {name} Deprecated: ")),
-            "{remark}"
-        );
-    }
+    let verdict = promtool(&["check", "metrics"], &http.get("/metrics").text);
+    assert_eq!(verdict, (true, String::new()));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The dashboard and the alert rules of `packaging/monitoring`, against a real Prometheus.
 
-mod server;
+pub mod server;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,19 +23,6 @@ const ALERT_CASES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/observability/prometheus/alert_cases.yml"
 );
-
-/// They keep their names for existing dashboards.
-const DEPRECATED: [&str; 9] = [
-    "ringmain_busy_nanoseconds_total",
-    "ringmain_commit_log_write_nanoseconds_total",
-    "ringmain_delayed_nanoseconds_total",
-    "ringmain_heartbeat_late_nanoseconds_max",
-    "ringmain_heartbeat_late_nanoseconds_total",
-    "ringmain_oldest_transaction_milliseconds",
-    "ringmain_parked_nanoseconds_total",
-    "ringmain_partition_move_pause_microseconds_total",
-    "ringmain_polling_nanoseconds_total",
-];
 
 /// A query that must give data, with these labels on every series.
 #[derive(Debug)]
@@ -158,17 +145,10 @@ fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
             .any(|it| it["metric"]["group"] == "a \"group\"\\\n<b>")
     );
 
-    let mut complained_of = BTreeSet::new();
     for node in &nodes {
-        let (_, complaints) = promtool(&["check", "metrics"], &node.get("/metrics").text);
-        for line in complaints.lines().filter(|it| !it.is_empty()) {
-            let name = DEPRECATED
-                .iter()
-                .find(|it| line.starts_with(&format!("{it} ")));
-            complained_of.insert(*name.unwrap_or_else(|| panic!("promtool: {line}")));
-        }
+        let verdict = promtool(&["check", "metrics"], &node.get("/metrics").text);
+        assert_eq!(verdict, (true, String::new()));
     }
-    assert_eq!(complained_of, DEPRECATED.into());
 }
 
 #[test]

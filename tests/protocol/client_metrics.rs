@@ -1,8 +1,8 @@
 //! Client metrics (KIP-714): what the request table cannot compare with Kafka.
 
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
-use ringmain::protocol::batch::Compression;
-use ringmain::protocol::compression::compress;
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::compression::compress;
 use serde_json::{Value, json};
 
 use crate::quotas;
@@ -256,14 +256,6 @@ fn prometheus_reads_the_metrics_whatever_a_client_names_them() {
         .stdin(file.reopen().unwrap())
         .output()
         .unwrap();
-    // The broker's deprecated names have units that it objects to.
     let complaints = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    let is_deprecated =
-        |it: &str| it.starts_with("ringmain_") && !it.starts_with("ringmain_client_");
-    assert!(
-        complaints
-            .lines()
-            .all(|it| it.is_empty() || is_deprecated(it)),
-        "{complaints}"
-    );
+    assert_eq!(complaints, "");
 }

@@ -1,7 +1,7 @@
 //! Records that memory holds no longer come from the segment files, spliced or copied.
 
 use kafka_protocol::messages::FetchRequest;
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 use sha2::{Digest, Sha256};
 
 use crate::support::Settings;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 use crate::support::batch::{Batch, GZIP, LZ4, NONE, Record, SNAPPY, ZSTD};
 use crate::support::calls::{

@@ -19,7 +19,6 @@ mod connection_moves;
 mod consumer_groups;
 mod coordinator_stop;
 mod delegation_tokens;
-mod deprecated_calls;
 mod empty_groups;
 mod fetch_costs;
 mod fetch_memory;

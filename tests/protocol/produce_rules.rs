@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 use uuid::Uuid;
 
 use crate::support;

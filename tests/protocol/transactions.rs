@@ -274,7 +274,7 @@ fn the_command_line_finds_and_aborts_transactions() {
 
     wait_until("the transaction's age", || {
         let count = broker.metric("open_transactions");
-        count == 1 && broker.metric("oldest_transaction_milliseconds") > 0
+        count == 1 && broker.seconds("oldest_transaction_seconds") > 0.0
     });
 
     let listed = ringmain(&broker, &["txn", "list", "--state", "ongoing", "--json"]);

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterRequest};
 use kafka_protocol::protocol::Encodable;
-use ringmain::protocol::versions;
+use ringmain_protocol::versions;
 use serde_json::json;
 
 use super::newer;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
-use ringmain::protocol::versions;
+use ringmain_protocol::versions;
 use serde_json::Value;
 use uuid::Uuid;
 

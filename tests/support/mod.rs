@@ -508,10 +508,22 @@ impl Broker {
 
     /// One of `/metrics`, of all cores together: any may have a partition.
     pub fn metric(&self, name: &str) -> u64 {
+        self.sum_of_shards(name)
+    }
+
+    /// [`Self::metric`] for a time.
+    pub fn seconds(&self, name: &str) -> f64 {
+        self.sum_of_shards(name)
+    }
+
+    fn sum_of_shards<T: std::str::FromStr<Err: std::fmt::Debug> + std::ops::Add<Output = T>>(
+        &self,
+        name: &str,
+    ) -> T {
         let body = self.admin_get("/metrics").1;
         let prefix = format!("ringmain_{name}{{shard=");
         let lines = body.lines().filter(|line| line.starts_with(&prefix));
-        let values = lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap());
+        let values = lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<T>().unwrap());
         values.reduce(|sum, value| sum + value).expect(&prefix)
     }
 

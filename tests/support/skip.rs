@@ -17,7 +17,7 @@ pub fn unsupported(test: &str, reason: &str) {
 
 /// Raises this process's limit of open files. True, with a report, if it stays below `count`.
 pub fn lacks_open_files(count: u64) -> bool {
-    let limit = ringmain::io::probe::raise_open_files_limit();
+    let limit = ringmain_io::probe::raise_open_files_limit();
     let is_too_low = limit.is_some_and(|limit| limit < count);
     if is_too_low {
         let reason = format!("it needs a hard limit of {count} open files (ulimit -Hn)");
@@ -28,7 +28,7 @@ pub fn lacks_open_files(count: u64) -> bool {
 
 /// True, with a report, if this process cannot use io_uring. That is no failure under `tests/sandbox`, which blocks it.
 pub fn lacks_io_uring() -> bool {
-    let Err(error) = ringmain::io::probe::probe_io_uring() else {
+    let Err(error) = ringmain_io::probe::probe_io_uring() else {
         return false;
     };
     match std::env::var_os("RINGMAIN_TEST_SANDBOX") {

@@ -77,7 +77,6 @@ Examples:
 )]
 pub struct AllArgs {
     #[command(flatten)]
-    #[doc(hidden)]
     pub target: TargetArgs,
     /// Directory on a broker's disk; repeat it for several disks [default: the data directories of the
     /// brokers on this host].

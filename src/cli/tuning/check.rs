@@ -14,7 +14,7 @@ use super::topology::{Device, Placement};
 use super::{points, process, system};
 use ringmain_base::compact::SortCompact;
 use ringmain_config::{BrokerConfig, Entries, memory};
-use ringmain_engine::shard::partitions::OTHER_RESERVE_BYTES;
+use ringmain_engine::replica_manager::OTHER_RESERVE_BYTES;
 use ringmain_io::probe::ProbeError;
 
 /// The broker that is to run here, and what only trying tells.

@@ -12,7 +12,6 @@ use ringmain_protocol::wire::Writer;
 
 impl Client {
     /// Returns the response's body. The broker has `patience` for it, or the usual timeout if that is longer.
-    #[doc(hidden)]
     pub fn call_links(&mut self, body: &[u8], patience: Duration) -> Result<Bytes, ClientError> {
         if self.must_reauthenticate() {
             self.reauthenticate()?;

@@ -25,7 +25,6 @@ pub(super) struct Session {
 
 impl Client {
     /// Does nothing without SASL.
-    #[doc(hidden)]
     pub fn log_in(&mut self) -> Result<(), ClientError> {
         let connector = self.connector.clone();
         let Some(sasl) = connector.sasl() else {
@@ -78,13 +77,11 @@ impl Client {
     }
 
     /// Whether [`Self::reauthenticate`] must come before the next request.
-    #[doc(hidden)]
     pub fn must_reauthenticate(&self) -> bool {
         self.session.renew_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// The socket must be blocking.
-    #[doc(hidden)]
     pub fn reauthenticate(&mut self) -> Result<(), ClientError> {
         self.wait_while_throttled();
         if let Some(at) = self.session.renewed_at {

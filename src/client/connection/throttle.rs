@@ -16,12 +16,10 @@ const EARLY_RESPONSES_MAX: usize = 16;
 
 impl Client {
     /// The end of the throttle time that the last Produce or Fetch response had. It may be in the past.
-    #[doc(hidden)]
     pub fn throttled_until(&self) -> Option<Instant> {
         self.throttled_until
     }
 
-    #[doc(hidden)]
     pub fn set_throttle(&mut self, throttle_ms: i32) {
         let throttle_ms = u64::try_from(throttle_ms).ok().filter(|it| *it > 0);
         self.throttled_until = throttle_ms.map(|it| Instant::now() + Duration::from_millis(it));

@@ -42,7 +42,6 @@ impl Client {
         Ok(self.describe_group(group)?.map(|it| it.info))
     }
 
-    #[doc(hidden)]
     pub fn describe_group(&mut self, group: &str) -> Result<Option<DescribedGroup>, ClientError> {
         if self.offers(ApiKey::ConsumerGroupDescribe) {
             let version = self.version(ApiKey::ConsumerGroupDescribe, 0, 1)?;

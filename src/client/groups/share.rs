@@ -30,7 +30,6 @@ pub struct Positions {
 
 impl Client {
     /// Of a group of any type.
-    #[doc(hidden)]
     pub fn group_positions(&mut self, group: &str) -> Result<Positions, ClientError> {
         const API: ApiKey = ApiKey::DescribeShareGroupOffsets;
         let offsets = self.group_offsets(group)?;
@@ -55,7 +54,6 @@ impl Client {
     }
 
     /// Sets start offsets of a share group without members, which is created if necessary.
-    #[doc(hidden)]
     pub fn reset_share_offsets(
         &mut self,
         group: &str,
@@ -90,7 +88,6 @@ impl Client {
         statuses.iter().try_for_each(|it| it.check(&what, &[]))
     }
 
-    #[doc(hidden)]
     pub fn delete_share_offsets(&mut self, group: &str, topic: &str) -> Result<(), ClientError> {
         let topics =
             vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic))];

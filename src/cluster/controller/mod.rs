@@ -99,7 +99,6 @@ pub enum Command {
 }
 
 impl Command {
-    #[doc(hidden)]
     pub fn create_topics(topics: Vec<NewTopic>) -> Self {
         Self::CreateTopics {
             topics,
@@ -191,7 +190,6 @@ pub struct ControllerContext {
 #[cfg(any(test, feature = "testing"))]
 impl ControllerContext {
     /// Has no features, and accepts all settings.
-    #[doc(hidden)]
     pub fn permissive(
         defaults: Defaults,
         new_topic_id: impl FnMut() -> TopicId + Send + 'static,

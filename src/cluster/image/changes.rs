@@ -41,7 +41,6 @@ impl MetadataImage {
 
     /// The partitions that are new, or have another assignment, replica state or tier state, or whose topic has other
     /// settings. In order of their topics' names. Changes of brokers and their defaults do not count.
-    #[doc(hidden)]
     pub fn partitions_changed_since<'a>(&'a self, former: &Self) -> Vec<ChangedPartitions<'a>> {
         let mut found = BTreeMap::<&str, ChangedPartitions<'a>>::new();
         let mut add = |topic: &'a Arc<TopicImage>, index: PartitionIndex| {

@@ -21,12 +21,10 @@ impl Reassignment {
 }
 
 impl MetadataImage {
-    #[doc(hidden)]
     pub fn reassignment(&self, key: PartitionKey) -> Option<&Reassignment> {
         self.replica_states(key)?.reassignment.as_ref()
     }
 
-    #[doc(hidden)]
     pub fn reassignments(&self) -> impl Iterator<Item = (PartitionKey, &Reassignment)> {
         self.replica_states
             .iter()
@@ -34,7 +32,6 @@ impl MetadataImage {
     }
 
     /// Whether the partition exists and has no replica on `node`.
-    #[doc(hidden)]
     pub fn is_assigned_elsewhere(&self, key: PartitionKey, node: NodeId) -> bool {
         self.partition(key)
             .is_some_and(|(_, it)| !it.replicas.contains(&node))

@@ -119,13 +119,11 @@ pub struct PartitionChange(
 );
 
 impl MetadataImage {
-    #[doc(hidden)]
     pub fn registration(&self, node: NodeId) -> Option<&Registration> {
         self.registrations.get(&node)
     }
 
     /// Whether the broker is registered, not fenced and not shutting down.
-    #[doc(hidden)]
     pub fn is_active(&self, node: NodeId) -> bool {
         self.broker(node).is_some_and(|broker| !broker.fenced)
             && self
@@ -139,13 +137,11 @@ impl MetadataImage {
     }
 
     /// The brokers, then the dedicated controllers.
-    #[doc(hidden)]
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         let controllers = self.dedicated_controllers().map(|(node, _)| node);
         self.brokers().map(|it| it.id).chain(controllers)
     }
 
-    #[doc(hidden)]
     pub fn dedicated_controllers(&self) -> impl Iterator<Item = (NodeId, &Registration)> {
         self.registrations()
             .filter(|(node, _)| self.broker(*node).is_none())
@@ -157,20 +153,17 @@ impl MetadataImage {
     }
 
     /// Whether the node is an active broker, or a dedicated controller that is neither down nor stopping.
-    #[doc(hidden)]
     pub fn is_in_service(&self, node: NodeId) -> bool {
         let controller = self.dedicated_controller(node);
         controller.map_or_else(|| self.is_active(node), |it| !it.is_shutting_down)
     }
 
     /// Whether placement must give the broker no new replicas.
-    #[doc(hidden)]
     pub fn is_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, CORDONED) || self.has_all_dirs_cordoned(node)
     }
 
     /// Then it gets no new replicas from an explicit assignment either.
-    #[doc(hidden)]
     pub fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, ALL_DIRS_CORDONED)
     }
@@ -187,18 +180,15 @@ impl MetadataImage {
         text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }
 
-    #[doc(hidden)]
     pub fn uncordoned_broker_count(&self) -> usize {
         self.brokers().filter(|it| !self.is_cordoned(it.id)).count()
     }
 
-    #[doc(hidden)]
     pub fn is_disk_full(&self, node: NodeId) -> bool {
         self.registration(node).is_some_and(|it| it.is_disk_full)
     }
 
     /// Whether a replica that has caught up may join the ISR. One on a full disk only fills it up to its minimum.
-    #[doc(hidden)]
     pub fn may_join_isr(&self, key: PartitionKey, node: NodeId) -> bool {
         let is_needed = || {
             self.partition(key)
@@ -211,14 +201,12 @@ impl MetadataImage {
             && (!self.is_disk_full(node) || is_needed())
     }
 
-    #[doc(hidden)]
     pub fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
         let topic = self.topic_by_id(key.topic_id)?;
         Some((topic, topic.partition(key.partition)?))
     }
 
     /// The effective `min.insync.replicas`: at most the number of replicas, without those that are being added.
-    #[doc(hidden)]
     pub fn min_in_sync(&self, key: PartitionKey) -> usize {
         let Some((topic, partition)) = self.partition(key) else {
             return 1;
@@ -242,7 +230,6 @@ impl MetadataImage {
     }
 
     /// Whether a crash may cost a replica records that it has acknowledged.
-    #[doc(hidden)]
     pub fn has_relaxed_flushing(&self, topic: &TopicImage) -> bool {
         self.election_setting(topic, "flush.messages", FLUSH_MESSAGES)
             .is_some_and(|text| text.parse() != Ok(1_u64))
@@ -270,7 +257,6 @@ impl MetadataImage {
 
     /// One of the [`CONTROLLER_SETTINGS`], if the controller's file has it and it applies to a node with the file `own`. Only
     /// where there are dedicated controllers does it override that file.
-    #[doc(hidden)]
     pub fn controller_setting<T: std::str::FromStr>(
         &self,
         name: &str,
@@ -282,13 +268,11 @@ impl MetadataImage {
     }
 
     /// The safest [`ELECTION_SETTINGS`] of all nodes' files, which replace each node's own. `None` until a second broker registers.
-    #[doc(hidden)]
     pub fn election_defaults(&self) -> Option<&Overrides> {
         self.election_defaults.as_deref()
     }
 
     /// Whether nothing outside the topics differs that an election depends on.
-    #[doc(hidden)]
     pub fn has_same_brokers_and_defaults(&self, other: &Self) -> bool {
         self.brokers == other.brokers
             && self.registrations == other.registrations
@@ -297,12 +281,10 @@ impl MetadataImage {
             && self.election_defaults == other.election_defaults
     }
 
-    #[doc(hidden)]
     pub fn replica_states(&self, key: PartitionKey) -> Option<&ReplicaStates> {
         self.replica_states.get(&key).map(|it| &**it)
     }
 
-    #[doc(hidden)]
     pub fn eligible_leaders(&self, key: PartitionKey) -> Vec<NodeId> {
         self.replica_states(key)
             .map(|it| it.eligible.clone())
@@ -310,14 +292,12 @@ impl MetadataImage {
     }
 
     /// Only a sole replica stays the leader while it is offline. To clients and operators, the partition has no leader.
-    #[doc(hidden)]
     pub fn has_offline_leader(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
         self.replica_states(key)
             .is_some_and(|it| it.offline.contains(&partition.leader))
     }
 
     /// The replicas on fenced brokers, and those that could not be opened.
-    #[doc(hidden)]
     pub fn offline_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
         let reported = self.replica_states(key).map_or(&[][..], |it| &it.offline);
         let replicas = self.partition(key).map_or(&[][..], |(_, it)| &it.replicas);

@@ -111,18 +111,15 @@ impl TierChange {
 }
 
 impl MetadataImage {
-    #[doc(hidden)]
     pub fn tiers(&self) -> &Tiers {
         &self.tiers
     }
 
-    #[doc(hidden)]
     pub fn tier(&self, key: PartitionKey) -> Option<TierState> {
         let topic = self.tiers.topics.get(&key.topic_id)?;
         topic.partitions.get(&key.partition).copied()
     }
 
-    #[doc(hidden)]
     pub fn tier_place(&self, key: PartitionKey) -> Place {
         let topic = self.tiers.topics.get(&key.topic_id);
         Place {
@@ -134,7 +131,6 @@ impl MetadataImage {
     }
 
     /// The registered processes.
-    #[doc(hidden)]
     pub fn tier_writers(&self) -> BTreeSet<Writer> {
         let writers = self.registrations().map(|(node, it)| Writer {
             node,
@@ -164,14 +160,12 @@ impl MetadataImage {
         keys
     }
 
-    #[doc(hidden)]
     pub fn has_broker_configs_of(&self, other: &Self) -> bool {
         self.broker_overrides == other.broker_overrides
             && self.broker_default_overrides == other.broker_default_overrides
     }
 
     /// Whether all that a [`crate::tier::catalog::Catalog`] is made from is unchanged. It walks no topics.
-    #[doc(hidden)]
     pub fn has_catalog_of(&self, former: &Self) -> bool {
         self.topics.by_id.is_clone_of(&former.topics.by_id)
             && self.group_overrides.is_clone_of(&former.group_overrides)

@@ -103,7 +103,6 @@ impl MetadataImage {
         self.topics.replica_counts.iter().copied()
     }
 
-    #[doc(hidden)]
     pub fn replica_count(&self, node: NodeId) -> usize {
         let own = self.replica_counts().filter(|((_, it), _)| *it == node);
         own.map(|(_, count)| count).sum()

@@ -23,7 +23,7 @@ use crate::identity::{
 use crate::image::MetadataImage;
 use crate::store::files::publish_file;
 use crate::store::{
-    LocalMetadataStore, MetadataFiles, RealFiles, SnapshotPolicy, StoreError, has_records, io_error,
+    MetadataFiles, RealFiles, SnapshotPolicy, StoreError, has_records, io_error, recover_format_1,
 };
 use ringmain_base::{NodeId, TopicId};
 use ringmain_config::cluster::ClusterConfig;
@@ -152,12 +152,7 @@ fn migrate<F: MetadataFiles + Clone>(
     let path = path_in(&settings.data_dir);
     // Without the old files, an old `ringmain.json` was restored into a directory that is migrated already.
     if !format_1_files(files, &settings.data_dir).is_empty() || files.open(&path).is_err() {
-        let (_, image) = LocalMetadataStore::open_on(
-            files.clone(),
-            &settings.data_dir,
-            &identity.cluster_id,
-            settings.policy,
-        )?;
+        let image = recover_format_1(files, &settings.data_dir, &identity.cluster_id)?;
         QuorumFile::create(
             files,
             path,

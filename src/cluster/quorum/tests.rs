@@ -347,12 +347,8 @@ fn a_misconfigured_node_is_told_why_and_changes_nothing() {
 }
 
 #[test]
-#[allow(
-    deprecated,
-    reason = "only the retired writer makes directories of format 1"
-)]
 fn a_migration_survives_a_crash_at_every_step() {
-    use crate::store::{LocalMetadataStore, MetadataStore};
+    use crate::store::LocalMetadataStore;
 
     let identity = Identity {
         node_id: NodeId(1),

@@ -15,8 +15,8 @@
 //! A log's base offset is that of its first record; a snapshot's is the offset of the first
 //! record that it does *not* hold. In a snapshot, frames count their records from 0.
 
-use super::super::entries::{MetadataEntry, encode_entries};
-use super::super::records::{decode_records, encode_records};
+use super::super::entries::MetadataEntry;
+use super::super::records::decode_records;
 
 /// The format of file headers, and of frames of plain records.
 pub const FORMAT_VERSION: u16 = 1;
@@ -133,12 +133,19 @@ pub struct FrameTooLarge {
 }
 
 /// A frame of at most `len_max` bytes, itself at most [`FRAME_BYTES_MAX`].
+#[cfg(any(test, fuzzing))]
 pub fn encode_frame(
     base_offset: i64,
     records: &[MetadataEntry],
     len_max: usize,
 ) -> Result<Vec<u8>, FrameTooLarge> {
-    let (version, payload) = match MetadataEntry::as_records(records) {
+    use crate::{entries::encode_entries, records::encode_records};
+
+    let plain = records.iter().map(|entry| match entry {
+        MetadataEntry::Record(record) => Some(record.clone()),
+        _ => None,
+    });
+    let (version, payload) = match plain.collect::<Option<Vec<_>>>() {
         Some(plain) => (FORMAT_VERSION, encode_records(&plain)),
         None => (ENTRIES_FORMAT_VERSION, encode_entries(records)),
     };

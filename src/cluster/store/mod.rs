@@ -28,15 +28,16 @@ use super::image::MetadataImage;
 use super::quorum;
 use ringmain_io::shortage::retry_blocking;
 
-mod compat;
 pub mod files;
 mod frame;
 mod recovery;
+#[cfg(any(test, fuzzing))]
+mod writer;
 
-#[allow(deprecated)]
-pub use compat::MetadataStore;
 pub use files::{MetadataFile, MetadataFiles, RealFiles};
 pub use frame::{BATCH_BYTES_MAX, Damage};
+#[cfg(any(test, fuzzing))]
+pub use writer::LocalMetadataStore;
 
 use files::{UntouchedFiles, publish_file};
 use frame::{FILE_HEADER_BYTES, FileHeader, FileKind, FrameTooLarge};
@@ -130,32 +131,6 @@ impl Default for SnapshotPolicy {
     }
 }
 
-/// The store of one directory, which must be locked by the caller (see
-/// [`identity`](super::identity)). Its calls block.
-#[derive(Debug)]
-pub struct LocalMetadataStore<F: MetadataFiles = RealFiles> {
-    files: F,
-    directory: PathBuf,
-    cluster_id: String,
-    policy: SnapshotPolicy,
-    log: ActiveLog<F::File>,
-    last_snapshot_bytes: u64,
-    /// A write or a flush failed: what the disk holds is unknown until recovery.
-    is_stopped: bool,
-}
-
-/// The log that is appended to.
-#[derive(Debug)]
-struct ActiveLog<File> {
-    path: PathBuf,
-    file: File,
-    base_offset: i64,
-    /// The offset of the next record.
-    next_offset: i64,
-    /// The end of the last whole frame, in bytes from the file's start.
-    end_position: u64,
-}
-
 /// What the store of a data directory holds, without touching it.
 ///
 /// # Errors
@@ -164,9 +139,7 @@ pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, St
     if quorum::directory::is_migrated(&RealFiles, data_dir) {
         return quorum::directory::read_image(&RealFiles, data_dir, cluster_id);
     }
-    let policy = SnapshotPolicy::default();
-    let opened = LocalMetadataStore::open_on(UntouchedFiles, data_dir, cluster_id, policy);
-    opened.map(|(_, image)| image)
+    recover_format_1(&UntouchedFiles, data_dir, cluster_id)
 }
 
 /// Whether the store of a data directory has a log or snapshot that is longer than its header.
@@ -190,39 +163,26 @@ pub fn has_records(data_dir: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-impl<F: MetadataFiles> LocalMetadataStore<F> {
-    /// Opens `<data_dir>/metadata`, made where it is missing, and recovers the image.
-    pub fn open_on(
-        files: F,
-        data_dir: &Path,
-        cluster_id: &str,
-        policy: SnapshotPolicy,
-    ) -> Result<(Self, MetadataImage), StoreError> {
-        let directory = data_dir.join("metadata");
-        if quorum::directory::is_migrated(&files, data_dir) {
-            return Err(StoreError::TooNew {
-                path: directory,
-                version: 2,
-            });
-        }
-        files
-            .create_dir_all(&directory)
-            .map_err(|error| io_error("create", &directory, error))?;
-        files
-            .sync_dir(data_dir)
-            .map_err(|error| io_error("flush", data_dir, error))?;
-        let recovered = recovery::recover(&files, &directory, cluster_id)?;
-        let store = Self {
-            files,
-            directory,
-            cluster_id: cluster_id.to_owned(),
-            policy,
-            log: recovered.log,
-            last_snapshot_bytes: recovered.snapshot_bytes,
-            is_stopped: false,
-        };
-        Ok((store, recovered.image))
+/// Recovers the image from `<data_dir>/metadata`, which is created if it is missing. The caller holds the directory's lock.
+pub(crate) fn recover_format_1(
+    files: &impl MetadataFiles,
+    data_dir: &Path,
+    cluster_id: &str,
+) -> Result<MetadataImage, StoreError> {
+    let directory = data_dir.join("metadata");
+    if quorum::directory::is_migrated(files, data_dir) {
+        return Err(StoreError::TooNew {
+            path: directory,
+            version: 2,
+        });
     }
+    files
+        .create_dir_all(&directory)
+        .map_err(|error| io_error("create", &directory, error))?;
+    files
+        .sync_dir(data_dir)
+        .map_err(|error| io_error("flush", data_dir, error))?;
+    recovery::recover(files, &directory, cluster_id)
 }
 
 /// A new, empty log that is there after a crash.
@@ -231,7 +191,7 @@ fn create_log<F: MetadataFiles>(
     directory: &Path,
     cluster_id: &str,
     base_offset: i64,
-) -> Result<ActiveLog<F::File>, StoreError> {
+) -> Result<F::File, StoreError> {
     let path = directory.join(file_name(FileKind::Log, base_offset));
     let header = FileHeader {
         kind: FileKind::Log,
@@ -239,15 +199,7 @@ fn create_log<F: MetadataFiles>(
         record_count: 0,
         cluster_id: cluster_id.to_owned(),
     };
-    let file = publish_file(files, &path, &header.encode())
-        .map_err(|error| io_error("create", &path, error))?;
-    Ok(ActiveLog {
-        path,
-        file,
-        base_offset,
-        next_offset: base_offset,
-        end_position: FILE_HEADER_BYTES as u64,
-    })
+    publish_file(files, &path, &header.encode()).map_err(|error| io_error("create", &path, error))
 }
 
 /// `00000000000000012000.log`

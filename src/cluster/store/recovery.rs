@@ -5,40 +5,30 @@ use std::path::Path;
 use super::super::image::MetadataImage;
 use super::files::{MetadataFile, MetadataFiles};
 use super::frame::{Damage, FILE_HEADER_BYTES, FileHeader, FileKind, contains_frame, decode_frame};
-use super::{ActiveLog, StoreError, create_log, file_name, io_error};
+use super::{StoreError, create_log, file_name, io_error};
 use ringmain_base::compact::SortCompact;
 
 /// Counting on from here can neither overflow nor pass the versions that the quorum's file takes.
 const BASE_OFFSET_MAX: i64 = 1 << 60;
 
-pub(super) struct Recovered<File> {
-    pub image: MetadataImage,
-    pub log: ActiveLog<File>,
-    pub snapshot_bytes: u64,
-}
-
 pub(super) fn recover<F: MetadataFiles>(
     files: &F,
     directory: &Path,
     cluster_id: &str,
-) -> Result<Recovered<F::File>, StoreError> {
+) -> Result<MetadataImage, StoreError> {
     // Names that are there may be in the page cache only, when just the process died.
     files
         .sync_dir(directory)
         .map_err(|error| io_error("flush", directory, error))?;
     let listing = Listing::read(files, directory)?;
-    let (mut image, snapshot_bytes) = match listing.snapshots.last() {
+    let mut image = match listing.snapshots.last() {
         Some(offset) => load_snapshot(files, directory, cluster_id, *offset)?,
-        None => (MetadataImage::empty(cluster_id), 0),
+        None => MetadataImage::empty(cluster_id),
     };
     let snapshot_offset = image.version();
     if listing.logs.is_empty() && listing.snapshots.is_empty() {
-        let log = create_log(files, directory, cluster_id, 0)?;
-        return Ok(Recovered {
-            image,
-            log,
-            snapshot_bytes,
-        });
+        create_log(files, directory, cluster_id, 0)?;
+        return Ok(image);
     }
     let logs = listing.logs_from(snapshot_offset).ok_or_else(|| {
         let path = directory.join(file_name(FileKind::Log, snapshot_offset));
@@ -72,17 +62,7 @@ pub(super) fn recover<F: MetadataFiles>(
         .and_then(|()| file.sync_data())
         .map_err(|error| io_error("cut the torn end of", &path, error))?;
     remove_outdated(files, directory, snapshot_offset)?;
-    Ok(Recovered {
-        image,
-        log: ActiveLog {
-            path,
-            file,
-            base_offset,
-            next_offset,
-            end_position,
-        },
-        snapshot_bytes,
-    })
+    Ok(image)
 }
 
 /// Removes what the snapshot at `offset` makes needless. What a crash leaves over is removed at
@@ -111,14 +91,14 @@ pub(super) fn remove_outdated<F: MetadataFiles>(
 }
 
 /// The files of the directory by kind, offsets in order.
-struct Listing {
-    logs: Vec<i64>,
-    snapshots: Vec<i64>,
+pub(super) struct Listing {
+    pub logs: Vec<i64>,
+    pub snapshots: Vec<i64>,
     temporaries: Vec<String>,
 }
 
 impl Listing {
-    fn read<F: MetadataFiles>(files: &F, directory: &Path) -> Result<Self, StoreError> {
+    pub fn read<F: MetadataFiles>(files: &F, directory: &Path) -> Result<Self, StoreError> {
         let mut listing = Self {
             logs: Vec::new(),
             snapshots: Vec::new(),
@@ -160,7 +140,7 @@ fn load_snapshot<F: MetadataFiles>(
     directory: &Path,
     cluster_id: &str,
     offset: i64,
-) -> Result<(MetadataImage, u64), StoreError> {
+) -> Result<MetadataImage, StoreError> {
     let path = directory.join(file_name(FileKind::Snapshot, offset));
     let bytes = files
         .read(&path)
@@ -183,7 +163,7 @@ fn load_snapshot<F: MetadataFiles>(
         };
         return Err(damaged(&path, position, damage));
     }
-    Ok((image.at_version(offset), bytes.len() as u64))
+    Ok(image.at_version(offset))
 }
 
 struct LogReader<'a, F> {

@@ -1,8 +1,3 @@
-#![allow(
-    deprecated,
-    reason = "only the retired writer makes directories of format 1"
-)]
-
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -607,7 +602,10 @@ proptest! {
 #[test]
 fn group_configs_survive_in_the_log_and_in_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let open = || LocalMetadataStore::open(dir.path(), "cluster").unwrap();
+    let open = || {
+        LocalMetadataStore::open_on(RealFiles, dir.path(), "cluster", SnapshotPolicy::default())
+            .unwrap()
+    };
     let (mut store, empty) = open();
     let entries = [
         MetadataEntry::Record(created(1, 1)),

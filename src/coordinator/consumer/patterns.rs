@@ -28,7 +28,6 @@ pub(super) struct Resolution {
 
 impl ConsumerHeartbeat {
     /// The pattern that it subscribes to, unless the group has it already.
-    #[doc(hidden)]
     pub fn new_pattern(&self, group: Option<&ConsumerGroup>) -> Option<&Text> {
         let pattern = self.pattern.as_ref().filter(|it| !it.is_empty())?;
         let is_known = group.is_some_and(|group| group.patterns.contains_key(pattern));
@@ -37,7 +36,6 @@ impl ConsumerHeartbeat {
 }
 
 impl Matches {
-    #[doc(hidden)]
     pub fn new<'a>(
         names: impl IntoIterator<Item = &'a Text>,
         version: i64,
@@ -55,7 +53,6 @@ impl Matches {
 
 impl ConsumerGroup {
     /// The patterns to match again, if that is due; [`Self::end_refresh`] must follow then.
-    #[doc(hidden)]
     pub fn begin_refresh(&mut self, now: TimestampMs, version: i64) -> Option<BTreeSet<Text>> {
         let state = &self.resolution;
         let is_early = state
@@ -70,14 +67,12 @@ impl ConsumerGroup {
         self.resolution.is_refreshing.then_some(patterns)
     }
 
-    #[doc(hidden)]
     pub fn end_refresh(&mut self, now: TimestampMs) {
         self.resolution.is_refreshing = false;
         self.resolution.refreshed_at = Some(now);
     }
 
     /// Only the topics that changed after this version have to be matched again. `None` after a load.
-    #[doc(hidden)]
     pub fn matched_version(&self, pattern: &str) -> Option<i64> {
         self.resolution.versions.get(pattern).copied()
     }
@@ -92,7 +87,6 @@ impl ConsumerGroup {
         };
     }
 
-    #[doc(hidden)]
     pub fn offer_matches(&mut self, pattern: &Text, matches: Matches) {
         self.note_matched(pattern, matches.version);
         let known = self.patterns.get(pattern);
@@ -104,7 +98,6 @@ impl ConsumerGroup {
     }
 
     /// `changed` has the matching names among those that changed after [`Self::matched_version`].
-    #[doc(hidden)]
     pub fn offer_changes(
         &mut self,
         now: TimestampMs,

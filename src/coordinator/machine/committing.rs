@@ -113,7 +113,6 @@ impl GroupCoordinator {
     }
 
     /// The next offsets that links have copied, in order. None if there are no more.
-    #[doc(hidden)]
     pub fn linked_offsets(&self, after: &LinkedKey) -> Vec<LinkedKey> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         let after = (after.0.as_str(), after.1.as_str(), after.2);

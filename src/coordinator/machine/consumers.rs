@@ -13,13 +13,11 @@ use ringmain_base::TimestampMs;
 use ringmain_base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 
 impl GroupCoordinator {
-    #[doc(hidden)]
     pub fn known_topics(&self) -> Arc<dyn Topics> {
         Arc::clone(&self.topics)
     }
 
     /// For a host that matches the group's patterns.
-    #[doc(hidden)]
     pub fn consumer_group(&mut self, id: &Text) -> Option<&mut ConsumerGroup> {
         self.groups.get_mut(id)?.consumer.as_mut()
     }

@@ -21,7 +21,6 @@ pub struct GroupProgress {
 
 impl GroupCoordinator {
     /// Of the next group after `id`; of the first one for `None`.
-    #[doc(hidden)]
     pub fn progress_after(&self, id: Option<&Text>) -> Option<GroupProgress> {
         let from = id.map_or(Bound::Unbounded, |id| Bound::Excluded(id.clone()));
         let (id, group) = self.groups.range((from, Bound::Unbounded)).next()?;

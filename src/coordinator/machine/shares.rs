@@ -31,13 +31,11 @@ fn session_timer(group: &Text, member: &Text, after_ms: Option<u32>) -> TimerCha
 }
 
 impl GroupCoordinator {
-    #[doc(hidden)]
     pub fn share_group(&self, id: &str) -> Outcome<&ShareGroup> {
         let group = self.groups.get(id).and_then(|it| it.share.as_deref());
         group.ok_or(GroupError::UnknownGroup)
     }
 
-    #[doc(hidden)]
     pub fn share_groups(&self) -> impl Iterator<Item = (&Text, &ShareGroup)> {
         (self.groups.iter()).filter_map(|(id, group)| Some((id, group.share.as_deref()?)))
     }
@@ -64,7 +62,6 @@ impl GroupCoordinator {
     }
 
     /// Passes if the id is free, and a share group may take it.
-    #[doc(hidden)]
     pub fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
         if id.trim().is_empty() || id.len() > GROUP_TEXT_BYTES_MAX {
             Err(GroupError::InvalidGroupId)
@@ -77,7 +74,6 @@ impl GroupCoordinator {
         }
     }
 
-    #[doc(hidden)]
     pub fn share_heartbeat(
         &mut self,
         id: &Text,
@@ -127,7 +123,6 @@ impl GroupCoordinator {
         Ok(beat)
     }
 
-    #[doc(hidden)]
     pub fn access_share_state(
         &mut self,
         id: &Text,
@@ -158,7 +153,6 @@ impl GroupCoordinator {
     }
 
     /// Includes partitions that were added while the group had no members. Empty for an unknown group.
-    #[doc(hidden)]
     pub fn share_positions(&self, id: &str) -> BTreeMap<PartitionKey, Position> {
         let Ok(group) = self.share_group(id) else {
             return BTreeMap::new();
@@ -172,7 +166,6 @@ impl GroupCoordinator {
     }
 
     /// Creates the group if necessary. A negative offset leaves the start to `share.auto.offset.reset`.
-    #[doc(hidden)]
     pub fn reset_share_offsets(
         &mut self,
         id: &Text,
@@ -212,7 +205,6 @@ impl GroupCoordinator {
     }
 
     /// Returns the topics of which the group had offsets.
-    #[doc(hidden)]
     pub fn delete_share_offsets(
         &mut self,
         id: &Text,

@@ -12,7 +12,6 @@ use ringmain_base::ProducerSession;
 
 impl GroupCoordinator {
     /// Key and value of a record that has been replayed.
-    #[doc(hidden)]
     pub fn encode(&self, record: &Record) -> (Bytes, Option<Bytes>) {
         match record {
             Record::Offset {
@@ -38,7 +37,6 @@ impl GroupCoordinator {
     }
 
     /// Replays a stored record.
-    #[doc(hidden)]
     pub fn load(
         &mut self,
         key: &[u8],

@@ -25,13 +25,11 @@ impl GroupCoordinator {
     }
 
     /// If so, they must be forgotten before a request is answered.
-    #[doc(hidden)]
     pub fn has_stale_offsets(&self) -> bool {
         let mut all = self.groups.values().flat_map(|it| it.offsets.topic_ids());
         all.any(|(topic, _, topic_id)| self.is_stale(topic, topic_id))
     }
 
-    #[doc(hidden)]
     pub fn has_offsets_of(&self, topic: &str) -> bool {
         self.groups_by_topic.contains_key(topic)
     }
@@ -50,7 +48,6 @@ impl GroupCoordinator {
     }
 
     /// Of the offsets of `topics`, forgets the stale ones, and those without an id whose topic is among `deleted`.
-    #[doc(hidden)]
     pub fn forget_offsets<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Text>,
@@ -78,7 +75,6 @@ impl GroupCoordinator {
 
     /// Repeats the last record of each partition that lacks its topic's id; the replay adds it. Those of deleted
     /// topics must have been forgotten.
-    #[doc(hidden)]
     pub fn add_topic_ids(&mut self, age: Duration) -> Decision {
         self.age = age;
         let mut out = Decision::default();

@@ -1,7 +1,5 @@
 //! All transactional ids of one partition of `__transaction_state`: events in, decisions out.
 
-mod compat;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -120,7 +118,6 @@ impl TransactionCoordinator {
     }
 
     /// For a place in the log where records are missing.
-    #[doc(hidden)]
     pub fn replay_loss(&mut self) {
         for known in self.ids.values_mut() {
             known.live.is_epoch_uncertain = true;
@@ -129,7 +126,6 @@ impl TransactionCoordinator {
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event. `age` is the monotonic time since the load began.
-    #[doc(hidden)]
     pub fn decide(&mut self, now: TimestampMs, age: Duration, event: Event) -> Outcome {
         self.age = age;
         let mut out = Outcome::default();
@@ -199,7 +195,6 @@ impl TransactionCoordinator {
 
     /// Moves start times that lie in the future to `now`, so that the next coordinator does not grant these
     /// transactions their whole timeout again.
-    #[doc(hidden)]
     pub fn correct_start_times(&mut self, now: TimestampMs, age: Duration) -> Decision {
         self.age = age;
         let newest_first = self.open.iter().rev();
@@ -287,7 +282,6 @@ impl TransactionCoordinator {
         (self.open.len(), oldest)
     }
 
-    #[doc(hidden)]
     pub fn is_ongoing(&self, transactional_id: &Text) -> bool {
         self.ids
             .get(transactional_id)

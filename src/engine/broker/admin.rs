@@ -36,7 +36,6 @@ pub struct ControllerNode {
 }
 
 impl Broker {
-    #[doc(hidden)]
     pub fn admin(&self) -> AdminAccess {
         AdminAccess {
             control: self.control.clone(),

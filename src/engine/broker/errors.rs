@@ -5,10 +5,10 @@ pub use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetch_session::SessionError;
+use crate::partition::PartitionError;
 use crate::partition::replica::commit::{AppendFailure, CommitError};
 use crate::partition::share::sessions::SessionError as ShareSessionError;
 use crate::partition::share::window::AcknowledgeError;
-use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::share::ShareError;
 use ringmain_cluster::{ControllerError, ControllerErrorKind};
 use ringmain_config::AlterError;
@@ -37,7 +37,9 @@ pub fn partition_code(error: &PartitionError) -> ResponseError {
         Error::Loading => ResponseError::CoordinatorLoadInProgress,
         Error::OnlyCompacted => ResponseError::PolicyViolation,
         Error::NotHere => ResponseError::UnknownTopicOrPartition,
-        Error::Offline { .. } | Error::Storage(_) => ResponseError::KafkaStorageError,
+        Error::Offline { .. } | Error::Busy(_) | Error::Storage(_) => {
+            ResponseError::KafkaStorageError
+        }
         Error::NotInTransaction { .. } | Error::InsideTransaction { .. } => {
             ResponseError::InvalidTxnState
         }
@@ -52,18 +54,9 @@ pub fn partition_code(error: &PartitionError) -> ResponseError {
     }
 }
 
-pub(crate) fn replica_code(error: &ReplicaError) -> ResponseError {
-    match error {
-        ReplicaError::Partition(error) => partition_code(error),
-        ReplicaError::Busy(_) | ReplicaError::Storage(_) => ResponseError::KafkaStorageError,
-    }
-}
-
 pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
     match error {
         CommitError::Partition(error) => partition_code(error),
-        // Producers of all ages retry after it.
-        CommitError::Busy(_) | CommitError::Storage(_) => ResponseError::KafkaStorageError,
         CommitError::TimedOut => ResponseError::RequestTimedOut,
         CommitError::IsrTooSmall => ResponseError::NotEnoughReplicasAfterAppend,
         CommitError::Moved => ResponseError::NotLeaderOrFollower,
@@ -79,7 +72,7 @@ pub(crate) fn produce_code(failure: &AppendFailure, version: i16) -> ResponseErr
         }
         AppendFailure::MayBeStored(_) => ResponseError::RequestTimedOut,
         // Older clients do not know these codes.
-        AppendFailure::NotStored(error) => match replica_code(error) {
+        AppendFailure::NotStored(error) => match partition_code(error) {
             ResponseError::TransactionAbortable if version < 11 => ResponseError::InvalidTxnState,
             ResponseError::KafkaStorageError if version < 4 => ResponseError::NotLeaderOrFollower,
             code => code,
@@ -90,12 +83,12 @@ pub(crate) fn produce_code(failure: &AppendFailure, version: i16) -> ResponseErr
 pub(crate) fn share_code(error: &ShareError) -> ResponseError {
     match error {
         // Members name no leader epoch, so these mean that the leader has just changed.
-        ShareError::Replica(ReplicaError::Partition(
+        ShareError::Replica(
             PartitionError::FencedLeaderEpoch { .. }
             | PartitionError::UnknownLeaderEpoch { .. }
             | PartitionError::OffsetNotAvailable { .. },
-        )) => ResponseError::NotLeaderOrFollower,
-        ShareError::Replica(error) => replica_code(error),
+        ) => ResponseError::NotLeaderOrFollower,
+        ShareError::Replica(error) => partition_code(error),
         ShareError::Acknowledge(
             AcknowledgeError::NotAcquired | AcknowledgeError::RenewalDisabled,
         ) => ResponseError::InvalidRecordState,
@@ -249,7 +242,7 @@ mod tests {
             (NotStored(full().into()), 9, 56),
             (NotStored(full().into()), 3, 6),
             (NotStored(PartitionError::NotLeader.into()), 9, 6),
-            (MayBeStored(full().into()), 9, 7),
+            (MayBeStored(PartitionError::from(full()).into()), 9, 7),
             (MayBeStored(PartitionError::NotLeader.into()), 9, 7),
             (MayBeStored(PartitionError::NotHere.into()), 9, 7),
             (MayBeStored(PartitionError::Stopping.into()), 9, 7),
@@ -260,8 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_has_the_same_code_on_every_path_and_as_a_released_error() {
-        let rows: [(ReplicaError, i16); 4] = [
+    fn a_cause_has_the_same_code_on_every_path() {
+        let rows: [(PartitionError, i16); 4] = [
             (StorageError::Stalled.into(), 56),
             (StorageError::NoObjectStore.into(), 56),
             (Busy::QueueFull.into(), 56),
@@ -269,12 +262,11 @@ mod tests {
         ];
         for (error, code) in rows {
             let codes = [
-                replica_code(&error),
+                partition_code(&error),
                 commit_code(&error.clone().into()),
                 share_code(&error.clone().into()),
-                partition_code(&error.clone().into_released()),
             ];
-            assert_eq!(codes.map(|it| it.code()), [code; 4], "{error}");
+            assert_eq!(codes.map(|it| it.code()), [code; 3], "{error}");
         }
     }
 }

@@ -26,15 +26,11 @@ use ringmain_base::limits::FETCH_SESSION_PARTITIONS_PER_SHARD_MAX;
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
 
 mod cache;
-mod compat;
 pub(super) mod kept;
 #[cfg(test)]
-#[allow(deprecated)]
 mod tests;
 
 pub(super) use cache::Session;
-#[allow(deprecated)]
-pub use compat::{FetchAnswer, FetchContext};
 
 /// The id of "no session".
 pub const NO_SESSION: i32 = 0;

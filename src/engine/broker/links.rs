@@ -98,8 +98,7 @@ fn send(
         may_alter,
         reply,
     };
-    let calls = broker.link_calls.as_ref().ok_or_else(busy)?;
-    calls.try_send(call).map_err(|_| busy())?;
+    broker.link_calls.try_send(call).map_err(|_| busy())?;
     Ok(response)
 }
 

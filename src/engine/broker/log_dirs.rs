@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
     DescribeLogDirsResponse, TopicName,
 };
 use ringmain_base::log::debug;
+use ringmain_io::disk::Disk;
 
 use super::Broker;
 use super::errors::{ResponseError, text};
@@ -80,7 +81,8 @@ async fn space_of(broker: &Broker, dirs: &LogDirs, dir: &LogDir) -> Option<DirSp
         // As of the last look, so that the response waits for no disk.
         return dir.space().filter(|_| dir.failure().is_none());
     }
-    let space = broker.shard().partitions().space().await;
+    let store = &broker.shard().replicas().stores()[0];
+    let space = store.disk().space(&store.path).await;
     let space = space.inspect_err(|error| debug!(%error, "cannot ask for the free space"));
     space.ok().map(|space| DirSpace {
         total_bytes: space.total_bytes,

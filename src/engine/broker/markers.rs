@@ -7,7 +7,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::Broker;
-use super::errors::{ResponseError, replica_code};
+use super::errors::{ResponseError, partition_code};
 use super::links::is_mirror;
 use super::offsets::ask;
 use super::producer_ids::session_of;
@@ -44,7 +44,7 @@ pub async fn write_txn_markers(
                         ResponseError::PolicyViolation.code()
                     }
                     Ok(()) => 0,
-                    Err(error) => replica_code(&error).code(),
+                    Err(error) => partition_code(&error).code(),
                 };
                 WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(*partition)

@@ -85,8 +85,8 @@ pub fn spawn_shards(
     link_calls: flume::Sender<links::LinkCall>,
     listeners: Vec<String>,
 ) -> Result<Shards, ExecutorError> {
-    Shards::spawn_with_listeners(setup, Some(link), move |shard| {
-        let broker = Broker::new(shard, control.clone()).with_links(link_calls.clone());
+    Shards::spawn(setup, link, move |shard| {
+        let broker = Broker::new(shard, control.clone(), link_calls.clone());
         let service = |name| dispatch::BrokerService(Rc::new(broker.on_listener(name)));
         listeners.iter().cloned().map(service).collect()
     })
@@ -96,8 +96,7 @@ pub fn spawn_shards(
 pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,
-    /// `None` outside of a whole node.
-    link_calls: Option<flume::Sender<links::LinkCall>>,
+    link_calls: flume::Sender<links::LinkCall>,
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
     has_rack_selector: bool,
@@ -117,7 +116,11 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub fn new(shard: Rc<Shard>, control: ControlHandle) -> Self {
+    fn new(
+        shard: Rc<Shard>,
+        control: ControlHandle,
+        link_calls: flume::Sender<links::LinkCall>,
+    ) -> Self {
         shard.shares().control.get_or_init(|| control.clone());
         let slots = shard.replicas().config().fetch_session_slots;
         let partitions_max =
@@ -130,7 +133,7 @@ impl Broker {
             rules: RefCell::default(),
             shard,
             control,
-            link_calls: None,
+            link_calls,
             listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             kept_sessions: KeptSessions::new(partitions_max),
@@ -140,11 +143,6 @@ impl Broker {
             redirections: Default::default(),
             describing: Semaphore::new(1),
         }
-    }
-
-    pub(crate) fn with_links(mut self, calls: flume::Sender<links::LinkCall>) -> Self {
-        self.link_calls = Some(calls);
-        self
     }
 
     /// The same broker, for the clients of the named listener.
@@ -175,7 +173,6 @@ impl Broker {
         }
     }
 
-    #[doc(hidden)]
     pub fn shard(&self) -> &Shard {
         &self.shard
     }
@@ -198,7 +195,6 @@ impl Broker {
         self.shard.replicas().config()
     }
 
-    #[doc(hidden)]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.shard.image()
     }

@@ -16,13 +16,13 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
 
-use super::errors::{ResponseError, commit_code, partition_code, replica_code};
+use super::errors::{ResponseError, commit_code, partition_code};
 use super::fetch::DEBUGGING_REPLICA_ID;
 use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
-use crate::partition::{EpochEnd, ListedOffset, PartitionError, ReplicaError};
+use crate::partition::{EpochEnd, ListedOffset, PartitionError};
 use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::{EpochQuestion, OffsetQuestion};
@@ -113,12 +113,10 @@ pub async fn list_offsets(
                         }
                     }
                     // KIP-207: earlier versions do not know this error.
-                    Err(ReplicaError::Partition(PartitionError::OffsetNotAvailable { .. }))
-                        if version < 5 =>
-                    {
+                    Err(PartitionError::OffsetNotAvailable { .. }) if version < 5 => {
                         response.with_error_code(ResponseError::LeaderNotAvailable.code())
                     }
-                    Err(error) => response.with_error_code(replica_code(&error).code()),
+                    Err(error) => response.with_error_code(partition_code(&error).code()),
                 }
             });
         ListOffsetsTopicResponse::default()
@@ -133,7 +131,7 @@ async fn find_offsets(
     broker: &Broker,
     mut questions: Vec<Option<OffsetQuestion>>,
     timeout_ms: i32,
-) -> Vec<Result<Option<ListedOffset>, ReplicaError>> {
+) -> Vec<Result<Option<ListedOffset>, PartitionError>> {
     let image = broker.image();
     let is_tiered =
         |it: &mut OffsetQuestion| is_search(it.timestamp) && image.tier(it.key).is_some();

@@ -16,7 +16,7 @@ use super::{Broker, find_topic, key_of};
 use crate::net::{Frame, Outcome, Reply, ReplyCharge, Started};
 use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::AppendFailure;
-use crate::partition::{PartitionError, Produced, ReplicaError};
+use crate::partition::{PartitionError, Produced};
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::ProduceItem;
 use crate::shard::produce::{Produce, Producing, RequestState};
@@ -344,9 +344,10 @@ fn answered(
             let code = produce_code(&error, version);
             let message = error.to_string();
             let records = match error {
-                AppendFailure::NotStored(ReplicaError::Partition(PartitionError::Records(
-                    RecordsError::Records { records, .. },
-                ))) => records,
+                AppendFailure::NotStored(PartitionError::Records(RecordsError::Records {
+                    records,
+                    ..
+                })) => records,
                 _ => Vec::new(),
             };
             failed(index, code, records, Some(message))

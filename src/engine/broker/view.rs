@@ -120,43 +120,15 @@ impl ClusterView<'_> {
 mod tests {
     use super::*;
     use ringmain_base::TopicId;
-    use ringmain_cluster::MetadataRecord;
-    use ringmain_cluster::entries::MetadataEntry;
-    use ringmain_cluster::image::Registration;
-    use ringmain_cluster::reports::{BrokerEpoch, Incarnation};
 
-    fn registered(node: i32, listener: &str, fenced: bool) -> [MetadataEntry; 2] {
-        let node = NodeId(node);
-        let broker = BrokerImage {
-            id: node,
-            host: "first".to_owned(),
-            port: 1,
-            rack: None,
-            fenced,
-        };
-        let registration = Box::new(Registration {
-            metadata_levels: Default::default(),
-            epoch: BrokerEpoch(1),
-            incarnation: Incarnation(1),
-            directory_id: String::new(),
-            is_shutting_down: false,
-            is_disk_full: false,
-            listeners: [(listener.to_owned(), "named:2".parse().unwrap())].into(),
-            inter_broker: "first:1".parse().unwrap(),
-            controller: None,
-        });
-        [
-            MetadataEntry::Record(MetadataRecord::BrokerRegistered(broker)),
-            MetadataEntry::RegistrationReplaced { node, registration },
-        ]
-    }
+    use crate::shard::testing::registered;
 
     #[test]
     fn clients_are_sent_only_to_unfenced_brokers_that_have_their_listener() {
         let entries = [
-            registered(1, "A", true),
-            registered(2, "B", false),
-            registered(3, "A", false),
+            registered(NodeId(1), "A", true),
+            registered(NodeId(2), "B", false),
+            registered(NodeId(3), "A", false),
         ];
         let image = MetadataImage::empty("c")
             .with_entries(entries.as_flattened())

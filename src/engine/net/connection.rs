@@ -25,12 +25,12 @@ use super::frame_reader::{Frame, FrameError, FrameReader};
 use super::reply::{self, Prefetch, Reply, SentBytes};
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
-use ringmain_io::splice::ReaderGuard;
 use ringmain_base::limits::{GATHERED_REPLY_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
 use ringmain_io::disk::DiskFile;
 use ringmain_io::executor;
 use ringmain_io::local::Notify;
 use ringmain_io::socket::Socket;
+use ringmain_io::splice::ReaderGuard;
 use ringmain_observability::request_trace::now_ns;
 
 /// Who is at the other end.
@@ -78,13 +78,11 @@ pub trait Service<F: DiskFile>: 'static {
     fn count_sent(&self, bytes: SentBytes);
 
     /// Takes out what the service keeps for a connection that moves to another core. `None` keeps it on this one.
-    #[doc(hidden)]
     fn detach_connection(&self, _connection: &ConnectionUnsent) -> Option<ServiceState> {
         None
     }
 
     /// The counterpart on the other core. False refuses the connection, and leaves `state` as it is.
-    #[doc(hidden)]
     fn attach_connection(&self, _connection: &ConnectionUnsent, _state: &mut ServiceState) -> bool {
         false
     }

@@ -83,7 +83,6 @@ impl RequestBudget {
     }
 
     /// For all clones. Requests that hold more than the new size keep it.
-    #[doc(hidden)]
     pub fn resize(&self, bytes: usize) {
         self.bytes.set_capacity(bytes);
     }
@@ -150,7 +149,6 @@ impl FrameReader {
         self.read_at_ns
     }
 
-    #[doc(hidden)]
     pub fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
         (self.frame_bytes_max, self.budget) = (frame_bytes_max, budget);
     }

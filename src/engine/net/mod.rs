@@ -27,8 +27,6 @@ pub mod transport;
 pub mod unsent;
 pub(crate) mod usage;
 
-mod compat;
-
 pub use connection::{ConnectionContext, Outcome, Service, Started};
 pub use frame_reader::{Frame, FrameError, RequestBudget};
 pub use reply::{Reply, SentBytes};

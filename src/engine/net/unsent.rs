@@ -61,7 +61,6 @@ impl Default for CoreUnsent {
 
 impl CoreUnsent {
     /// `bytes_max` stands for [`UNSENT_REPLY_BYTES_PER_CORE_MAX`].
-    #[doc(hidden)]
     pub fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max: Cell::new(bytes_max),
@@ -92,7 +91,6 @@ impl CoreUnsent {
     }
 
     /// With so much, the core [is full](Self::is_full).
-    #[doc(hidden)]
     pub fn full_bytes(&self) -> usize {
         self.bytes_max.get() * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
     }
@@ -261,7 +259,6 @@ impl ConnectionUnsent {
         bytes < UNSENT_REPLY_BYTES_MAX && (!self.core.is_over() || self.held_bytes.get() == 0)
     }
 
-    #[doc(hidden)]
     pub fn usage(&self) -> &ConnectionUsage {
         &self.usage
     }
@@ -349,7 +346,6 @@ impl ReplyCharge {
     }
 
     /// Of the request's connection.
-    #[doc(hidden)]
     pub fn usage(&self) -> &ConnectionUsage {
         &self.connection.usage
     }
@@ -426,7 +422,6 @@ impl ReplyCharge {
     }
 
     /// For a response that takes no memory of its own until it is encoded. The caller keeps the result until then.
-    #[doc(hidden)]
     pub async fn admit(&self, bytes: usize) -> Option<Permit> {
         let mut first = None;
         while !self.admit_repeatable(bytes) {

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 
 use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
-use crate::partition::{Busy, PartitionError, ReplicaError};
+use crate::partition::{Busy, PartitionError};
 use ringmain_base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain_protocol::batch::BatchHeader;
@@ -133,7 +133,7 @@ impl Admission {
         &mut self,
         batch: FirstBatch,
         may_have_failed_over: bool,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let refusal = self.refusal_of(batch);
         let may_be_later = refusal.is_none() && batch.sequence > 0;
         if self.is_full() || (may_be_later && self.overflowed_at.is_some()) {
@@ -179,11 +179,11 @@ impl Admission {
         key: PartitionKey,
         header: &BatchHeader,
         knows: impl FnOnce(ProducerId) -> bool,
-        error: ReplicaError,
+        error: PartitionError,
         now: TimestampMs,
-    ) -> ReplicaError {
+    ) -> PartitionError {
         let (id, sequence) = ((key, header.producer()), header.base_sequence);
-        if let ReplicaError::Partition(PartitionError::OutOfOrderSequence { .. }) = error {
+        if let PartitionError::OutOfOrderSequence { .. } = error {
             return self.gaps.error_for(id, sequence).unwrap_or(error);
         }
         match FirstBatch::of(key, header, knows) {
@@ -202,7 +202,7 @@ impl Admission {
     }
 
     /// Remembers the batch if its producer will send it again.
-    pub(super) fn refused(&mut self, batch: FirstBatch, error: &ReplicaError, now: TimestampMs) {
+    pub(super) fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
         (self.gaps).note((batch.key, batch.producer), batch.sequence, error, now);
         let known = self.refusal_of(batch);
         if !is_retriable(error)
@@ -231,22 +231,20 @@ impl Admission {
 }
 
 /// Whether the Java client and librdkafka send the same batch again.
-fn is_retriable(error: &ReplicaError) -> bool {
+fn is_retriable(error: &PartitionError) -> bool {
     use PartitionError::{
         NotEnoughReplicas, NotHere, NotLeader, Offline, Records, Stopping, Unverified,
     };
     matches!(
         error,
-        ReplicaError::Busy(_)
-            | ReplicaError::Storage(_)
-            | ReplicaError::Partition(
-                Unverified(_)
-                    | NotHere
-                    | NotLeader
-                    | Stopping
-                    | Offline { .. }
-                    | NotEnoughReplicas { .. }
-                    | Records(RecordsError::Batch(_))
-            )
+        PartitionError::Busy(_)
+            | PartitionError::Storage(_)
+            | Unverified(_)
+            | NotHere
+            | NotLeader
+            | Stopping
+            | Offline { .. }
+            | NotEnoughReplicas { .. }
+            | Records(RecordsError::Batch(_))
     )
 }

@@ -114,7 +114,6 @@ impl LeaderEpochs {
     }
 
     /// Takes a batch that recovery found. The entries may be ahead of the scan, or left over from a lost tail.
-    #[doc(hidden)]
     pub fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
         let is_before_all = self
             .0

@@ -106,23 +106,15 @@ pub enum PartitionError {
     /// RECORD_LIST_TOO_LARGE (18)
     #[error("a batch of {bytes} bytes exceeds segment.bytes, which is {segment_bytes}")]
     LargerThanSegment { bytes: usize, segment_bytes: u64 },
-    /// KAFKA_STORAGE_ERROR (56). Only the released functions return it; the broker keeps the cause as a value.
-    #[error("{0}")]
-    Storage(String),
+    /// KAFKA_STORAGE_ERROR (56), after which producers of all versions retry
+    #[error(transparent)]
+    Busy(#[from] Busy),
+    /// KAFKA_STORAGE_ERROR (56)
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     /// UNSUPPORTED_VERSION (35)
     #[error("version {version} of ListOffsets does not know the special timestamp {timestamp}")]
     UnsupportedTimestamp { timestamp: i64, version: i16 },
-}
-
-/// Why a replica has not served a request: a [`PartitionError`], or a cause for which that has no variant.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ReplicaError {
-    #[error(transparent)]
-    Partition(#[from] PartitionError),
-    #[error(transparent)]
-    Busy(#[from] Busy),
-    #[error(transparent)]
-    Storage(#[from] StorageError),
 }
 
 /// Why a disk or the object store has not served a request. I/O errors are kept as text, since they cannot be cloned.
@@ -175,55 +167,47 @@ pub enum Busy {
     SchemaRegistry(Box<str>),
 }
 
-impl From<RecordsError> for ReplicaError {
-    fn from(error: RecordsError) -> Self {
-        Self::Partition(error.into())
-    }
-}
-
-impl From<LogError> for ReplicaError {
+impl From<LogError> for PartitionError {
     fn from(error: LogError) -> Self {
         match error {
             // The replica is leaving, as after a reassignment. Nothing is wrong with the disk.
-            LogError::Closed => PartitionError::NotLeader.into(),
+            LogError::Closed => Self::NotLeader,
             LogError::StorageFull | LogError::Failed { .. } => StorageError::Log(error).into(),
         }
     }
 }
 
-impl From<AppendError> for ReplicaError {
+impl From<AppendError> for PartitionError {
     fn from(error: AppendError) -> Self {
         match error {
-            AppendError::TooLarge { len, segment_bytes } => {
-                Self::Partition(PartitionError::LargerThanSegment {
-                    bytes: len,
-                    segment_bytes,
-                })
-            }
+            AppendError::TooLarge { len, segment_bytes } => PartitionError::LargerThanSegment {
+                bytes: len,
+                segment_bytes,
+            },
             AppendError::OutOfOrder { .. } => StorageError::Append(error).into(),
             AppendError::Log(error) => error.into(),
         }
     }
 }
 
-impl From<ReadError> for ReplicaError {
+impl From<ReadError> for PartitionError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::OffsetOutOfRange { offset, start, end } => {
-                Self::Partition(PartitionError::OffsetOutOfRange {
+                PartitionError::OffsetOutOfRange {
                     asked: offset,
                     log_start: start,
                     end,
-                })
+                }
             }
-            ReadError::Closed => PartitionError::Stopping.into(),
+            ReadError::Closed => Self::Stopping,
             ReadError::Corrupt { .. } => StorageError::Corrupt(error.to_string()).into(),
             ReadError::Io { .. } => StorageError::Read(error.to_string()).into(),
         }
     }
 }
 
-impl From<StoreError> for ReplicaError {
+impl From<StoreError> for PartitionError {
     fn from(error: StoreError) -> Self {
         StorageError::Remote(Box::new(error)).into()
     }
@@ -238,22 +222,19 @@ pub struct CorruptCheckpoint(pub String);
 mod tests {
     use super::*;
 
-    /// The cause, after checking that the released error has the source's message.
-    fn cause_of(source: impl Into<ReplicaError> + ToString) -> StorageError {
+    /// The cause, after checking that the error has the source's message.
+    fn cause_of(source: impl Into<PartitionError> + ToString) -> StorageError {
         let message = source.to_string();
-        let error: ReplicaError = source.into();
-        assert_eq!(
-            error.clone().into_released(),
-            PartitionError::Storage(message)
-        );
+        let error: PartitionError = source.into();
+        assert_eq!(error.to_string(), message);
         match error {
-            ReplicaError::Storage(cause) => cause,
+            PartitionError::Storage(cause) => cause,
             other => panic!("{other:?} is no storage error"),
         }
     }
 
     #[test]
-    fn each_storage_failure_keeps_its_cause_and_its_released_message() {
+    fn each_storage_failure_keeps_its_cause_and_its_message() {
         let full = AppendError::Log(LogError::StorageFull);
         assert_eq!(cause_of(full), StorageError::Log(LogError::StorageFull));
         let gap = AppendError::OutOfOrder {
@@ -282,9 +263,9 @@ mod tests {
 
     #[test]
     fn a_closed_log_is_no_storage_failure() {
-        let append = ReplicaError::from(AppendError::Log(LogError::Closed));
-        assert_eq!(append.into_released(), PartitionError::NotLeader);
-        let read = ReplicaError::from(ReadError::Closed);
-        assert_eq!(read.into_released(), PartitionError::Stopping);
+        let append = PartitionError::from(AppendError::Log(LogError::Closed));
+        assert_eq!(append, PartitionError::NotLeader);
+        let read = PartitionError::from(ReadError::Closed);
+        assert_eq!(read, PartitionError::Stopping);
     }
 }

@@ -41,10 +41,8 @@ pub mod state;
 pub mod tier;
 pub mod transactions;
 
-mod compat;
-
 pub use epochs::{EpochEnd, LeaderEpochs};
-pub use error::{Busy, ReplicaError, StorageError};
+pub use error::{Busy, StorageError};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};

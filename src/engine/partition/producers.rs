@@ -104,7 +104,6 @@ pub struct AppendedBatch {
 #[cfg(test)]
 impl AppendedBatch {
     /// One record in epoch 0, outside a transaction.
-    #[doc(hidden)]
     pub fn single(id: ProducerId, sequence: i32, offset: Offset, at: TimestampMs) -> Self {
         Self {
             producer_id: id,
@@ -231,12 +230,10 @@ impl ProducerStates {
         Self::default()
     }
 
-    #[doc(hidden)]
     pub fn contains(&self, producer_id: ProducerId) -> bool {
         self.producers.contains_key(&producer_id)
     }
 
-    #[doc(hidden)]
     pub fn forget(&mut self, producer_id: ProducerId) {
         if let Some(producer) = self.producers.remove(&producer_id) {
             self.recovered
@@ -456,7 +453,6 @@ impl ProducerStates {
 
     /// Records a batch of the log without judging it, and returns whether a transaction begins with it. Batches that
     /// the state covers already, and batches without a producer id, change nothing.
-    #[doc(hidden)]
     pub fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let covered = self
             .producers

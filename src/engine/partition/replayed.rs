@@ -29,7 +29,6 @@ pub struct Replayed {
     /// Until the replay is finished.
     bound: ReplayBound,
     /// Whether its batches below [`PROMOTED_EPOCH`] are another cluster's.
-    #[doc(hidden)]
     pub was_mirror: bool,
 }
 
@@ -56,7 +55,6 @@ impl Replayed {
         Self { bound, ..self }
     }
 
-    #[doc(hidden)]
     pub fn of_mirror(self, was_mirror: bool) -> Self {
         Self { was_mirror, ..self }
     }
@@ -80,7 +78,6 @@ impl Replayed {
     ///
     /// Of a mirrored batch, only an open transaction is remembered. Both clusters may have counted producer ids from 0, so a
     /// remembered sequence would make a new producer's batch a duplicate: acknowledged, and lost.
-    #[doc(hidden)]
     pub fn apply(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> Option<TransactionChange> {
         if !self.was_mirror
             || batch.leader_epoch() >= PROMOTED_EPOCH

@@ -2,7 +2,6 @@
 
 mod admitting;
 pub mod commit;
-mod compat;
 pub(crate) mod copying;
 mod cost;
 mod divergence;
@@ -31,7 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::epochs::{EpochEnd, LeaderEpochs};
-use super::error::{PartitionError, ReplicaError, StorageError};
+use super::error::{PartitionError, StorageError};
 use super::list_offsets::{self, ListedOffset, Plan};
 use super::producers::ActiveProducer;
 use super::producers::expiry::ReplayBound;
@@ -177,31 +176,11 @@ pub struct Partition<D: Disk> {
 impl<D: Disk> Partition<D> {
     /// Opens the partition's folder, which is made where it is missing, and recovers the log. A new
     /// folder is durable when the log has its first segment; until then the next start makes it again.
+    /// The replica has no role until [`Partition::follow_image`].
     ///
     /// # Errors
     /// The folder cannot be used, or acknowledged records are damaged: the text says what to do.
-    pub async fn open(core: &Rc<CoreStorage<D>>, setup: PartitionSetup) -> Result<Self, String> {
-        let (node, epoch, now) = (setup.node, setup.leader_epoch, setup.now);
-        let partition = Self::open_replica(core, setup, ReplayBound::None).await?;
-        partition
-            .state
-            .borrow_mut()
-            .reassigned(Assignment::single(node, epoch), now);
-        partition.begin_epoch(epoch);
-        Ok(partition)
-    }
-
-    /// [`Partition::open`] without becoming the sole leader: the role comes with [`Partition::follow_image`].
-    pub(crate) async fn open_replica(
-        core: &Rc<CoreStorage<D>>,
-        setup: PartitionSetup,
-        bound: ReplayBound,
-    ) -> Result<Self, String> {
-        Self::open_linked(core, setup, bound, false).await
-    }
-
-    /// [`Partition::open_replica`] of a partition that a link may have created.
-    pub(crate) async fn open_linked(
+    pub(crate) async fn open(
         core: &Rc<CoreStorage<D>>,
         setup: PartitionSetup,
         bound: ReplayBound,
@@ -275,7 +254,6 @@ impl<D: Disk> Partition<D> {
         Ok(partition)
     }
 
-    #[doc(hidden)]
     pub fn log(&self) -> &Log<D, Replayed> {
         &self.log
     }
@@ -289,7 +267,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// `None` unless this replica leads and its high watermark has caught up with the former leader's (KIP-207).
-    #[doc(hidden)]
     pub fn confirmed_high_watermark(&self) -> Option<Offset> {
         let state = self.state.borrow();
         let is_known = state.check_latest_known(Isolation::HighWatermark).is_ok();
@@ -297,7 +274,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// The offset below which a consumer may read.
-    #[doc(hidden)]
     pub fn visible_end(&self, isolation: Isolation) -> Offset {
         self.state.borrow().visible_end(isolation)
     }
@@ -338,12 +314,10 @@ impl<D: Disk> Partition<D> {
             .collect()
     }
 
-    #[doc(hidden)]
     pub fn producer_count(&self) -> usize {
         self.replayed.borrow().producers.len()
     }
 
-    #[doc(hidden)]
     pub fn knows_producer(&self, producer_id: ProducerId) -> bool {
         self.replayed.borrow().producers.contains(producer_id)
     }
@@ -385,7 +359,6 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// A wrong epoch, an offset outside of the log, or the device.
-    #[doc(hidden)]
     pub async fn read_on_leader(
         &self,
         offset: Offset,
@@ -393,7 +366,7 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
         bytes_max: usize,
         first: FirstBatch,
-    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let range = self.leader_range(offset, leader_epoch, isolation)?;
         let recheck = || self.check_leadership(leader_epoch);
         self.read_range(range, isolation, bytes_max, (first, true), recheck)
@@ -421,7 +394,7 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         (first, may_load): (FirstBatch, bool),
         recheck: impl Fn() -> Result<(), PartitionError>,
-    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
         if range.from >= range.until || (bytes_max == 0 && first == FirstBatch::WithinLimit) {
@@ -478,7 +451,7 @@ impl<D: Disk> Partition<D> {
         &self,
         offset: Offset,
         bytes_max: usize,
-    ) -> Result<Bytes, ReplicaError> {
+    ) -> Result<Bytes, PartitionError> {
         let isolation = Isolation::HighWatermark;
         let epoch = LeaderEpoch::UNKNOWN;
         let range = self.leader_range(offset, epoch, isolation)?;
@@ -498,14 +471,13 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// A wrong epoch, a special timestamp that `version` does not know, or the device.
-    #[doc(hidden)]
     pub async fn find_offset(
         &self,
         timestamp: i64,
         version: i16,
         leader_epoch: LeaderEpoch,
         isolation: Isolation,
-    ) -> Result<ListedOffset, ReplicaError> {
+    ) -> Result<ListedOffset, PartitionError> {
         let plan = {
             let (replayed, tiered) = (self.replayed.borrow(), self.tier());
             let tiered = tiered.map(|_| self.visible_epochs());

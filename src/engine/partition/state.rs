@@ -22,7 +22,6 @@ use ringmain_cluster::image::tiers::TierState;
 
 use super::error::PartitionError;
 
-mod compat;
 #[cfg(test)]
 mod tests;
 
@@ -38,7 +37,6 @@ pub struct Assignment {
 
 impl Assignment {
     /// Of a replica that has no role yet.
-    #[doc(hidden)]
     pub fn none() -> Self {
         Self {
             leader: None,
@@ -173,7 +171,6 @@ impl PartitionState {
     }
 
     /// The log start that clients see. Records below the local one are in the object store.
-    #[doc(hidden)]
     pub fn earliest_offset(&self) -> Offset {
         match &self.tier {
             Some(tier) if self.log_start <= tier.end.offset => tier.start,
@@ -181,7 +178,6 @@ impl PartitionState {
         }
     }
 
-    #[doc(hidden)]
     pub fn tier(&self) -> Option<TierState> {
         self.tier.as_deref().copied()
     }
@@ -194,7 +190,6 @@ impl PartitionState {
         self.epoch_start
     }
 
-    #[doc(hidden)]
     pub fn min_in_sync(&self) -> usize {
         self.min_in_sync
     }
@@ -236,7 +231,6 @@ impl PartitionState {
 
     /// The log was truncated or reset and is flushed. Its records below `kept_below` are the former ones, and
     /// transactions that begin at `open` have no marker in it.
-    #[doc(hidden)]
     pub fn truncated(
         &mut self,
         log: LogRange,

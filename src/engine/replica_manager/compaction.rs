@@ -16,8 +16,6 @@ use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_storage::{CompactionPace, KEY_BYTES};
 
-const LOGGER: &str = "ringmain::shard::compaction";
-
 /// A compaction that waits for its share of the disk looks as often whether it is still wanted.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -100,12 +98,12 @@ async fn compact_all<R: Runtime>(
         match compacted {
             Ok(None) => {}
             Ok(Some(compacted)) => {
-                info!(target: LOGGER, topic_id = %key.topic_id, partition = key.partition,
+                info!(topic_id = %key.topic_id, partition = key.partition,
                     segments = compacted.segments, bytes_before = compacted.read_bytes,
                     bytes_after = compacted.written_bytes, "compacted")
             }
             Err(error) => {
-                warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                     "cannot compact a partition; it is tried again later")
             }
         }

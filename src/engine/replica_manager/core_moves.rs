@@ -41,8 +41,6 @@ use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::moves_of;
 
-const LOGGER: &str = "ringmain::shard::runtime";
-
 /// What a client's request waits at most for a step of a move.
 const PATIENCE: Duration = Duration::from_millis(500);
 
@@ -160,7 +158,7 @@ impl MoveStep {
                 Self::Expect(_) if flaw!(MoveWithoutCheckpoint) => {}
                 Self::Expect(from) => {
                     if let Err(error) = replicas.expect_guests(&from).await {
-                        return warn!(target: LOGGER, %error, "cannot write the checkpoint");
+                        return warn!(%error, "cannot write the checkpoint");
                     }
                 }
                 Self::Hold(keys) => {

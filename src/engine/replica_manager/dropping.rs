@@ -18,8 +18,6 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
-const LOGGER: &str = "ringmain::shard::partitions::dropping";
-
 impl<R: Runtime> ReplicaManager<R> {
     pub(super) async fn drop_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         let keys = former.topics_gone_in(image).flat_map(|topic| topic.keys());
@@ -137,9 +135,9 @@ impl<R: Runtime> ReplicaManager<R> {
             disk.sync_dir(data_dir).await
         };
         match renamed.await {
-            Ok(()) => warn!(target: LOGGER, aside = %aside.display(),
+            Ok(()) => warn!(aside = %aside.display(),
                 "the folder of a deleted partition that was offline is put aside; remove it when it is not needed"),
-            Err(error) => warn!(target: LOGGER, %error, dir = %dir.display(),
+            Err(error) => warn!(%error, dir = %dir.display(),
                 "cannot put the folder of a deleted partition aside"),
         }
     }
@@ -151,7 +149,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 .doomed
                 .add_folder::<R>(dir, partition.file_delete_delay_ms()),
             Err(error) => {
-                warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                 "cannot remove the files of a deleted partition; the next start puts them aside")
             }
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_lite::future::or;
 
 use super::{ReplicaManager, Store};
-use crate::partition::{ReplicaError, StorageError};
+use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{PartitionKey, TopicId};
 use ringmain_cluster::log_dirs::DirIndex;
 use ringmain_cluster::log_dirs::assignment::Assignment;
@@ -174,7 +174,7 @@ impl<R: Runtime> ReplicaManager<R> {
         &self,
         key: PartitionKey,
         work: impl Future<Output = T>,
-    ) -> Result<T, ReplicaError> {
+    ) -> Result<T, PartitionError> {
         let stalled = async {
             let store = self.0.dirs.has_map().then(|| self.store_with(key));
             match store.flatten() {

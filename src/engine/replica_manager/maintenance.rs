@@ -13,7 +13,7 @@ use super::compaction::{DiskShare, keep_compact};
 use super::core::Core;
 use super::dir_moves::keep_moving;
 use super::removal::keep_short;
-use super::{LOGGER, ReplicaManager, store};
+use super::{ReplicaManager, store};
 use ringmain_base::TimestampMs;
 use ringmain_config::BrokerConfig;
 use ringmain_io::local::Permit;
@@ -101,7 +101,7 @@ impl<R: Runtime> ReplicaManager<R> {
             .map(|(_, partition)| partition.expire_producers(now, expiration_ms))
             .sum();
         if expired > 0 {
-            info!(target: LOGGER, expired, "forgot silent producers");
+            info!(expired, "forgot silent producers");
         }
     }
 

@@ -13,8 +13,7 @@
 //! | [`coordinators`] | the state machines of the internal topics |
 //! | [`reads`], [`share`] | consumers' reads, and share-partitions |
 //!
-//! Deliberately absent: threads, mailboxes and sockets. Log lines keep the logger names that operators know, below
-//! `ringmain::shard`.
+//! Deliberately absent: threads, mailboxes and sockets.
 
 pub(crate) mod budgets;
 mod catching_up;
@@ -109,8 +108,8 @@ pub struct ManagerParts {
     pub routes: Rc<Routes>,
     pub metrics: Arc<ShardMetrics>,
     pub hooks: Rc<dyn Hooks>,
-    /// Of this process. Without one, every partition is opened as its own sole leader.
-    pub incarnation: Option<Incarnation>,
+    /// Of this process.
+    pub incarnation: Incarnation,
 }
 
 struct Inner<R: Runtime> {
@@ -146,7 +145,7 @@ struct Inner<R: Runtime> {
     metrics: Arc<ShardMetrics>,
     traffic: CoreTraffic,
     admission: RefCell<Admission>,
-    incarnation: Option<Incarnation>,
+    incarnation: Incarnation,
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
     tiered: TieredKeys,
@@ -157,8 +156,6 @@ struct Inner<R: Runtime> {
     producer_counts: RefCell<producers::ProducerCounts>,
     snapshots: RefCell<PartitionSnapshots>,
 }
-
-const LOGGER: &str = "ringmain::shard::partitions";
 
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
 /// indexes and folders.

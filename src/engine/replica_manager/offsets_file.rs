@@ -13,8 +13,6 @@ use ringmain_storage::changed::Reader;
 use ringmain_storage::high_watermarks::{self, SavedOffset, SavedOffsets};
 use ringmain_storage::log_manager::Slot;
 
-const LOGGER: &str = "ringmain::shard::partitions::offsets_file";
-
 pub(super) struct OffsetsFile {
     name: &'static str,
     reader: Reader,
@@ -68,7 +66,7 @@ impl OffsetsFile {
         match high_watermarks::write(store.disk(), data_dir, shard, self.name, &current).await {
             Ok(()) => self.is_stale.set(false),
             Err(error) => {
-                warn!(target: LOGGER, file = self.name, %error, "cannot save offsets; a restart will begin with older ones")
+                warn!(file = self.name, %error, "cannot save offsets; a restart will begin with older ones")
             }
         }
     }

@@ -17,8 +17,6 @@ use ringmain_base::{PartitionKey, TimestampMs};
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::changed::Reader;
 
-const LOGGER: &str = "ringmain::shard::partitions::producers";
-
 /// Evicting recovered producers frees the budget divided by this, so that not every newcomer has to.
 const HEADROOM_DIVISOR: usize = 8;
 
@@ -120,7 +118,6 @@ impl<R: Runtime> ReplicaManager<R> {
             admission.evicted(evicted, self.count_producers(), true);
             if is_refusing {
                 warn!(
-                    target: LOGGER,
                     budget_bytes,
                     refused,
                     evicted,

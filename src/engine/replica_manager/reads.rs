@@ -2,7 +2,7 @@
 
 use super::Replica;
 use super::core::Core;
-use crate::partition::ReplicaError;
+use crate::partition::PartitionError;
 use crate::partition::replica::last_fetched_epoch::ServedAs;
 use crate::partition::replica::{CountedRead, SharedFile};
 use crate::partition::state::Isolation;
@@ -34,7 +34,7 @@ pub trait ReadReplicas: Core {
         bytes_max: usize,
         first: FirstBatch,
         is_debugging: bool,
-    ) -> Result<Found<Self>, ReplicaError> {
+    ) -> Result<Found<Self>, PartitionError> {
         let (epoch, isolation) = (item.leader_epoch, item.isolation);
         let read_local = async |offset| {
             if serves_as_follower(self, partition, is_debugging) {
@@ -64,7 +64,7 @@ pub trait ReadReplicas: Core {
         item: &ReadItem,
         last_fetched: LeaderEpoch,
         is_debugging: bool,
-    ) -> Result<Option<Found<Self>>, ReplicaError> {
+    ) -> Result<Option<Found<Self>>, PartitionError> {
         let served_as = match serves_as_follower(self, partition, is_debugging) {
             true => ServedAs::Follower { is_debugging },
             false => ServedAs::Leader,

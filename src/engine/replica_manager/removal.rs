@@ -17,8 +17,6 @@ use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
 
-const LOGGER: &str = "ringmain::shard::removal";
-
 /// Kafka looks so long after the start, whatever the interval.
 const FIRST_LOOK_MS: u64 = 30_000;
 
@@ -100,7 +98,7 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
         if (store.storage.has_new_gap.take() || is_due)
             && let Err(error) = partitions.apply_retention(&store, R::timestamp()).await
         {
-            warn!(target: LOGGER, %error, "cannot write the checkpoint; old segments stay for now");
+            warn!(%error, "cannot write the checkpoint; old segments stay for now");
         }
         let now = match is_urgent {
             true => Duration::MAX,
@@ -130,7 +128,7 @@ impl<R: Runtime> ReplicaManager<R> {
                     (self.0.hooks).observe(key, ReplicaEvent::Expired { below, is_leader });
                 }
                 Err(error) => {
-                    warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                    warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                         "cannot tell which records are too old; they are looked at again later")
                 }
             }
@@ -163,7 +161,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 Remains::Segments { key, below } => self.remove_segments(key, below).await,
                 Remains::Folder(dir) => {
                     if let Err(error) = store.disk().remove_dir_all(&dir).await {
-                        warn!(target: LOGGER, %error, dir = %dir.display(),
+                        warn!(%error, dir = %dir.display(),
                             "cannot remove the files of a deleted partition; they go at the next start");
                     }
                 }
@@ -178,13 +176,13 @@ impl<R: Runtime> ReplicaManager<R> {
         match partition.remove_old_segments(below).await {
             Ok(0) => {}
             Ok(segments) => {
-                info!(target: LOGGER, topic_id = %key.topic_id, partition = key.partition,
+                info!(topic_id = %key.topic_id, partition = key.partition,
                     segments, log_start = %partition.log_start(), "removed old segments")
             }
             // Its topic was deleted meanwhile.
             Err(_) if self.get(key).is_err() => {}
             Err(error) => {
-                warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                     "cannot remove old segments; they go at the next start")
             }
         }

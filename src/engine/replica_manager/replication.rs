@@ -17,8 +17,6 @@ use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::Slot;
 
-const LOGGER: &str = "ringmain::shard::replication::upkeep";
-
 const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -129,7 +127,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 .iter()
                 .for_each(|(partition, start)| partition.log_start_saved(*start)),
             Err(error) => {
-                warn!(target: LOGGER, %error, "cannot write the checkpoint with the followers' log starts; retrying");
+                warn!(%error, "cannot write the checkpoint with the followers' log starts; retrying");
                 R::sleep(CHECKPOINT_RETRY_PAUSE).await;
             }
         }

@@ -16,15 +16,13 @@ use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::{MarkerSerial, ReplicaId};
 use crate::partition::{Partition, PartitionSetup};
 
-const LOGGER: &str = "ringmain::shard::partitions::roles";
-
 impl<R: Runtime> ReplicaManager<R> {
     /// `None` until this process has registered.
     pub fn own_id(&self) -> Option<ReplicaId> {
         let (node, image) = (self.0.config.borrow().node_id, self.0.image.borrow());
         let registration = image
             .registration(node)
-            .filter(|it| Some(it.incarnation) == self.0.incarnation)?;
+            .filter(|it| it.incarnation == self.0.incarnation)?;
         Some(ReplicaId {
             node,
             broker_epoch: registration.epoch,
@@ -64,10 +62,6 @@ impl<R: Runtime> ReplicaManager<R> {
         key: PartitionKey,
         setup: PartitionSetup,
     ) -> Result<Partition<R::Disk>, String> {
-        if self.0.incarnation.is_none() {
-            // Boxed here and below, or the futures nest deeper than the compiler allows.
-            return Box::pin(Partition::open(&store.storage, setup)).await;
-        }
         let is_replicated = self
             .0
             .image
@@ -85,7 +79,7 @@ impl<R: Runtime> ReplicaManager<R> {
             )
             .await;
             if is_lost.map_err(|error| format!("cannot use {}: {error}", setup.dir.display()))? {
-                warn!(target: LOGGER, dir = %setup.dir.display(), "a replica's folder was missing; it will be copied from the leader");
+                warn!(dir = %setup.dir.display(), "a replica's folder was missing; it will be copied from the leader");
                 self.0.lost.borrow_mut().push(key);
             }
         }
@@ -94,13 +88,8 @@ impl<R: Runtime> ReplicaManager<R> {
         budget.count_max += 1;
         let was_mirror = self.0.image.borrow().links().was_mirror(key);
         let bound = ReplayBound::Budget(budget);
-        Box::pin(Partition::open_linked(
-            &store.storage,
-            setup,
-            bound,
-            was_mirror,
-        ))
-        .await
+        // Boxed, or the futures nest deeper than the compiler allows.
+        Box::pin(Partition::open(&store.storage, setup, bound, was_mirror)).await
     }
 
     /// The registration has told the controller.
@@ -110,15 +99,13 @@ impl<R: Runtime> ReplicaManager<R> {
                 && let Some(store) = self.store_with(key)
                 && let Err(error) = lost::clear(store.disk(), partition.log().dir()).await
             {
-                warn!(target: LOGGER, %error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
+                warn!(%error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
             }
         }
     }
 
     pub async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
-        let Some(incarnation) = self.0.incarnation else {
-            return;
-        };
+        let incarnation = self.0.incarnation;
         if self.own_id().is_some() {
             self.forget_lost().await;
         }

@@ -63,7 +63,6 @@ impl Routes {
         }
     }
 
-    #[doc(hidden)]
     pub fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
         match &*self.homes.borrow() {
             None => Some(DirIndex(0)),
@@ -151,7 +150,6 @@ impl Routes {
 
     /// Due when all cores know of the deletions. Any earlier, a call could go to a core that has neither the partition nor
     /// the news of its deletion.
-    #[doc(hidden)]
     pub fn forget_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         for key in former.topics_gone_in(image).flat_map(|topic| topic.keys()) {
             self.forget(key);

@@ -30,7 +30,7 @@ impl<R: Runtime> ReplicaManager<R> {
             }
             Err(problems) => {
                 let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
-                error!(target: super::LOGGER,
+                error!(
                     problems = problems.join("; "),
                     "the broker's settings do not fit each other; those from before stay in force"
                 );

@@ -12,8 +12,6 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log::RESERVE_PART;
 
-const LOGGER: &str = "ringmain::shard::partitions::space";
-
 /// A replica's folder and small files; also what a startup adds to those and to the checkpoints.
 const REPLICA_BYTES: u64 = 16 << 10;
 
@@ -56,7 +54,7 @@ impl<R: Runtime> Store<R> {
             .err()
             .filter(|it| !is_full(it) && !self.has_failed());
         if let (false, Some(error)) = (self.has_ballast_failed.replace(error.is_some()), error) {
-            warn!(target: LOGGER, %error, dir = %self.path.display(),
+            warn!(%error, dir = %self.path.display(),
                 "cannot resize the ballast file; if another program fills this disk, startup and deletions may fail");
         }
     }

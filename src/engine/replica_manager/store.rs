@@ -32,8 +32,6 @@ use ringmain_storage::changed::Reader;
 use ringmain_storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use ringmain_storage::log_manager::{LogManager, ManagerSetup};
 
-const LOGGER: &str = "ringmain::shard::partitions::store";
-
 pub(crate) const TICK_MS: u64 = 1000;
 
 /// [`BacklogSetup::new`], except in the simulation.
@@ -290,7 +288,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if since_checkpoint_ms >= checkpoint_interval_ms {
                 since_checkpoint_ms = 0;
                 if let Err(error) = store.logs.write_checkpoint().await {
-                    warn!(target: LOGGER, %error, dir = %store.path.display(), "cannot write the checkpoint; the next start will scan more");
+                    warn!(%error, dir = %store.path.display(), "cannot write the checkpoint; the next start will scan more");
                 }
             }
         }

@@ -24,8 +24,6 @@ use ringmain_storage::partition_files::{
 use ringmain_storage::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION};
 use ringmain_storage::{core_folders, lost};
 
-const LOGGER: &str = "ringmain::shard::sweep";
-
 /// The name under which a folder is put aside whose topic does not exist.
 pub fn stray_name(folder: &str) -> String {
     folder_aside(folder, uuid::Uuid::new_v4(), "-stray")
@@ -49,9 +47,9 @@ pub fn sweep<F: Folders>(data_dir: &Path, image: &MetadataImage) -> io::Result<(
             continue;
         }
         if is_folder_aside(name, "-delete") || is_profile_folder(name) {
-            info!(target: LOGGER, dir = %path.display(), "removing what a deletion left behind");
+            info!(dir = %path.display(), "removing what a deletion left behind");
             if let Err(error) = F::remove_dir_all(&path) {
-                warn!(target: LOGGER, dir = %path.display(), %error, "cannot remove a deleted partition");
+                warn!(dir = %path.display(), %error, "cannot remove a deleted partition");
             }
             continue;
         }
@@ -65,7 +63,7 @@ pub fn sweep<F: Folders>(data_dir: &Path, image: &MetadataImage) -> io::Result<(
             continue;
         }
         let aside = path.with_file_name(stray_name(name));
-        warn!(target: LOGGER, dir = %path.display(), aside = %aside.display(),
+        warn!(dir = %path.display(), aside = %aside.display(),
             "a folder belongs to a topic that does not exist; it is put aside, remove it when it is not needed");
         F::rename(&path, &aside)?;
     }
@@ -120,9 +118,9 @@ pub fn put_unowned_aside<F: Folders>(
         }
         let aside = path.with_file_name(stray_name(name));
         match F::rename(&path, &aside) {
-            Ok(()) => warn!(target: LOGGER, dir = %path.display(), aside = %aside.display(),
+            Ok(()) => warn!(dir = %path.display(), aside = %aside.display(),
                 "a folder has no {PARTITION_METADATA} and belongs to no replica; it is put aside, remove it when it is not needed"),
-            Err(error) => warn!(target: LOGGER, dir = %path.display(), %error,
+            Err(error) => warn!(dir = %path.display(), %error,
                 "cannot put a folder aside that belongs to no replica"),
         }
     }

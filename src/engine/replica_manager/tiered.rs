@@ -21,8 +21,6 @@ use ringmain_config::tier::is_tiered;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::rate_limit::RateLimit;
 
-const LOGGER: &str = "ringmain::shard::partitions::tiered";
-
 /// Changes gather for so long, so that not every commit wakes the task.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const CACHE_TRIM_INTERVAL: Duration = Duration::from_secs(5);
@@ -139,7 +137,6 @@ pub(super) fn log_missing_store(config: &BrokerConfig, topic: &TopicImage) {
         && LIMIT.allows()
     {
         error!(
-            target: LOGGER,
             topic = &*topic.name,
             "the topic is tiered, and this node has no object store, so it can neither upload nor read remote records; set ringmain.tier.url and restart it"
         );

@@ -16,8 +16,6 @@ use ringmain_storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs, 
 use ringmain_storage::log_manager::PartitionKey;
 use ringmain_storage::truncation::TRUNCATION;
 
-const LOGGER: &str = "ringmain::node::log_dirs::unfinished_moves";
-
 /// Brings the folders and the stored map into agreement, and requests the interrupted moves again. Also returns the
 /// second copies of replicas, which are to be put aside once the map is saved.
 pub fn recover_dirs<F: Folders>(
@@ -108,7 +106,7 @@ pub fn settle<F: Folders>(
 fn carry_out<F: Folders>(repair: &Repair, dir: &Path) -> io::Result<()> {
     match repair {
         Repair::Rename(from, to) => {
-            info!(target: LOGGER, from = %from.display(), to = %to.display(), "renaming a folder of an interrupted move");
+            info!(from = %from.display(), to = %to.display(), "renaming a folder of an interrupted move");
             F::rename(from, to)?;
         }
         Repair::RemoveFile(path) => F::remove_file(path)?,

@@ -15,7 +15,7 @@ use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 use super::schema_checks::IdCheck;
 
-use crate::partition::{Busy, Partition, PartitionError, ReplicaError};
+use crate::partition::{Busy, Partition, PartitionError};
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::SMALL_FRAME_BYTES_MAX;
 use ringmain_io::executor;
@@ -35,7 +35,7 @@ const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 /// What a queued batch is charged at least, for its bookkeeping.
 const QUEUED_BATCH_BYTES_MIN: usize = 512;
 
-pub(super) type Appended = Result<AppendedBatch, ReplicaError>;
+pub(super) type Appended = Result<AppendedBatch, PartitionError>;
 
 /// Batches that are in their logs, or refused, or will be.
 pub(super) enum Appending {
@@ -126,7 +126,7 @@ impl Shard {
     /// Appends or queues the batches of one call. An error among `items` is that batch's result.
     pub(super) fn append_all(
         &self,
-        items: impl ExactSizeIterator<Item = Result<ProduceItem, ReplicaError>>,
+        items: impl ExactSizeIterator<Item = Result<ProduceItem, PartitionError>>,
     ) -> Appending {
         let now = TimestampMs::now();
         let started = (items.len() > 1).then(Instant::now);
@@ -178,8 +178,8 @@ impl Shard {
     pub(super) fn refuse(
         &self,
         item: &ProduceItem,
-        error: impl Into<ReplicaError>,
-    ) -> ReplicaError {
+        error: impl Into<PartitionError>,
+    ) -> PartitionError {
         match BatchHeader::parse(&item.records) {
             Ok(header) => self.refuse_batch(item.key, &header, error, TimestampMs::now()),
             Err(_) => error.into(),
@@ -190,9 +190,9 @@ impl Shard {
         &self,
         key: PartitionKey,
         header: &BatchHeader,
-        error: impl Into<ReplicaError>,
+        error: impl Into<PartitionError>,
         now: TimestampMs,
-    ) -> ReplicaError {
+    ) -> PartitionError {
         let partition = self.replicas().get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
         let mut admission = self.replicas().admission();
@@ -212,7 +212,7 @@ impl Shard {
             return Err(error.into());
         };
         let refuse =
-            |error: ReplicaError| self.refuse_batch(key, &header, error, TimestampMs::now());
+            |error: PartitionError| self.refuse_batch(key, &header, error, TimestampMs::now());
         if let RecordsError::TooLarge { .. } | RecordsError::Records { .. } = error {
             let partition = self
                 .writable(key, requires_all)
@@ -233,7 +233,7 @@ impl Shard {
         &self,
         item: ProduceItem,
         call: CallPermits,
-    ) -> Result<OneshotReceiver<Appended>, ReplicaError> {
+    ) -> Result<OneshotReceiver<Appended>, PartitionError> {
         let AppendQueues { queues, memory, .. } = self.append_queues();
         let bytes = match item.records.len() {
             bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
@@ -266,7 +266,7 @@ impl Shard {
         &self,
         item: ProduceItem,
         now: TimestampMs,
-    ) -> Result<Outcome, ReplicaError> {
+    ) -> Result<Outcome, PartitionError> {
         let partition = self
             .writable(item.key, item.requires_all)
             .map_err(|error| self.refuse(&item, error))?;

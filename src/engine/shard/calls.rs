@@ -251,7 +251,6 @@ impl Shard {
     }
 
     /// Returns the owner of each item, and the items of each shard.
-    #[doc(hidden)]
     pub fn split_by_owner<Item>(
         &self,
         items: Vec<Item>,
@@ -341,15 +340,6 @@ impl Shard {
             let task = executor::spawn_local(run_jobs(self.weak(), jobs.clone()));
             *self.jobs().0.borrow_mut() = Some((jobs, task));
         }
-    }
-
-    /// Starts the jobs that are queued, so that a control message does not overtake them.
-    pub(super) fn drain_jobs(self: &Rc<Self>) {
-        let queued: Vec<Job> = match &*self.jobs().0.borrow() {
-            Some((jobs, _)) => jobs.drain().collect(),
-            None => return,
-        };
-        queued.into_iter().for_each(|job| self.run_job(job));
     }
 
     pub(super) async fn stop_jobs(&self) {

@@ -14,7 +14,7 @@ use super::core::Shard;
 use super::handle::ShardsHandle;
 use super::messages::PartitionKey;
 use super::offsets::Inspect;
-use crate::partition::{PartitionError, ReplicaError};
+use crate::partition::PartitionError;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use ringmain_io::executor;
@@ -52,7 +52,6 @@ struct Expected {
 impl ShardsHandle {
     /// Appends a batch if this node leads the partition in `leader_epoch`, and its log ends at `log_end`. Resolves when
     /// the batch is committed, as for `acks=all`. Needs no runtime. The caller bounds the number of calls in progress.
-    #[doc(hidden)]
     pub async fn append_if(
         &self,
         topic: TopicId,
@@ -174,15 +173,11 @@ fn stopping() -> Result<(), AppendIfError> {
 }
 
 /// For an error that came before the append.
-fn refusal(error: impl Into<ReplicaError>) -> AppendIfError {
+fn refusal(error: impl Into<PartitionError>) -> AppendIfError {
     match error.into() {
-        ReplicaError::Partition(PartitionError::NotLeader | PartitionError::NotHere) => {
-            AppendIfError::Conflict
-        }
-        ReplicaError::Partition(
-            PartitionError::Records(RecordsError::TooLarge { .. })
-            | PartitionError::LargerThanSegment { .. },
-        ) => AppendIfError::TooLarge,
+        PartitionError::NotLeader | PartitionError::NotHere => AppendIfError::Conflict,
+        PartitionError::Records(RecordsError::TooLarge { .. })
+        | PartitionError::LargerThanSegment { .. } => AppendIfError::TooLarge,
         error => AppendIfError::Refused(error.to_string()),
     }
 }

@@ -30,8 +30,6 @@ use ringmain_io::executor;
 use ringmain_io::socket::{Listener, Socket};
 use ringmain_observability::rate_limit::RateLimit;
 
-#[allow(deprecated)]
-pub use super::compat::accept;
 pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub use console::{ConsoleLink, StatsQuery};
@@ -100,7 +98,6 @@ struct Slot {
 /// The connections that this shard serves.
 pub struct Connections<S> {
     shard: Rc<Shard>,
-    pub(super) service: Rc<S>,
     frame_bytes_max: usize,
     may_move: bool,
     budget: RequestBudget,
@@ -114,16 +111,10 @@ pub struct Connections<S> {
 }
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
-    pub fn new(
-        shard: Rc<Shard>,
-        service: Rc<S>,
-        config: &BrokerConfig,
-        places: Places,
-    ) -> Rc<Self> {
+    pub fn new(shard: Rc<Shard>, config: &BrokerConfig, places: Places) -> Rc<Self> {
         Rc::new(Self {
             budget: shard.request_budget().within(places.request_quotas.clone()),
             shard,
-            service,
             frame_bytes_max: config.socket_request_max_bytes,
             may_move: config.moves_connections(),
             places,

@@ -82,13 +82,11 @@ impl Shard {
     }
 
     /// Never on a single node.
-    #[doc(hidden)]
     pub fn has_lost_quorum(&self) -> bool {
         self.lapsed_quorum_contact().is_some()
     }
 
     /// Whether this node leads the partition, on whichever core, and is cut off.
-    #[doc(hidden)]
     pub fn is_cut_off(&self, key: PartitionKey) -> bool {
         self.lapsed_quorum_contact().is_some_and(|quorum| {
             let replica = (key, self.replicas().config().node_id);

@@ -10,13 +10,12 @@ use super::appends::AppendQueues;
 use super::calls::{Jobs, Lane, Pending};
 use super::connections::Acceptors;
 use super::coordinators::{
-    OFFSETS_TOPIC, ReleasedHandles, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat, partition_of_group,
+    OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat, partition_of_group,
 };
 use super::layout::Layout;
 use super::mailbox::Router;
-use super::messages::PartitionKey;
+use super::messages::{PartitionKey, Replicas, ShardCosts};
 use super::openings::Openings;
-use super::partitions::{Found, Partitions, Replicas};
 use super::produce::Produces;
 use super::registry_link::RegistryLink;
 use super::replication::Peers;
@@ -39,9 +38,7 @@ use ringmain_observability::ShardMetrics;
 use ringmain_observability::request_trace::RequestObserver;
 use ringmain_security::image::SecurityImage;
 use ringmain_security::node::NodeSecurity;
-
-#[allow(deprecated)]
-pub use super::compat::StartedCall;
+use ringmain_storage::log_manager::Found;
 
 /// Hands a request to its coordinator, on the core of that.
 pub(super) type TakeRequest = fn(&GroupCoordinators, PartitionKey, Caller, Request);
@@ -53,10 +50,9 @@ pub struct Shard {
     /// See [`own_copy`].
     image: RefCell<Arc<MetadataImage>>,
     recent_changes: RefCell<RecentChanges>,
-    partitions: Partitions,
+    replicas: Replicas,
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
-    pub(super) released: ReleasedHandles,
     openings: Openings,
     shares: Shares,
     append_queues: AppendQueues,
@@ -65,7 +61,7 @@ pub struct Shard {
     acceptors: Acceptors,
     layout: Layout,
     peers: Peers,
-    security: OnceCell<Arc<NodeSecurity>>,
+    security: Arc<NodeSecurity>,
     registry: OnceCell<Arc<RegistryLink>>,
     allowed_ids: AllowedIds,
     tiering: OnceCell<Rc<Tiering<ShardHost>>>,
@@ -80,26 +76,26 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// `request_budget_bytes` bounds the large requests that this core holds at a time.
     pub fn new(
         router: Rc<Router>,
         image: Arc<MetadataImage>,
-        partitions: Partitions,
+        replicas: Replicas,
         metrics: Arc<ShardMetrics>,
-        request_budget_bytes: usize,
+        security: Arc<NodeSecurity>,
     ) -> Rc<Self> {
-        let config = partitions.config();
+        let (config, core_config) = (replicas.config(), replicas.core_config());
         let budgets = config.internal_budgets(router.shard_count().into());
-        let budget = MemoryBudget::new(partitions.replicas.core_config().coordinator_bytes);
-        let coordinators = GroupCoordinators::new(
-            partitions.clone(),
-            Rc::clone(&router),
+        let budget = MemoryBudget::new(core_config.coordinator_bytes);
+        let responder = Rc::clone(&router);
+        let coordinators = GroupCoordinators::of_groups(
+            replicas.clone(),
+            Box::new(move |caller, reply| responder.deliver(caller, reply)),
             Arc::clone(&metrics),
             &config.groups,
             Rc::clone(&budget),
         );
         let transactions = TransactionCoordinators::of_transactions(
-            partitions.replicas.clone(),
+            replicas.clone(),
             Arc::clone(&metrics),
             &config.transactions,
             Rc::clone(&budget),
@@ -107,7 +103,6 @@ impl Shard {
         let observer = RequestObserver::new(Arc::clone(&metrics), config.slow_request_threshold());
         let shard = Rc::new_cyclic(|this| Self {
             this: this.clone(),
-            released: ReleasedHandles::new(&coordinators, &transactions),
             coordinators,
             transactions,
             openings: Openings::default(),
@@ -118,17 +113,17 @@ impl Shard {
             acceptors: Acceptors::default(),
             layout: Layout::default(),
             peers: Peers::new(config.cluster().session_timeout),
-            security: OnceCell::new(),
+            security,
             registry: OnceCell::new(),
             allowed_ids: AllowedIds::default(),
             tiering: OnceCell::new(),
             router,
             image: RefCell::new(own_copy(&image)),
             recent_changes: RefCell::new(RecentChanges::new(&image)),
-            partitions,
+            replicas,
             metrics,
             request_observer: Rc::new(observer),
-            request_budget: RequestBudget::new(request_budget_bytes),
+            request_budget: RequestBudget::new(core_config.network_in_bytes),
             coordinator_budget: budget,
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
@@ -168,14 +163,8 @@ impl Shard {
         &self.peers
     }
 
-    /// Must come before any use of [`Self::security`].
-    pub(super) fn set_security(&self, security: Arc<NodeSecurity>) {
-        assert!(self.security.set(security).is_ok());
-    }
-
-    #[doc(hidden)]
     pub fn security(&self) -> &Arc<NodeSecurity> {
-        self.security.get_or_init(Arc::default)
+        &self.security
     }
 
     pub(super) fn set_registry(&self, registry: Arc<RegistryLink>) {
@@ -232,13 +221,18 @@ impl Shard {
         &self.request_observer
     }
 
-    pub fn partitions(&self) -> &Partitions {
-        &self.partitions
+    /// The cost of each partition that had calls since the last time.
+    pub(super) fn take_costs(&self) -> ShardCosts {
+        let online = self.replicas.online();
+        let costs = online.into_iter().map(|(key, it)| (key, it.take_cost()));
+        ShardCosts {
+            shard: self.id(),
+            partitions: costs.filter(|(_, cost)| cost.calls > 0).collect(),
+        }
     }
 
-    #[doc(hidden)]
     pub fn replicas(&self) -> &Replicas {
-        &self.partitions.replicas
+        &self.replicas
     }
 
     pub(crate) fn group_coordinators(&self) -> &GroupCoordinators {
@@ -280,8 +274,11 @@ impl Shard {
     /// Opens and closes partitions as a new picture of the cluster says it.
     pub async fn open_partitions(&self, image: &Arc<MetadataImage>) {
         let former = self.replicas().core_config();
-        self.partitions.apply(image, &mut Found::default()).await;
+        self.replicas.apply(image, &mut [Found::default()]).await;
         let config = self.replicas().core_config();
+        if config.poll != former.poll {
+            executor::set_polling_time(config.poll);
+        }
         if config != former {
             self.resize_budgets();
         }
@@ -388,7 +385,6 @@ impl Shard {
 
     /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a
     /// retriable error, and may still be written.
-    #[doc(hidden)]
     pub async fn commit_offsets(&self, request: Request) -> Reply {
         self.commit_offsets_by(GroupCoordinators::take, request)
             .await

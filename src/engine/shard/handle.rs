@@ -12,7 +12,7 @@ use futures_lite::StreamExt;
 use super::calls::Job;
 use super::core::Shard;
 use super::mailbox::Address;
-use super::messages::{PartitionKey, Request, ShardCosts};
+use super::messages::{Request, ShardCosts};
 use super::replication::status::ReplicaStatus;
 use crate::replica_manager::core_moves::{Handover, MAINTENANCE_PATIENCE, Owners, move_to_cores};
 use ringmain_base::ShardId;
@@ -73,30 +73,7 @@ impl ShardsHandle {
         count == self.0.len()
     }
 
-    /// Moves a partition between shards, while it is used. Returns for how long its clients waited at most. One
-    /// move at a time may be under way, and none when the shards are stopped.
-    ///
-    /// # Errors
-    /// One line that says why it stays.
-    pub async fn move_partition(
-        &self,
-        key: PartitionKey,
-        from: ShardId,
-        to: ShardId,
-    ) -> Result<Duration, String> {
-        let gone = |_| "the broker is stopping".to_owned();
-        let (moved, answer) = flume::bounded(1);
-        let address = self.0.get(usize::from(from.0)).ok_or("no such core")?;
-        let request = Request::Move { key, to, moved };
-        address
-            .send_control(request)
-            .await
-            .map_err(|error| error.to_string())?;
-        answer.recv_async().await.map_err(gone)?
-    }
-
     /// Moves a set of one shard's partitions. None may be under way when the shards are stopped.
-    #[doc(hidden)]
     pub async fn move_partitions(
         &self,
         from: ShardId,
@@ -141,7 +118,6 @@ impl ShardsHandle {
     }
 
     /// Resolves when every core has answered, which shows that none is stuck. `None` if the shards are stopping.
-    #[doc(hidden)]
     pub async fn replica_status(&self) -> Option<ReplicaStatus> {
         let (sender, answers) = flume::bounded(self.0.len());
         for address in &self.0 {
@@ -158,7 +134,6 @@ impl ShardsHandle {
     }
 
     /// Resolves when the shards of a directory that replaces a forgotten one have started their stores in it.
-    #[doc(hidden)]
     pub async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
         let _ = self.start_stores(&dirs, dir).recv_async().await;
     }

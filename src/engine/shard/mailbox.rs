@@ -1,5 +1,5 @@
 //! The channels to a shard: the queue of its [calls](super::calls), control messages ([`Request`]), and
-//! notifications ([`Answer`]).
+//! notifications ([`CoordinatorReply`]).
 //!
 //! A coordinator may keep a member waiting for minutes. So its calls end at
 //! once and hold no permit, and a notification follows. Notifications need no bound: each has one who waits for it.
@@ -11,13 +11,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::calls::{Calls, Job};
-use super::messages::{Answer, Request, WatchId};
+use super::messages::{CoordinatorReply, Request};
 use super::packing::Reading;
-use super::routes::Routes;
+use crate::replica_manager::routes::Routes;
 use ringmain_base::ShardId;
-use ringmain_base::limits::CALLS_IN_FLIGHT_MAX;
 use ringmain_coordinator::{Caller, Reply};
-use ringmain_io::local::{Gate, OneshotReceiver, OneshotSender, oneshot};
+use ringmain_io::local::{OneshotReceiver, OneshotSender, oneshot};
 
 /// The shard called is gone: the process is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +27,7 @@ pub struct Stopping;
 #[derive(Debug, Clone)]
 pub struct Address {
     pub(super) requests: flume::Sender<Request>,
-    answers: flume::Sender<Answer>,
+    answers: flume::Sender<CoordinatorReply>,
     jobs: flume::Sender<Job>,
     /// Until the shard takes it.
     job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
@@ -46,7 +45,7 @@ impl Address {
             .map_err(|_| Stopping)
     }
 
-    pub fn answer(&self, answer: Answer) {
+    pub fn answer(&self, answer: CoordinatorReply) {
         // A caller that is gone needs no answer.
         let _ = self.answers.send(answer);
     }
@@ -81,17 +80,15 @@ impl Address {
 #[derive(Debug)]
 pub struct Inbox {
     pub requests: flume::Receiver<Request>,
-    pub answers: flume::Receiver<Answer>,
+    pub answers: flume::Receiver<CoordinatorReply>,
 }
 
 /// Makes the channels of `shard_count` shards.
 pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
     const CONTROL_MESSAGES_MAX: usize = 64;
-    // The deprecated `Router::call` sends on this channel, in two lanes, and must not find it full.
-    let capacity = 2 * CALLS_IN_FLIGHT_MAX * shard_count + CONTROL_MESSAGES_MAX;
     (0..shard_count)
         .map(|_| {
-            let (request_sender, requests) = flume::bounded(capacity);
+            let (request_sender, requests) = flume::bounded(CONTROL_MESSAGES_MAX);
             let (answer_sender, answers) = flume::unbounded();
             let (jobs, job_receiver) = flume::unbounded();
             (
@@ -115,8 +112,6 @@ pub struct Router {
     addresses: Vec<Address>,
     routes: Rc<Routes>,
     pub(super) calls: Calls,
-    parked: RefCell<HashMap<WatchId, Rc<Gate>>>,
-    next_watch: Cell<u64>,
     /// Each fetch that waits for a change has a clone.
     waiting_fetches: Rc<()>,
     /// Who waits for a coordinator. It may take a whole rebalance, which no call may last.
@@ -132,8 +127,6 @@ impl Router {
             calls: Calls::new(shard_count),
             addresses,
             routes: Rc::new(Routes::new(shard_count)),
-            parked: RefCell::default(),
-            next_watch: Cell::new(0),
             waiting_fetches: Rc::default(),
             expecting: RefCell::default(),
             next_caller: Cell::new(0),
@@ -157,16 +150,6 @@ impl Router {
         &self.addresses[usize::from(shard.0)]
     }
 
-    /// Passes a notification to whoever waits for it.
-    pub fn accept(&self, answer: Answer) {
-        match answer {
-            #[allow(deprecated)]
-            Answer::Reply { call_id, reply } => self.calls.complete(call_id, Some(Box::new(reply))),
-            Answer::Wake(watch) => self.wake(watch),
-            Answer::Coordinated { id, reply } => self.fulfil(id, reply),
-        }
-    }
-
     /// Makes somebody known who waits for a coordinator's reply.
     pub fn expect_reply(&self) -> (Caller, OneshotReceiver<Reply>) {
         let (sender, receiver) = oneshot();
@@ -182,12 +165,15 @@ impl Router {
         if to.shard == self.shard {
             self.fulfil(to.id, reply);
         } else {
-            let answer = Answer::Coordinated { id: to.id, reply };
+            let answer = CoordinatorReply {
+                caller_id: to.id,
+                reply,
+            };
             self.address(to.shard).answer(answer);
         }
     }
 
-    fn fulfil(&self, id: u64, reply: Reply) {
+    pub(super) fn fulfil(&self, id: u64, reply: Reply) {
         let sender = self.expecting.borrow_mut().remove(&id);
         if let Some(sender) = sender {
             // The connection may have gone meanwhile.
@@ -195,31 +181,12 @@ impl Router {
         }
     }
 
-    /// Registers a parked fetch. The gate opens at the first wake-up.
-    pub fn park(&self) -> (WatchId, Rc<Gate>) {
-        let id = WatchId(self.next_watch.get());
-        self.next_watch.set(id.0 + 1);
-        let event = Rc::new(Gate::closed());
-        self.parked.borrow_mut().insert(id, Rc::clone(&event));
-        (id, event)
-    }
-
-    pub fn unpark(&self, watch: WatchId) {
-        self.parked.borrow_mut().remove(&watch);
-    }
-
     pub fn parked_count(&self) -> usize {
-        self.parked.borrow().len() + Rc::strong_count(&self.waiting_fetches) - 1
+        Rc::strong_count(&self.waiting_fetches) - 1
     }
 
     /// Adds one to [`Self::parked_count`] until the result is dropped.
     pub(super) fn count_as_parked(&self) -> Rc<()> {
         Rc::clone(&self.waiting_fetches)
-    }
-
-    pub fn wake(&self, watch: WatchId) {
-        if let Some(event) = self.parked.borrow().get(&watch) {
-            event.open();
-        }
     }
 }

@@ -9,9 +9,9 @@ use super::core::Shard;
 use super::messages::PartitionKey;
 use super::replication::REQUEST_TIMEOUT;
 use super::replication::messages::{ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse};
+use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
-use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_marker};
 use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
 use ringmain_base::time::monotonic_now;
@@ -86,7 +86,7 @@ impl PartitionCall for WriteMarkers {
             shard.replicas().get(key)?.admit_marker(stamp)?;
             shard.append_marker(key, &marker)
         };
-        let appended: Vec<Result<_, ReplicaError>> = markers.into_iter().map(append).collect();
+        let appended: Vec<Result<_, PartitionError>> = markers.into_iter().map(append).collect();
         Box::pin(async move {
             let mut outcomes = Vec::with_capacity(appended.len());
             for committed in appended {
@@ -108,7 +108,7 @@ pub struct EndTransactions;
 impl PartitionCall for EndTransactions {
     const LANE: Lane = Lane::Request;
     type Item = (PartitionKey, EndMarker);
-    type Reply = Result<(), ReplicaError>;
+    type Reply = Result<(), PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
@@ -131,7 +131,7 @@ impl PartitionCall for EndTransactions {
     }
 }
 
-type MarkerCommit = Pin<Box<dyn Future<Output = Result<(), ReplicaError>>>>;
+type MarkerCommit = Pin<Box<dyn Future<Output = Result<(), PartitionError>>>>;
 
 impl Shard {
     /// Appends a marker at once. The future is that of [`confirm_marker`].
@@ -139,7 +139,7 @@ impl Shard {
         self: &Rc<Self>,
         key: PartitionKey,
         marker: &EndMarker,
-    ) -> Result<MarkerCommit, ReplicaError> {
+    ) -> Result<MarkerCommit, PartitionError> {
         let partition = self.writable(key, true)?;
         // Offsets in a transaction are its group's.
         let appended: MarkerCommit = match self.group_coordinators().end_transaction(key, marker) {

@@ -1,20 +1,18 @@
 //! What shards say to each other. All owned, all `Send`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::moves::Departed;
 use crate::partition::state::Isolation;
+use crate::replica_manager::ReplicaManager;
 use ringmain_base::{LeaderEpoch, ShardId};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::Reply;
 use ringmain_io::disk::{Disk, DiskFile, Extent};
 use ringmain_io::real_disk::RealDisk;
+use ringmain_io::runtime::RealRuntime;
 
-#[allow(deprecated)]
-pub use super::compat::{Call, CallReply, ReadCall};
 pub use crate::partition::Cost;
 pub use crate::replica_manager::reads::ReadItem;
 pub use ringmain_storage::log_manager::PartitionKey;
@@ -24,7 +22,7 @@ pub type ShardDisk = RealDisk;
 /// A segment file as it crosses cores.
 pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
 pub type SharedExtent = Extent<SharedFile>;
-pub type PartitionRead = crate::partition::PartitionRead<SharedFile>;
+pub type Replicas = ReplicaManager<RealRuntime>;
 
 /// One partition's records of a Produce request.
 #[derive(Debug)]
@@ -35,17 +33,6 @@ pub struct ProduceItem {
     /// Whether all replicas in sync must have the records, and be enough (acks=all).
     pub requires_all: bool,
 }
-
-/// A parked fetch and the shard that it is parked on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Watcher {
-    pub shard: ShardId,
-    pub id: WatchId,
-}
-
-/// A parked fetch of one shard, unique there for as long as it is parked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct WatchId(pub u64);
 
 /// One partition of a ListOffsets request.
 #[derive(Debug, Clone, Copy)]
@@ -66,19 +53,11 @@ pub struct EpochQuestion {
     pub asked_epoch: LeaderEpoch,
 }
 
-/// Notifications for those who wait on a shard.
+/// A coordinator's reply to a caller on another shard.
 #[derive(Debug)]
-pub enum Answer {
-    #[deprecated(note = "the broker uses typed calls")]
-    Reply {
-        call_id: usize,
-        #[allow(deprecated)]
-        reply: CallReply,
-    },
-    /// A watched partition has new data; comes at most once a registration.
-    Wake(WatchId),
-    /// A coordinator's reply to a caller of this shard.
-    Coordinated { id: u64, reply: Reply },
+pub struct CoordinatorReply {
+    pub caller_id: u64,
+    pub reply: Reply,
 }
 
 /// What the partitions of a shard cost since they were asked last; those that did nothing are left out.
@@ -91,13 +70,6 @@ pub struct ShardCosts {
 /// Control messages for a shard.
 #[derive(Debug)]
 pub enum Request {
-    #[deprecated(note = "the broker uses typed calls")]
-    Call {
-        from: ShardId,
-        call_id: usize,
-        #[allow(deprecated)]
-        call: Call,
-    },
     /// A new picture of the cluster. `opened` is dropped when the shard has its partitions, and `others` ends when
     /// all shards have theirs: only then clients are told of them. `applied` hears when they are.
     Image {
@@ -112,34 +84,6 @@ pub enum Request {
     /// All shards have saved: begin a commit log, accept connections, write checkpoints. `started`
     /// hears when the shard does.
     Start { started: flume::Sender<ShardId> },
-    /// Move a partition of this shard to another one. `moved` hears for how long its clients waited at most,
-    /// or why it stays.
-    Move {
-        key: PartitionKey,
-        to: ShardId,
-        moved: flume::Sender<Result<Duration, String>>,
-    },
-    /// A partition that started on shard `from` is about to come here.
-    Expect {
-        from: ShardId,
-        done: flume::Sender<ShardId>,
-    },
-    /// Let no calls for the partition out. `done` hears when those before are in their mailboxes.
-    Hold {
-        key: PartitionKey,
-        done: flume::Sender<ShardId>,
-    },
-    /// The partition is this shard's from now on.
-    Adopt {
-        departed: Box<Departed>,
-        done: flume::Sender<ShardId>,
-    },
-    /// Calls for the partition go to its owner again.
-    Release {
-        key: PartitionKey,
-        owner: ShardId,
-        done: flume::Sender<ShardId>,
-    },
     /// What the partitions cost since the last time.
     Costs { costs: flume::Sender<ShardCosts> },
     /// Flush, write a checkpoint and end.

@@ -18,7 +18,7 @@ use super::watermarks::ask_leaders;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
-use crate::partition::{Partition, PartitionError, ReplicaError, StorageError};
+use crate::partition::{Partition, PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_cluster::links::Seal;
 use ringmain_coordinator::machine::input::Origin;
@@ -32,7 +32,7 @@ use ringmain_io::executor;
 /// For all partitions of a call. Followers that take longer leave the ISR.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-pub(crate) type Outcomes<T, E = ReplicaError> = Vec<Result<T, E>>;
+pub(crate) type Outcomes<T, E = PartitionError> = Vec<Result<T, E>>;
 pub type PendingAppends = flume::Receiver<Vec<Result<Offset, MirrorError>>>;
 
 /// Offsets of one group at the source, for partitions of mirrors.
@@ -98,7 +98,7 @@ impl MirrorPort {
         key: PartitionKey,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<Bytes, ReplicaError> {
+    ) -> Result<Bytes, PartitionError> {
         let mut read = self
             .start(ReadBatches, vec![(key, from, bytes_max)])
             .recv()
@@ -342,7 +342,7 @@ struct ReadPositions;
 impl PartitionCall for ReadPositions {
     const LANE: Lane = Lane::Read;
     type Item = PartitionKey;
-    type Reply = Result<MirrorPosition, ReplicaError>;
+    type Reply = Result<MirrorPosition, PartitionError>;
 
     fn key(key: &PartitionKey) -> PartitionKey {
         *key
@@ -371,7 +371,7 @@ struct ReadBatches;
 impl PartitionCall for ReadBatches {
     const LANE: Lane = Lane::Read;
     type Item = (PartitionKey, Offset, usize);
-    type Reply = Result<Bytes, ReplicaError>;
+    type Reply = Result<Bytes, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
@@ -459,7 +459,7 @@ struct SealMirrors;
 impl PartitionCall for SealMirrors {
     const LANE: Lane = Lane::Client;
     type Item = PartitionKey;
-    type Reply = Result<Seal, ReplicaError>;
+    type Reply = Result<Seal, PartitionError>;
 
     fn key(key: &PartitionKey) -> PartitionKey {
         *key
@@ -485,7 +485,7 @@ impl PartitionCall for SealMirrors {
                 let confirmed = async {
                     let (seal, committed) = sealed?;
                     committed.await.map_err(|_| PartitionError::NotLeader)??;
-                    saved.clone().map(|()| seal).map_err(ReplicaError::from)
+                    saved.clone().map(|()| seal).map_err(PartitionError::from)
                 };
                 replies.push(confirmed.await);
             }

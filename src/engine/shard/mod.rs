@@ -16,7 +16,6 @@
 mod appends;
 pub mod calls;
 pub(crate) mod commits;
-mod compat;
 mod conditional_appends;
 pub mod connections;
 mod contacts;
@@ -32,7 +31,6 @@ pub mod mirrors;
 pub(crate) mod offsets;
 pub mod openings;
 pub mod packing;
-pub mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod produce;
 pub mod reads;
@@ -44,42 +42,15 @@ mod schema_checks;
 pub mod share;
 mod snapshots;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 pub mod tiering;
 mod verification;
 pub(crate) mod watermarks;
-
-/// Compaction of a shard's partitions.
-pub mod compaction {
-    pub use super::partitions::tasks::keep_compact;
-    pub use crate::replica_manager::compaction::DiskShare;
-}
-
-/// Moves of partitions between shards.
-pub mod moves {
-    pub use crate::replica_manager::core_moves::Departed;
-}
-
-/// Retention of a shard's partitions.
-pub mod removal {
-    pub use super::partitions::tasks::keep_short;
-}
-
-/// Which shard has a partition.
-pub mod routes {
-    pub use crate::replica_manager::routes::{Routes, Sending};
-}
-
-/// The data directory before the shards start.
-pub mod sweep {
-    pub use crate::replica_manager::sweep::{stray_name, sweep_data_dir};
-}
 
 pub use crate::replica_manager::broker_config;
 pub use contacts::SharedQuorumContact;
 pub use core::Shard;
 pub use replication::{ClusterLink, status::ReplicaLag};
-pub use ringmain_base::timers;
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 
 #[cfg(fuzzing)]

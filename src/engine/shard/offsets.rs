@@ -7,9 +7,7 @@ use super::calls::{Lane, PartitionCall, Replies, replies_now};
 use super::core::Shard;
 use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
 use crate::partition::tier::remote_reads::OffsetRequest;
-use crate::partition::{
-    EpochEnd, ListedOffset, Partition, PartitionError, ReplicaError, StorageError,
-};
+use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError, StorageError};
 use crate::replica_manager::events;
 use ringmain_base::Offset;
 use ringmain_base::time::monotonic_now;
@@ -21,7 +19,7 @@ pub struct ListOffsets;
 impl PartitionCall for ListOffsets {
     const LANE: Lane = Lane::Request;
     type Item = OffsetQuestion;
-    type Reply = Result<ListedOffset, ReplicaError>;
+    type Reply = Result<ListedOffset, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.key
@@ -65,7 +63,7 @@ pub(crate) struct SearchTiers(pub Duration);
 impl PartitionCall for SearchTiers {
     const LANE: Lane = Lane::Tier;
     type Item = OffsetQuestion;
-    type Reply = Result<Option<ListedOffset>, ReplicaError>;
+    type Reply = Result<Option<ListedOffset>, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.key
@@ -194,7 +192,7 @@ pub struct DeleteRecords;
 impl PartitionCall for DeleteRecords {
     const LANE: Lane = Lane::Request;
     type Item = (PartitionKey, Option<Offset>);
-    type Reply = Result<Offset, ReplicaError>;
+    type Reply = Result<Offset, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
@@ -212,7 +210,7 @@ impl PartitionCall for DeleteRecords {
 async fn delete_records(
     shard: Rc<Shard>,
     questions: Vec<(PartitionKey, Option<Offset>)>,
-) -> Vec<Result<Offset, ReplicaError>> {
+) -> Vec<Result<Offset, PartitionError>> {
     // All at once, so that tiered partitions share a commit.
     let mut deletions = Vec::with_capacity(questions.len());
     for &(key, before) in &questions {
@@ -224,7 +222,7 @@ async fn delete_records(
             let (from, tiering) = (partition.earliest_offset(), shard.tiering().map(Rc::as_ref));
             let start = partition.delete_records_with(tiering, before).await?;
             events::log_delete_records(shard.replicas(), key, from, start);
-            Ok::<_, ReplicaError>(start)
+            Ok::<_, PartitionError>(start)
         }));
         executor::yield_if_needed().await;
     }
@@ -235,7 +233,7 @@ async fn delete_records(
         return answers;
     }
     if let Err(error) = partitions.give_up_segments(&moved).await {
-        let failed = ReplicaError::Storage(StorageError::Checkpoint(error.to_string()));
+        let failed = PartitionError::Storage(StorageError::Checkpoint(error.to_string()));
         return answers
             .into_iter()
             .map(|answer| answer.and(Err(failed.clone())))

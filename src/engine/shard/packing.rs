@@ -173,7 +173,6 @@ impl Shard {
 
 impl ShardsHandle {
     /// Empty if the shards are stopping.
-    #[doc(hidden)]
     pub async fn read_load(&self, shards: &[ShardId]) -> Vec<Reading> {
         let mut asked = Vec::new();
         for shard in shards {
@@ -191,7 +190,6 @@ impl ShardsHandle {
     }
 
     /// The same for all shards, without waking the dormant ones.
-    #[doc(hidden)]
     pub async fn read_all_loads(&self) -> Vec<Reading> {
         let known: Vec<_> = self.0.iter().map(|it| *lock(&it.dormant_load)).collect();
         let active = (0..).map(ShardId).zip(&known).filter(|it| it.1.is_none());
@@ -204,7 +202,6 @@ impl ShardsHandle {
         all.unwrap_or_default()
     }
 
-    #[doc(hidden)]
     pub async fn publish_hosting(&self, hosting: &Hosting) {
         let mut told = Vec::new();
         for shard in 0..self.shard_count() {

@@ -257,24 +257,6 @@ impl Produces {
 }
 
 impl Shard {
-    /// Appends batches whatever their owner, for the released `Shard::start`.
-    pub(super) fn produce_here(
-        &self,
-        call: Produce,
-        items: Vec<ProduceItem>,
-    ) -> impl Future<Output = Vec<ProduceResult>> + use<> {
-        let keys = items.iter().map(|it| it.key).zip(0..).collect();
-        let part = self
-            .start_part(Box::new(Part {
-                call,
-                items,
-                keys,
-                ..Part::default()
-            }))
-            .committed(self.strong());
-        async { part.await.results }
-    }
-
     /// Appends a part's batches, and sends it back when they are committed.
     pub(super) fn take_part(&self, part: Box<Part>) {
         let (produces, started) = (self.produces(), self.start_part(part));

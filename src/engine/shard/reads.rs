@@ -8,9 +8,9 @@ use futures_lite::future::poll_once;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem, SharedExtent, SharedFile};
+use crate::partition::PartitionError;
 use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
-use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::reads::ReadReplicas;
 use ringmain_base::limits::{FETCH_LOOKUPS_AT_A_TIME, PIPE_BYTES, SPLICED_BYTES_MIN};
 use ringmain_base::{LeaderEpoch, Offset};
@@ -21,7 +21,7 @@ use ringmain_io::ring::across_threads;
 use ringmain_storage::log::FirstBatch;
 
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
-type ReadResult = Result<CountedRead, ReplicaError>;
+type ReadResult = Result<CountedRead, PartitionError>;
 
 /// Partitions of one call whose batches are looked up on the disk at the same time.
 const LOOKUPS_AT_A_TIME: usize = 32;

@@ -2,39 +2,18 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::core::Shard;
-use super::partitions::Replicas;
+use super::messages::Replicas;
 use super::replication::messages::{PeerRequest, PeerResponse};
 use super::tiering::ShardHost;
 use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::tier::Tiering;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::{MAINTENANCE_PATIENCE, move_to_cores};
 use crate::replica_manager::share::ShareHost;
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::runtime::RealRuntime;
-
-impl Shard {
-    /// Moves a partition of this shard to another one. Returns for how long its clients waited at most; when
-    /// it resolves, all shards know the owner.
-    ///
-    /// # Errors
-    /// One line that says why the partition stays.
-    pub async fn move_partition(
-        self: Rc<Self>,
-        key: PartitionKey,
-        to: ShardId,
-    ) -> Result<Duration, String> {
-        let handover = move_to_cores(&*self, [(key, to)].into(), MAINTENANCE_PATIENCE).await;
-        handover
-            .refused
-            .get(&key)
-            .map_or(Ok(handover.pause), |it| Err(it.to_string()))
-    }
-}
 
 impl Core for Shard {
     type Runtime = RealRuntime;

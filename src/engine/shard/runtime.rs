@@ -1,29 +1,26 @@
 //! All shards of the process: started, told of each new image, stopped.
 
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
 
-use super::compaction::DiskShare;
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::coordinators::{keep_rewinding, publish_lag};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
-use super::messages::{Answer, Request, ShardDisk};
-use super::partitions::{Partitions, Replicas};
+use super::messages::{CoordinatorReply, Replicas, Request, ShardDisk};
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
 use super::tiering::keep_tiering;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::replica_manager::ManagerParts;
+use crate::replica_manager::compaction::DiskShare;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::MoveStep;
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use ringmain_base::ShardId;
@@ -38,7 +35,6 @@ use ringmain_io::open_files::OpenFiles;
 use ringmain_io::ring::{self, across_threads};
 use ringmain_io::socket::BoundListener;
 use ringmain_observability::{CoreTime, ShardMetrics};
-use ringmain_security::node::NodeSecurity;
 use ringmain_storage::backlog::BacklogSetup;
 
 /// What the shards of a process are started with.
@@ -51,8 +47,6 @@ pub struct ShardsSetup {
     pub listeners: Vec<BoundListener>,
     pub open_files: OpenFiles,
     pub metrics: Vec<Arc<ShardMetrics>>,
-    /// Not used: shards also run without direct I/O.
-    pub probe_file: PathBuf,
 }
 
 /// The running shards.
@@ -69,9 +63,9 @@ pub struct Shards {
 impl Shards {
     /// Starts one executor a core. `setup.listeners` has a socket for each shard of the first listener, then of
     /// the second, and so on; `make_services` is called on each core and returns a service for each listener.
-    pub(crate) fn spawn_with_listeners<S: Service<<ShardDisk as Disk>::File>>(
+    pub(crate) fn spawn<S: Service<<ShardDisk as Disk>::File>>(
         setup: ShardsSetup,
-        link: Option<ClusterLink>,
+        link: ClusterLink,
         make_services: impl Fn(Rc<Shard>) -> Vec<S> + Clone + Send + 'static,
     ) -> Result<Self, ExecutorError> {
         let cores = setup.cores;
@@ -81,15 +75,7 @@ impl Shards {
         let settings = &in_force.as_ref().unwrap_or(&setup.config).settings;
         let places = Places::with_settings(setup.open_files.connections_max, settings);
         let compaction_share = Arc::new(DiskShare::default());
-        let shard_count = u16::try_from(cores.len()).expect("there are at most 65,535 cores");
-        let log_dirs = match &link {
-            Some(link) => Arc::clone(&link.log_dirs),
-            None => Arc::new(LogDirs::single(
-                String::new(),
-                setup.config.data_dir.clone(),
-                shard_count,
-            )),
-        };
+        let log_dirs = Arc::clone(&link.log_dirs);
         let readers = DirReaders::new(Arc::clone(&log_dirs));
         let (ending, ended) = flume::bounded(cores.len());
         let is_pinned = setup.config.unpinned_shards().is_none();
@@ -151,7 +137,6 @@ impl Shards {
         })
     }
 
-    #[doc(hidden)]
     pub fn connection_quotas(&self) -> Arc<ConnectionQuotas> {
         Arc::clone(&self.connection_quotas)
     }
@@ -166,7 +151,6 @@ impl Shards {
     }
 
     /// Blocks until all shards have ended. True if every log was flushed and closed; an error is the first failure.
-    #[doc(hidden)]
     pub fn join_clean(self) -> Result<bool, String> {
         let ended: Vec<_> = self.ended.iter().collect();
         // A thread cannot end while the kernel has one of its operations, which a hung disk may never complete.
@@ -223,7 +207,7 @@ fn report_stall(metrics: &ShardMetrics, stall: &Stall) {
 /// What one shard is made of, on its way to its executor.
 struct ShardSeed {
     shard: ShardId,
-    link: Option<ClusterLink>,
+    link: ClusterLink,
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
     readers: DirReaders,
@@ -243,11 +227,6 @@ impl ShardSeed {
         make_services: impl Fn(Rc<Shard>) -> Vec<S>,
     ) -> Result<bool, String> {
         let config = Arc::clone(&self.config);
-        if self.link.is_none() && NodeSecurity::is_needed_by(&config) {
-            return Err(
-                "TLS, SASL and ACLs need a whole node, as `ringmain serve` runs it".to_owned(),
-            );
-        }
         // Here, so that too little locked memory is not reported as the failure of some file.
         ring::current().map_err(|error| error.to_string())?;
         let setup = StoreSetup {
@@ -267,34 +246,31 @@ impl ShardSeed {
             routes: Rc::clone(router.routes()),
             metrics: Arc::clone(&self.metrics),
             hooks: Rc::new(DefaultHooks),
-            incarnation: self.link.as_ref().map(|it| it.incarnation),
+            incarnation: self.link.incarnation,
         };
-        let deleted = self.link.as_ref().map(|it| Arc::clone(&it.deleted_topics));
+        let link = &self.link;
         let partitions =
-            Replicas::recover(parts, self.readers, setup, &deleted.unwrap_or_default()).await?;
+            Replicas::recover(parts, self.readers, setup, &link.deleted_topics).await?;
         executor::set_polling_time(partitions.core_config().poll);
+        let security = Arc::clone(&link.security);
         let shard = Shard::new(
-            Rc::clone(&router),
+            router,
             self.image,
-            Partitions::of(partitions.clone(), router, Arc::clone(&self.metrics)),
+            partitions.clone(),
             self.metrics,
-            partitions.core_config().network_in_bytes,
+            security,
         );
-        if let Some(link) = &self.link {
-            shard.set_security(Arc::clone(&link.security));
-            (shard.shares().sessions).get_or_init(|| Arc::clone(&link.share_sessions));
-            (shard.peers().node_contacts).get_or_init(|| Arc::clone(&link.follower_contacts));
-            (shard.peers().node_leader_contacts).get_or_init(|| Arc::clone(&link.leader_contacts));
-            if let Some(tier) = &link.tier {
-                shard.set_tier_link(tier.clone());
-            }
-            if let Some(registry) = &link.console.registry {
-                shard.set_registry(Arc::clone(registry));
-            }
+        (shard.shares().sessions).get_or_init(|| Arc::clone(&link.share_sessions));
+        (shard.peers().node_contacts).get_or_init(|| Arc::clone(&link.follower_contacts));
+        (shard.peers().node_leader_contacts).get_or_init(|| Arc::clone(&link.leader_contacts));
+        if let Some(tier) = &link.tier {
+            shard.set_tier_link(tier.clone());
+        }
+        if let Some(registry) = &link.console.registry {
+            shard.set_registry(Arc::clone(registry));
         }
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
-        let service = Rc::clone(&listeners.first().ok_or("a shard has no listener")?.1);
         let answers = executor::spawn_local(take_answers(Rc::clone(&shard), self.inbox.answers));
         let watched = Rc::clone(&shard);
         let watching = executor::spawn_local(async move {
@@ -305,13 +281,12 @@ impl ShardSeed {
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
         let mut host = Host {
-            connections: Connections::new(Rc::clone(&shard), service, &config, self.places),
+            connections: Connections::new(Rc::clone(&shard), &config, self.places),
             shard,
             config,
             compaction_share: self.compaction_share,
             listeners,
             background: Vec::new(),
-            moving: None,
             link: self.link,
         };
         let ended = host.take_requests(self.inbox.requests).await;
@@ -333,12 +308,12 @@ async fn close_files_on_demand(shard: Rc<Shard>) {
     }
 }
 
-async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<Answer>) {
+async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorReply>) {
     while let Ok(first) = across_threads(answers.recv_async()).await {
         // Also whatever came in the meantime, without going to sleep between.
         for answer in std::iter::once(first).chain(answers.try_iter()) {
             shard.metrics().count_cross_core_message();
-            shard.router().accept(answer);
+            shard.router().fulfil(answer.caller_id, answer.reply);
         }
         executor::yield_if_needed().await;
     }
@@ -347,27 +322,19 @@ async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<Answer>) {
 /// Carries out what comes into the mailbox.
 struct Host<S> {
     shard: Rc<Shard>,
-    link: Option<ClusterLink>,
+    link: ClusterLink,
     config: Arc<BrokerConfig>,
     compaction_share: Arc<DiskShare>,
     connections: Rc<Connections<S>>,
     /// Until they accept connections.
     listeners: Vec<(BoundListener, Rc<S>)>,
     background: Vec<Task<()>>,
-    /// The last move of a partition from here. It may wait for a shard that has ended.
-    moving: Option<Task<()>>,
 }
 
 impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
     async fn take_requests(&mut self, requests: flume::Receiver<Request>) -> Result<(), String> {
         while let Ok(request) = across_threads(requests.recv_async()).await {
             match request {
-                #[allow(deprecated)]
-                Request::Call {
-                    from,
-                    call_id,
-                    call,
-                } => self.shard.serve_call(from, call_id, call),
                 Request::Image {
                     image,
                     opened,
@@ -393,29 +360,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     self.start().await?;
                     let _ = started.send_async(self.shard.id()).await;
                 }
-                Request::Move { key, to, moved } => {
-                    let shard = Rc::clone(&self.shard);
-                    let turn = shard.replicas().image_lock().acquire(1);
-                    self.moving = Some(executor::spawn_local(async move {
-                        let _turn = turn.await;
-                        let _ = moved.send_async(shard.move_partition(key, to).await).await;
-                    }));
-                }
-                Request::Expect { from, done } => {
-                    MoveStep::Expect(vec![from]).run(&self.shard, done)
-                }
-                Request::Hold { key, done } => {
-                    self.shard.drain_jobs();
-                    MoveStep::Hold([key].into()).run(&self.shard, done);
-                }
-                Request::Adopt { departed, done } => {
-                    MoveStep::Adopt(vec![*departed]).run(&self.shard, done)
-                }
-                Request::Release { key, owner, done } => {
-                    MoveStep::Release(Arc::new([(key, owner)].into())).run(&self.shard, done)
-                }
                 Request::Costs { costs } => {
-                    let _ = costs.send_async(self.shard.partitions().take_costs()).await;
+                    let _ = costs.send_async(self.shard.take_costs()).await;
                 }
                 Request::Stop => return Ok(()),
             }
@@ -438,13 +384,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             .start(self.shard.image());
         let markers = send_markers(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(markers));
-        let peer_listener = self.link.as_ref().and_then(|link| link.peer_listener);
-        match &self.link {
-            None => self.shard.peers().registered.open(),
-            Some(link) if peer_listener.is_some() => self.background.push(executor::spawn_local(
-                replicate(Rc::clone(&self.shard), link.clone()),
-            )),
-            Some(_) => {}
+        let peer_listener = self.link.peer_listener;
+        if peer_listener.is_some() {
+            let replication = replicate(Rc::clone(&self.shard), self.link.clone());
+            self.background.push(executor::spawn_local(replication));
         }
         let shard = Rc::clone(&self.shard);
         let find_gaps = async move { shard.replicas().find_gaps().await };
@@ -462,8 +405,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 .into_listener()
                 .map_err(|error| format!("cannot listen: {error}"))?;
             let (shard, connections) = (Rc::clone(&self.shard), Rc::clone(&self.connections));
-            let link = self.link.as_ref().map(|link| &link.console);
-            let console = link.filter(|link| link.listener == index).map(|link| {
+            let link = &self.link.console;
+            let console = (link.listener == index).then(|| {
                 Rc::new(ConsoleServer {
                     connections: Rc::clone(&connections),
                     service: Rc::clone(&service),
@@ -513,7 +456,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
 
     /// True if every log was flushed and closed.
     async fn stop(self) -> bool {
-        for task in self.background.into_iter().chain(self.moving) {
+        for task in self.background {
             task.cancel().await;
         }
         self.shard.stop_jobs().await;

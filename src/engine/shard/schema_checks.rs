@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::core::Shard;
 use super::registry_link::{IdAnswer, IdQuestion, RegistryLink};
-use crate::partition::{Busy, PartitionError, ReplicaError};
+use crate::partition::{Busy, PartitionError};
 use ringmain_base::TopicId;
 use ringmain_base::limits::{ALLOWED_SCHEMA_IDS_PER_CORE_MAX, SCHEMA_ANSWER_WAIT_MAX};
 use ringmain_base::schema_ids::{SchemaId, SchemaValidation, SubjectStrategy};
@@ -100,7 +100,7 @@ impl Shard {
     }
 
     /// [`Self::check_ids`], then asks the registry about the ids that this core does not know.
-    pub(super) async fn confirm_ids(&self, check: IdCheck<'_>) -> Result<(), ReplicaError> {
+    pub(super) async fn confirm_ids(&self, check: IdCheck<'_>) -> Result<(), PartitionError> {
         self.check_ids(check)?;
         let Some(registry) = self.registry().filter(|_| check.validation.is_on()) else {
             return Ok(());
@@ -114,7 +114,7 @@ impl Shard {
             .allowed_ids()
             .confirm(registry, &topic, check, SCHEMA_ANSWER_WAIT_MAX);
         confirmed.await.inspect_err(|error| {
-            if !matches!(error, ReplicaError::Busy(_)) {
+            if !matches!(error, PartitionError::Busy(_)) {
                 self.metrics().count_schema_refusal();
             }
         })
@@ -129,7 +129,7 @@ impl AllowedIds {
         topic: &str,
         check: IdCheck<'_>,
         wait_max: Duration,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let silent = || unavailable(format!("it has not responded within {wait_max:?}"));
         let confirmed = async {
             while let Some((scope, ids)) = self.unknown(registry, check) {
@@ -164,7 +164,7 @@ impl AllowedIds {
         topic: &str,
         scope: Scope,
         found: &DistinctIds,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let deletions = self.deletions.get();
         let ids = found.iter().map(|it| it.id);
         let ids: Vec<SchemaId> = ids.filter(|id| !self.contains(scope, *id)).collect();
@@ -220,7 +220,7 @@ impl AllowedIds {
     }
 }
 
-fn unavailable(reason: String) -> ReplicaError {
+fn unavailable(reason: String) -> PartitionError {
     Busy::SchemaRegistry(reason.into()).into()
 }
 

@@ -17,7 +17,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
     metrics.node().set_limits(limits);
     let mut traffic = Traffic::default();
     loop {
-        shard.partitions().publish_parked_fetches();
+        metrics.set_parked_fetches(shard.router().parked_count() as u64);
         traffic += partitions.report_traffic(limits.topics).await;
         let snapshot = ShardSnapshot {
             taken_at: Some(Instant::now()),

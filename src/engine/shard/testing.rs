@@ -8,19 +8,26 @@ use bytes::Bytes;
 use super::core::Shard;
 use super::handle::ShardsHandle;
 use super::mailbox::{Router, mailboxes};
-use super::messages::{PartitionKey, ShardDisk};
-use super::partitions::Partitions;
+use super::messages::{PartitionKey, Replicas, ShardDisk};
 use crate::partition::Partition;
-use ringmain_base::{ShardId, TimestampMs, TopicId};
-use ringmain_cluster::{MetadataImage, MetadataRecord, PartitionImage};
+use crate::replica_manager::ManagerParts;
+use crate::replica_manager::hooks::DefaultHooks;
+use crate::replica_manager::startup::{DirReaders, StoreSetup};
+use ringmain_base::{NodeId, ShardId, TimestampMs, TopicId};
+use ringmain_cluster::entries::MetadataEntry;
+use ringmain_cluster::image::Registration;
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_cluster::reports::{BrokerEpoch, Incarnation};
+use ringmain_cluster::{BrokerImage, MetadataImage, MetadataRecord, PartitionImage};
 use ringmain_config::{BrokerConfig, Overrides};
 use ringmain_io::executor::{self, ExecutorHandle, ExecutorSettings};
 use ringmain_observability::ShardMetrics;
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
-use ringmain_storage::CoreStorage;
+use ringmain_storage::backlog::BacklogSetup;
 
 pub const TOPIC: &str = "orders";
+const INCARNATION: Incarnation = Incarnation(1);
 
 pub struct Leader {
     pub shard: Rc<Shard>,
@@ -60,21 +67,65 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         partitions: vec![PartitionImage::new(vec![config.node_id])],
         overrides: Default::default(),
     };
-    let image = Arc::new(MetadataImage::empty("").with(&[created]).unwrap());
+    let [broker, registration] = registered(config.node_id, "PLAINTEXT", false);
+    let entries = [broker, registration, MetadataEntry::Record(created)];
+    let image = Arc::new(MetadataImage::empty("").with_entries(&entries).unwrap());
     let (addresses, _) = mailboxes(1);
     let router = Rc::new(Router::new(ShardId(0), addresses.clone()));
     let metrics = Arc::new(ShardMetrics::new(0, 0));
-    let spawn = Rc::new(|task| executor::spawn_local(task).detach());
-    let storage = CoreStorage::new(ShardDisk::probed_elsewhere(), spawn, 1 << 20, 1 << 20, 1);
-    let partitions = Partitions::new(storage, config, Rc::clone(&router), Arc::clone(&metrics), 1);
-    let shard = Shard::new(router, Arc::clone(&image), partitions, metrics, 1 << 20);
-    shard.open_partitions(&image).await;
+    let dirs = Arc::new(LogDirs::single(String::new(), config.data_dir.clone(), 1));
+    let parts = ManagerParts {
+        shard: ShardId(0),
+        dirs: Arc::clone(&dirs),
+        routes: Rc::clone(router.routes()),
+        metrics: Arc::clone(&metrics),
+        hooks: Rc::new(DefaultHooks),
+        incarnation: INCARNATION,
+    };
+    let setup = StoreSetup {
+        shard: ShardId(0),
+        image: Arc::clone(&image),
+        core_config: config.of_core(0),
+        budgets: config.internal_budgets(1),
+        open_segments_max: 1,
+        backlog: BacklogSetup::new,
+        compaction_share: Arc::default(),
+        config,
+    };
+    let deleted = Default::default();
+    let replicas = Replicas::recover(parts, DirReaders::new(dirs), setup, &deleted).await;
+    let shard = Shard::new(router, image, replicas.unwrap(), metrics, Arc::default());
     Leader {
         partition: shard.replicas().get(key).unwrap(),
         handle: ShardsHandle(addresses),
         shard,
         key,
     }
+}
+
+pub fn registered(node: NodeId, listener: &str, fenced: bool) -> [MetadataEntry; 2] {
+    let broker = BrokerImage {
+        id: node,
+        host: "first".to_owned(),
+        port: 1,
+        rack: None,
+        fenced,
+    };
+    let registration = Box::new(Registration {
+        metadata_levels: Default::default(),
+        epoch: BrokerEpoch(1),
+        incarnation: INCARNATION,
+        directory_id: String::new(),
+        is_shutting_down: false,
+        is_disk_full: false,
+        listeners: [(listener.to_owned(), "named:2".parse().unwrap())].into(),
+        inter_broker: "first:1".parse().unwrap(),
+        controller: None,
+    });
+    [
+        MetadataEntry::Record(MetadataRecord::BrokerRegistered(broker)),
+        MetadataEntry::RegistrationReplaced { node, registration },
+    ]
 }
 
 /// One record for each value.

@@ -9,7 +9,7 @@ use futures_lite::future::zip;
 
 use super::core::Shard;
 use super::messages::PartitionKey;
-use super::partitions::Replicas;
+use super::messages::Replicas;
 use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::events;

@@ -216,17 +216,6 @@ fn a_dropped_request_returns_its_grant_and_lets_the_next_one_through() {
     assert_eq!(sleeper.wakers_held(), 0);
 }
 
-#[test]
-#[allow(deprecated)]
-fn a_permit_shrinks_to_what_was_used() {
-    let semaphore = Semaphore::new(10);
-    let mut permit = semaphore.try_acquire(10).expect("10 are free");
-    permit.shrink_to(3);
-    assert_eq!((permit.count(), semaphore.free()), (3, 7));
-    permit.shrink_to(5);
-    assert_eq!((permit.count(), semaphore.free()), (3, 7));
-}
-
 proptest! {
     /// Whatever is asked, polled and dropped in whatever order: permits are conserved, grants
     /// follow the queue, and at the end all permits and wakers are back.

@@ -25,7 +25,6 @@ use crate::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
 use crate::disk::{DiskFile, OpenMode};
 use crate::executor;
 use crate::features::{DIRECT_IO, FALLOCATE};
-use crate::pace::ReadThrottle;
 use crate::ring::{StableBytes, StableBytesMut};
 use crate::scheduler::Scheduler;
 use crate::shortage::{self, is_shortage, was_not_started};
@@ -366,8 +365,8 @@ impl DiskFile for RealFile {
         splice::is_enabled().then(|| shared.0.cached())?
     }
 
-    fn read_throttle(shared: &RealShared) -> ReadThrottle {
-        ReadThrottle(Scheduler::of(shared.0.descriptor.device.as_ref()))
+    fn scheduler_of(shared: &RealShared) -> Scheduler {
+        Scheduler::of(shared.0.descriptor.device.as_ref())
     }
 
     fn is_same_file(one: &RealShared, other: &RealShared) -> bool {

@@ -53,12 +53,6 @@ pub(crate) enum Call {
         fd: RawFd,
         len: u64,
     },
-    Advise {
-        fd: RawFd,
-        position: u64,
-        len: i64,
-        advice: i32,
-    },
 }
 
 // SAFETY: the pointers are only ever passed to the kernel.
@@ -110,14 +104,6 @@ impl Call {
                 .mode(FILE_MODE)
                 .build(),
             Self::Allocate { fd, len } => opcode::Fallocate::new(Fd(fd), len).build(),
-            Self::Advise {
-                fd,
-                position,
-                len,
-                advice,
-            } => opcode::Fadvise::new(Fd(fd), len, advice)
-                .offset(position)
-                .build(),
         }
     }
 
@@ -199,12 +185,6 @@ impl Call {
                 Self::Allocate { fd, len } => {
                     retried(|| libc::fallocate(fd, 0, 0, len.cast_signed()) as isize)
                 }
-                Self::Advise {
-                    fd,
-                    position,
-                    len,
-                    advice,
-                } => -libc::posix_fadvise(fd, position.cast_signed(), len, advice),
             }
         }
     }

@@ -43,7 +43,7 @@ impl Class {
     fn of(call: Call, queue: DiskQueue) -> Self {
         match call {
             _ if queue.is_for_commits => Self::Commit,
-            Call::Read { .. } | Call::Splice { .. } | Call::Advise { .. } => Self::Read,
+            Call::Read { .. } | Call::Splice { .. } => Self::Read,
             Call::Write {
                 is_durable: true, ..
             } => Self::Commit,

@@ -1,5 +1,3 @@
-#![allow(deprecated)] // the released operations lead to the live ones
-
 use super::*;
 
 use std::future::poll_fn;
@@ -14,6 +12,10 @@ use crate::executor::testing::{run, run_on, wait_until};
 use ringmain_base::limits::DISK_THREADS_PER_EXECUTOR_MAX;
 use ringmain_config::io::IoBackend;
 
+fn files(ring: &Rc<Ring>) -> Files {
+    Files::new(Rc::clone(ring), DiskQueue::default())
+}
+
 fn file() -> Rc<std::fs::File> {
     Rc::new(tempfile::tempfile().expect("a file in the temporary directory"))
 }
@@ -24,10 +26,12 @@ fn gathered_writes_and_reads_give_their_buffers_back() {
         let ring = current().unwrap();
         let file = file();
         let pieces = vec![Bytes::from_static(b"one "), Bytes::from_static(b"two")];
-        let (written, pieces) = ring.writev_at(file.clone(), pieces, 10).await;
+        let (written, pieces) = files(&ring).writev_at(file.clone(), pieces, 10).await;
         assert_eq!(written.unwrap(), 7);
         assert_eq!(pieces.len(), 2);
-        let (read, buffer) = ring.read_at(file.clone(), vec![0; 20], 12).await;
+        let (read, buffer) = files(&ring)
+            .read_at(file.clone(), vec![0; 20], 0..usize::MAX, 12)
+            .await;
         assert_eq!(&buffer[..read.unwrap()], b"e two");
         assert_eq!(ring.in_flight(), 0);
     });
@@ -40,7 +44,7 @@ fn a_splice_moves_a_part_of_a_file_into_a_pipe() {
         file.write_all_at(b"0123456789", 0).unwrap();
         let (reader, writer) = rustix::pipe::pipe().unwrap();
         let ring = current().unwrap();
-        let moved = ring.splice(file, Some(3), Rc::new(writer), 4).await;
+        let moved = files(&ring).splice(file, Some(3), Rc::new(writer), 4).await;
         assert_eq!(moved.unwrap(), 4);
         let mut bytes = [0; 4];
         rustix::io::read(&reader, &mut bytes).unwrap();
@@ -53,7 +57,7 @@ fn an_error_of_the_kernel_is_the_operations_error() {
     run(|| async {
         let ring = current().unwrap();
         let (reader, _writer) = rustix::pipe::pipe().unwrap();
-        let (read, _) = ring
+        let (read, _) = files(&ring)
             .writev_at(Rc::new(reader), vec![Bytes::from_static(b"x")], 0)
             .await;
         assert_eq!(read.unwrap_err().raw_os_error(), Some(libc::EBADF));
@@ -144,7 +148,8 @@ fn a_dropped_operation_keeps_its_memory_until_the_kernel_has_let_it_go() {
         let (reader, _writer) = rustix::pipe::pipe().unwrap();
         let freed = Rc::new(Cell::new(false));
         let buffer = Noted(vec![0; 16], freed.clone());
-        let mut read = Box::pin(ring.read_at(Rc::new(reader), buffer, u64::MAX));
+        let mut read =
+            Box::pin(files(&ring).read_at(Rc::new(reader), buffer, 0..usize::MAX, u64::MAX));
         assert!(futures_lite::future::poll_once(&mut read).await.is_none());
         drop(read);
         assert!(!freed.get(), "the kernel has not answered yet");
@@ -161,7 +166,8 @@ fn on_epoll_a_dropped_call_never_starts_or_keeps_what_it_owns_until_it_returns()
         let reader = Rc::new(reader);
         let mut reads = Vec::new();
         for _ in 0..100 {
-            let mut read = Box::pin(ring.read_at(reader.clone(), vec![0], u64::MAX));
+            let mut read =
+                Box::pin(files(&ring).read_at(reader.clone(), vec![0], 0..usize::MAX, u64::MAX));
             assert!(futures_lite::future::poll_once(&mut read).await.is_none());
             reads.push(read);
         }
@@ -190,7 +196,10 @@ fn more_operations_than_the_ring_holds_take_turns() {
                 let (ring, file) = (ring.clone(), file.clone());
                 executor::spawn_local(async move {
                     let bytes = number.to_be_bytes().to_vec();
-                    ring.writev_at(file, vec![bytes], number * 8).await.0
+                    files(&ring)
+                        .writev_at(file, vec![bytes], number * 8)
+                        .await
+                        .0
                 })
             })
             .collect();
@@ -217,17 +226,24 @@ fn dropping_many_operations_at_once_leaves_the_ring_usable() {
             for _ in 0..OPERATIONS_MAX {
                 let ring = ring.clone();
                 let reader = reader.clone();
-                let mut read =
-                    Box::pin(async move { ring.read_at(reader, vec![0], u64::MAX).await });
+                let mut read = Box::pin(async move {
+                    files(&ring)
+                        .read_at(reader, vec![0], 0..usize::MAX, u64::MAX)
+                        .await
+                });
                 assert!(futures_lite::future::poll_once(&mut read).await.is_none());
                 reads.push(read);
             }
             drop(reads);
-            let (written, _) = ring.writev_at(file(), vec![vec![1_u8; 10]], 0).await;
+            let (written, _) = files(&ring)
+                .writev_at(file(), vec![vec![1_u8; 10]], 0)
+                .await;
             assert_eq!(written.unwrap(), 10);
         }
         rustix::io::write(&writer, b"!").unwrap();
-        let (read, _) = ring.read_at(reader, vec![0], u64::MAX).await;
+        let (read, _) = files(&ring)
+            .read_at(reader, vec![0], 0..usize::MAX, u64::MAX)
+            .await;
         assert_eq!(read.unwrap(), 1);
         wait_until("no operation is left", || ring.in_flight() == 0).await;
     });
@@ -247,7 +263,9 @@ fn an_executor_with_a_ring_starts_works_and_ends() {
                 let reading = ring.clone();
                 executor::spawn_local(async move {
                     let _writer = writer;
-                    let _ = reading.read_at(reader, vec![0], u64::MAX).await;
+                    let _ = files(&reading)
+                        .read_at(reader, vec![0], 0..usize::MAX, u64::MAX)
+                        .await;
                 })
                 .detach();
                 wait_until("the read is in flight", || ring.in_flight() > 0).await;

@@ -311,11 +311,10 @@ const GAUGES: [(&str, &str, Read); 15] = [
     ),
 ];
 
-/// A time in seconds, and its deprecated name in another unit.
+/// A metric in seconds, whose source counts in a smaller unit.
 struct Time {
     name: &'static str,
-    old_name: &'static str,
-    old_units_per_second: f64,
+    units_per_second: f64,
     help: &'static str,
     read: Read,
 }
@@ -323,50 +322,43 @@ struct Time {
 const TIME_COUNTERS: [Time; 7] = [
     Time {
         name: "busy_seconds",
-        old_name: "busy_nanoseconds",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "Time in which the core's executor or its worker threads ran tasks; with polling, delayed and parked, all of its time",
         read: |m| m.executor.busy_ns.get(),
     },
     Time {
         name: "polling_seconds",
-        old_name: "polling_nanoseconds",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "Time in which the core's executor looked for something to do",
         read: |m| m.executor.polling_ns.get(),
     },
     Time {
         name: "parked_seconds",
-        old_name: "parked_nanoseconds",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "Time in which the core's executor slept, having nothing to do",
         read: |m| m.executor.parked_ns.get(),
     },
     Time {
         name: "delayed_seconds",
-        old_name: "delayed_nanoseconds",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "Time in which the core's executor could have gone on and others had its core",
         read: |m| m.executor.delayed_ns.get(),
     },
     Time {
         name: "heartbeat_late_seconds",
-        old_name: "heartbeat_late_nanoseconds",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "Time by which heartbeats were late, summed up",
         read: |m| m.heartbeat_late_ns.get(),
     },
     Time {
         name: "commit_log_write_seconds",
-        old_name: "commit_log_write_nanoseconds",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "Time that the commit log's groups took to be on stable media, summed up",
         read: |m| m.commit_log.write_ns.get(),
     },
     Time {
         name: "partition_move_pause_seconds",
-        old_name: "partition_move_pause_microseconds",
-        old_units_per_second: 1e6,
+        units_per_second: 1e6,
         help: "Time that clients waited for partitions that came from another core, summed up",
         read: |m| m.move_pause_us.get(),
     },
@@ -375,15 +367,13 @@ const TIME_COUNTERS: [Time; 7] = [
 const TIME_GAUGES: [Time; 2] = [
     Time {
         name: "heartbeat_late_max_seconds",
-        old_name: "heartbeat_late_nanoseconds_max",
-        old_units_per_second: 1e9,
+        units_per_second: 1e9,
         help: "The most by which a heartbeat was late",
         read: |m| m.heartbeat_late_ns_max.get(),
     },
     Time {
         name: "oldest_transaction_seconds",
-        old_name: "oldest_transaction_milliseconds",
-        old_units_per_second: 1e3,
+        units_per_second: 1e3,
         help: "How long the oldest open transaction has been open",
         read: ShardMetrics::oldest_transaction_ms,
     },
@@ -407,14 +397,10 @@ impl Cores {
         for time in TIME_COUNTERS {
             let series = self.series(|shard| ConstCounter::new(time.seconds(shard)));
             family(encoder, time.name, time.help, MetricType::Counter, series)?;
-            let help = format!("Deprecated: use ringmain_{}_total", time.name);
-            counters(encoder, time.old_name, &help, self.series(time.read))?;
         }
         for time in TIME_GAUGES {
             let series = self.series(|shard| ConstGauge::new(time.seconds(shard)));
             family(encoder, time.name, time.help, MetricType::Gauge, series)?;
-            let help = format!("Deprecated: use ringmain_{}", time.name);
-            gauges(encoder, time.old_name, &help, self.series(time.read))?;
         }
         Ok(())
     }
@@ -467,7 +453,7 @@ impl Cores {
 
 impl Time {
     fn seconds(&self, shard: &ShardMetrics) -> f64 {
-        (self.read)(shard) as f64 / self.old_units_per_second
+        (self.read)(shard) as f64 / self.units_per_second
     }
 }
 

@@ -31,7 +31,7 @@ use ringmain_cluster::pools::{CoreLayout, ShardSet};
 use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
-use ringmain_engine::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_engine::shard::coordinators::TRANSACTIONS_TOPIC;
 use ringmain_engine::shard::messages::{Cost, PartitionKey, ShardCosts};
 use ringmain_engine::shard::{ShardsHandle, broker_config};
 use ringmain_observability::ShardActivity;
@@ -93,7 +93,6 @@ impl Inputs {
 
 impl Balancer {
     /// Spawns [`Self::run`] on the current runtime.
-    #[doc(hidden)]
     pub fn start(self) {
         crate::tasks::spawn(self.run());
     }

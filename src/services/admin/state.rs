@@ -122,7 +122,6 @@ impl AdminState {
         state
     }
 
-    #[doc(hidden)]
     pub fn of(node_id: NodeId, metrics: Arc<MetricsRegistry>, cluster_id: &str) -> Self {
         Self(Arc::new(Inner {
             node_id,
@@ -154,7 +153,6 @@ impl AdminState {
     }
 
     /// Whether clients are served.
-    #[doc(hidden)]
     pub fn is_serving(&self) -> bool {
         !self.0.health.reasons().contains_key(BROKER)
     }
@@ -168,13 +166,11 @@ impl AdminState {
         self.0.health.set(BROKER, reason);
     }
 
-    #[doc(hidden)]
     pub fn set_schema_registry(&self, status: RegistryStatus) {
         *lock(&self.0.schema_registry) = Some(status);
     }
 
     /// `None` if this node runs none.
-    #[doc(hidden)]
     pub fn schema_registry(&self) -> Option<RegistryStatus> {
         lock(&self.0.schema_registry).clone()
     }
@@ -217,28 +213,23 @@ impl AdminState {
     }
 
     /// Must come before the server starts.
-    #[doc(hidden)]
     pub fn set_security(&self, security: Arc<NodeSecurity>) {
         self.0.security.get_or_init(|| security);
     }
 
-    #[doc(hidden)]
     pub fn security(&self) -> Option<&Arc<NodeSecurity>> {
         self.0.security.get()
     }
 
-    #[doc(hidden)]
     pub fn set_bucket(&self, bucket: Bucket) {
         self.0.bucket.get_or_init(|| bucket);
     }
 
     /// `None` without tiered storage.
-    #[doc(hidden)]
     pub fn bucket(&self) -> Option<&Bucket> {
         self.0.bucket.get()
     }
 
-    #[doc(hidden)]
     pub fn tier_link(&self) -> Option<TierLink> {
         Some(TierLink {
             bucket: self.bucket()?.clone(),
@@ -246,7 +237,6 @@ impl AdminState {
         })
     }
 
-    #[doc(hidden)]
     pub fn set_control(&self, control: ControlHandle) {
         self.0.control.get_or_init(|| control);
     }
@@ -256,7 +246,6 @@ impl AdminState {
         lock(&self.0.quorum).clone()
     }
 
-    #[doc(hidden)]
     pub fn is_voter(&self) -> bool {
         let quorum = lock(&self.0.quorum);
         quorum
@@ -282,13 +271,11 @@ impl AdminState {
         control.ask_quorum(QuorumRequest::Describe).await.ok()
     }
 
-    #[doc(hidden)]
     pub fn set_replica_lag(&self, lag: Vec<ReplicaLag>) {
         *lock(&self.0.replica_lag) = lag;
     }
 
     /// `None` on a single node.
-    #[doc(hidden)]
     pub fn cluster(&self) -> Option<ClusterStatus> {
         let quorum = self.quorum()?;
         let image = self.image();
@@ -313,7 +300,6 @@ impl AdminState {
     }
 
     /// Resolves when, after this call, there is another image or clients are served.
-    #[doc(hidden)]
     pub fn changed(&self) -> impl Future<Output = ()> {
         self.0.changed.notified()
     }
@@ -335,7 +321,6 @@ impl AdminState {
     }
 
     /// `None` until clients are served.
-    #[doc(hidden)]
     pub fn cores_in_use(&self) -> Option<CoresInUse> {
         lock(&self.0.moves).cores_in_use.clone()
     }
@@ -358,23 +343,19 @@ impl AdminState {
         (self.0.log_dirs.get()).map_or(0, |dirs| dirs.moves.completed_count(key))
     }
 
-    #[doc(hidden)]
     pub fn set_log_dirs(&self, dirs: Arc<LogDirs>) {
         let _ = self.0.log_dirs.set(dirs);
     }
 
     /// `None` until the node has joined its cluster.
-    #[doc(hidden)]
     pub fn log_dirs(&self) -> Option<Arc<LogDirs>> {
         self.0.log_dirs.get().cloned()
     }
 
-    #[doc(hidden)]
     pub fn set_forget_calls(&self, calls: flume::Sender<ForgetCall>) {
         let _ = self.0.forget_calls.set(calls);
     }
 
-    #[doc(hidden)]
     pub async fn forget_disk(&self, request: ForgetRequest) -> Result<ForgetPlan, ForgetError> {
         let unavailable = |reason: &str| ForgetError::Unavailable(reason.to_owned());
         let calls = self.0.forget_calls.get().filter(|_| self.is_serving());
@@ -389,7 +370,6 @@ impl AdminState {
     }
 
     /// These partitions are on their home shards again.
-    #[doc(hidden)]
     pub fn forget_moves(&self, keys: &[PartitionKey]) {
         let mut moves = lock(&self.0.moves);
         for key in keys {
@@ -402,33 +382,28 @@ impl AdminState {
         lock(&self.0.moves).last.iter().cloned().collect()
     }
 
-    #[doc(hidden)]
     pub fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&lock(&self.0.image))
     }
 
     /// False on a dedicated controller.
-    #[doc(hidden)]
     pub fn has_broker_role(&self) -> bool {
         let config = self.0.config.get();
         config.is_none_or(BrokerConfig::has_broker_role)
     }
 
     /// The settings in force by the image that the shards act on.
-    #[doc(hidden)]
     pub fn config(&self) -> Option<BrokerConfig> {
         broker_config(&self.image(), self.0.config.get()?).ok()
     }
 
     /// For the controller listener and admin HTTP, which belong to no shard. It shows under the first.
-    #[doc(hidden)]
     pub fn count_failed_authentication(&self) {
         if let Some(shard) = self.metrics().shards().first() {
             shard.count_failed_authentication();
         }
     }
 
-    #[doc(hidden)]
     pub fn metrics(&self) -> &MetricsRegistry {
         &self.0.metrics
     }
@@ -437,7 +412,6 @@ impl AdminState {
         &self.0.history
     }
 
-    #[doc(hidden)]
     pub fn node_id(&self) -> NodeId {
         self.0.node_id
     }

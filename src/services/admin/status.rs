@@ -58,7 +58,6 @@ pub struct OfflinePartition {
 }
 
 impl Status {
-    #[doc(hidden)]
     pub fn of(state: &AdminState) -> Self {
         let image = state.image();
         let metrics = state.metrics();

@@ -316,7 +316,6 @@ impl EntryPlace {
     /// How far before the batches of an inline entry its place begins: it follows the kind, and precedes their length.
     pub(crate) const BEFORE_BATCHES_BYTES: usize = ENTRY_PREFIX_BYTES - 1 + size_of::<u32>();
 
-    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut id = [0; 16];
         id.copy_from_slice(reader.take(16)?);
@@ -393,7 +392,6 @@ impl<'a> GroupWriter<'a> {
     }
 
     /// Of the header and the entries so far.
-    #[doc(hidden)]
     pub fn len(&self) -> usize {
         self.at
     }

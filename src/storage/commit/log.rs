@@ -14,7 +14,6 @@ use super::files;
 use super::format::{Entry, EntryPlace, FileHeader, GroupWriter};
 use crate::backlog::table::Run;
 use crate::backlog::{BacklogFile, MarkerId};
-use crate::compat::DirectTicket;
 use backlog_files::BacklogFiles;
 use pacing::Pace;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
@@ -58,16 +57,7 @@ pub trait CommitMember {
     /// It is its turn to write what it has logged to its segment. Returns how many bytes that is.
     fn stage(self: Rc<Self>) -> usize;
     /// A run that it put into a group of the backlog lane is flushed.
-    #[doc(hidden)]
     fn run_committed(self: Rc<Self>, _file: &Arc<BacklogFile>, _run: LoggedRun) {}
-    #[doc(hidden)]
-    #[deprecated(note = "never called")]
-    fn direct_bytes(&self) -> Option<usize> {
-        None
-    }
-    #[doc(hidden)]
-    #[deprecated(note = "never called")]
-    fn write_directly(self: Rc<Self>, _ticket: DirectTicket) {}
 }
 
 /// A sequence of groups with files of its own. The lanes do not wait for each other.
@@ -82,16 +72,11 @@ pub(crate) enum Lane {
 /// A run in a group, and what its member needs to know once that is flushed.
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedRun {
-    #[doc(hidden)]
     pub marker: MarkerId,
-    #[doc(hidden)]
     pub run: Run,
-    #[doc(hidden)]
     pub segment_base: Offset,
-    #[doc(hidden)]
     pub end: Offset,
     /// How often the log had been truncated.
-    #[doc(hidden)]
     pub truncations: u32,
 }
 
@@ -167,7 +152,6 @@ impl Group<'_> {
     }
 
     /// Where the last entry ends in the group's file.
-    #[doc(hidden)]
     pub fn end(&self) -> u64 {
         self.position + self.entries.len() as u64
     }
@@ -345,14 +329,7 @@ impl<D: Disk> CommitLog<D> {
         &self.counters
     }
 
-    /// Always open.
-    #[deprecated(note = "the disk's scheduler keeps background reads from delaying the groups")]
-    pub fn between_groups(&self) -> Gate {
-        Gate::opened()
-    }
-
     /// For how long appends have waited because all files were full.
-    #[doc(hidden)]
     pub fn full_time(&self) -> Duration {
         self.state.borrow().full_time
     }

@@ -78,7 +78,6 @@ impl LoggedEntries {
         }
     }
 
-    #[doc(hidden)]
     pub fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
             let key = (entry.place.topic_id, entry.place.partition);

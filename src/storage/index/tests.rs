@@ -72,7 +72,6 @@ fn a_scan_from_the_last_entry_restores_the_index() {
 }
 
 #[test]
-#[allow(deprecated)]
 fn look_ups_find_the_entry_at_or_before() {
     let index = filled(&[5, 9, 7, 9, 11, 8, 20, 21, 22]);
     for (offset, position) in [
@@ -89,22 +88,6 @@ fn look_ups_find_the_entry_at_or_before() {
             "offset {offset}"
         );
     }
-    for (after, at_most, end, boundary) in [
-        (0, 119, 9_999, None),
-        (0, 120, 9_999, Some(120)),
-        (0, 300, 9_999, Some(240)),
-        (240, 300, 9_999, None),
-        (0, 300, 1_049, Some(120)),
-        (0, 300, 1_050, Some(240)),
-    ] {
-        assert_eq!(
-            index.boundary(after, at_most, Offset(end)),
-            boundary,
-            "after {after} at most {at_most} end {end}"
-        );
-    }
-    assert_eq!(index.offset_before_time(TimestampMs(1)), Offset(1_000));
-    assert_eq!(index.offset_before_time(TimestampMs(10)), Offset(1_019));
 }
 
 #[test]

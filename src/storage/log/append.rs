@@ -54,7 +54,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// As [`append`](Self::append), for a batch that a leader has accepted: it may exceed `segment.bytes`.
-    #[doc(hidden)]
     pub fn append_any_size(
         &self,
         batch: AppendBatch,
@@ -140,7 +139,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Whether a write waits for space.
-    #[doc(hidden)]
     pub fn is_out_of_space(&self) -> bool {
         self.inner.state.borrow().condition == Condition::Full
     }

@@ -121,7 +121,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// As [`compact`](Self::compact); tombstones and markers expire only below `removable_below`.
-    #[doc(hidden)]
     pub async fn compact_below(
         &self,
         rules: &CompactionRules,

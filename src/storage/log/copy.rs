@@ -407,7 +407,6 @@ impl<D: Disk, S: DerivedState> Drop for LogCopy<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    #[doc(hidden)]
     pub fn is_being_copied(&self) -> bool {
         self.inner.copies.get() > 0
     }
@@ -416,7 +415,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The device is full or failed, or somebody appends: the log is as it was. So it is where the future is dropped.
-    #[doc(hidden)]
     pub async fn freeze(
         &self,
         segments: [Permit; 2],

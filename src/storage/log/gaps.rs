@@ -60,14 +60,12 @@ pub(super) fn log_gap(dir: &Path, gap: &Range<Offset>) {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Whether records from the log start on are in a missing segment.
-    #[doc(hidden)]
     pub fn has_gaps(&self) -> bool {
         let state = self.inner.state.borrow();
         state.log_start < state.missing_below
     }
 
     /// The offsets of those records, ascending. Adjacent segments make one range.
-    #[doc(hidden)]
     pub fn gaps(&self) -> Vec<Range<Offset>> {
         let mut merged: Vec<Range<Offset>> = Vec::new();
         if !self.has_gaps() {
@@ -84,7 +82,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         merged
     }
 
-    #[doc(hidden)]
     pub fn gap_at(&self, offset: Offset) -> Option<Range<Offset>> {
         if offset >= self.inner.state.borrow().missing_below {
             return None;
@@ -94,7 +91,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Notices segments that were removed with their indexes while the log was closed, by reading where each closed
     /// segment ends, once. `pace` is awaited after each.
-    #[doc(hidden)]
     pub async fn check_segment_ends(&self, pace: impl AsyncFn()) {
         let inner = &self.inner;
         // Compaction checks the segments that it has rewritten.
@@ -130,7 +126,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Notices segments that were removed or emptied while the log is open, and closes them, which frees their space.
     /// Appends leave a removed active segment.
-    #[doc(hidden)]
     pub async fn check_files(&self, now: TimestampMs) {
         let inner = &self.inner;
         inner.state.borrow_mut().integrity.are_files_suspect = false;

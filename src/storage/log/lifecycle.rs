@@ -82,7 +82,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Has the next checkpoint save the derived state, even if nothing is appended until then.
-    #[doc(hidden)]
     pub fn renew_snapshot(&self) {
         self.inner.state.borrow_mut().is_snapshot_stale = true;
     }
@@ -417,7 +416,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Writes what it can into the segments and stops the log. Nothing touches its folder afterwards.
-    #[doc(hidden)]
     pub async fn abandon(&self) {
         let inner = &self.inner;
         // The log is damaged, and another replica has its records.
@@ -452,7 +450,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Frees the memory and closes the files of a failed log, once its tasks have ended. Writes nothing.
-    #[doc(hidden)]
     pub async fn release(&self) {
         self.inner.stop().await;
         for segment in self.inner.release_memory() {

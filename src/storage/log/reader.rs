@@ -76,7 +76,6 @@ impl<S> ReadOutcome<S> {
 type Shared<D> = <<D as Disk>::File as DiskFile>::Shared;
 
 /// What a consumer's read does about its first batch.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstBatch {
     WithinLimit,
@@ -188,7 +187,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// empty batches, and some clients never advance past a response without a record. Where only empty batches
     /// are visible the last one is returned, which takes the other clients to `visible_end`. With `may_load`, it may be
     /// [loading](ReadOutcome::is_loading).
-    #[doc(hidden)]
     pub async fn read_records(
         &self,
         offset: Offset,
@@ -215,7 +213,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Whether the segment with this offset has so many bytes from there on the disk. If the tail cache does not list the
     /// batch, any amount will do.
-    #[doc(hidden)]
     pub fn has_written(&self, offset: Offset, bytes: u64) -> bool {
         let state = self.inner.state.borrow();
         let batch = state.tail.get(first_at_or_after(&state.tail, offset));
@@ -257,7 +254,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The size of the batches with these offsets. `None` unless the tail cache lists them, in one segment.
-    #[doc(hidden)]
     pub fn cached_bytes(&self, offsets: Range<Offset>) -> Option<u64> {
         let tail = &self.inner.state.borrow().tail;
         let index_of = |offset| first_at_or_after(tail, offset);
@@ -269,7 +265,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// The header of the batch that contains `offset`, or of the next one in its segment. `None` without one that
     /// can be read and has the right CRC.
-    #[doc(hidden)]
     pub async fn checked_header(&self, offset: Offset) -> Option<BatchHeader> {
         let inner = &self.inner;
         let segment = {

@@ -13,13 +13,11 @@ use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// `committed` tells below which offset no truncation is expected. Snapshots are kept for any cut above.
-    #[doc(hidden)]
     pub fn keep_snapshots_from(&self, committed: impl Fn() -> Offset + 'static) {
         *self.inner.committed.borrow_mut() = Box::new(committed);
     }
 
     /// Compaction may have removed batches below this offset.
-    #[doc(hidden)]
     pub fn gaps_below(&self) -> Offset {
         self.inner.state.borrow().compaction.gaps_below
     }
@@ -31,13 +29,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Above the highest tombstone or marker that this log lacks.
-    #[doc(hidden)]
     pub fn dropped_below(&self) -> Offset {
         self.inner.state.borrow().dropped_below
     }
 
     /// Durable when it resolves. The caller keeps the log from being moved, truncated or deleted meanwhile.
-    #[doc(hidden)]
     pub async fn raise_dropped_below(&self, offset: Offset) -> io::Result<()> {
         let inner = &self.inner;
         let _permit = inner.small_files.acquire(1).await;
@@ -56,7 +52,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Brings the leader epochs' file up to date, if it is not. Due before anything keeps recovery from scanning
     /// batches: a checkpoint, compaction, or the removal of segments.
-    #[doc(hidden)]
     pub async fn save_epochs(&self) -> io::Result<()> {
         let inner = &self.inner;
         let _permit = inner.small_files.acquire(1).await;

@@ -60,7 +60,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// [`Log::expired_below`] with its reasons.
-    #[doc(hidden)]
     pub async fn expiry(
         &self,
         retention: Retention,
@@ -71,7 +70,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .await
     }
 
-    #[doc(hidden)]
     pub async fn expiry_by(
         &self,
         age: Age,
@@ -156,7 +154,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The lowest log start that recovery can find. A crash undoes a start that no checkpoint has yet.
-    #[doc(hidden)]
     pub fn lowest_recoverable_start(&self) -> Offset {
         let state = self.inner.state.borrow();
         let first = state.segments.front();

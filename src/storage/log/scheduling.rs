@@ -16,7 +16,6 @@ use ringmain_io::scheduler::{IoClass, Scheduler, Turn};
 const PENDING_WRITES_MAX: usize = 8;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    #[doc(hidden)]
     pub fn scheduler(&self) -> Scheduler {
         self.inner.core.disk.scheduler()
     }

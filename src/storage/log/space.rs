@@ -123,7 +123,6 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Whether the last look found ample space, and a new one that found `free_bytes` would change nothing.
-    #[doc(hidden)]
     pub fn is_space_still_ample(&self, free_bytes: u64, total_bytes: u64) -> bool {
         let found = spare_of(free_bytes, self.reserve.bytes_of(total_bytes)).unwrap_or(0);
         let is_current = |spare: u64| spare.abs_diff(found) <= spare / PREALLOCATED_PART;
@@ -177,14 +176,12 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// True if that is news.
-    #[doc(hidden)]
     pub fn set_stalled(&self, is_stalled: bool) -> bool {
         let was_stalled = self.is_stalled.replace(is_stalled);
         self.capacity_changed.notify_all();
         was_stalled != is_stalled
     }
 
-    #[doc(hidden)]
     pub fn is_stalled(&self) -> bool {
         self.is_stalled.get()
     }
@@ -208,7 +205,6 @@ impl<D: Disk> CoreStorage<D> {
         unwritten_bytes_max.is_some_and(|max| self.unwritten_bytes() as u64 > max)
     }
 
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.reserve.is_used.get()
             || self

@@ -22,14 +22,12 @@ pub struct BytesFrom {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The end of the segment that contains `offset`, unless that is the active one.
-    #[doc(hidden)]
     pub fn closed_segment_end(&self, offset: Offset) -> Option<Offset> {
         let segments = &self.inner.state.borrow().segments;
         let next = segments.partition_point(|it| it.base <= offset);
         segments.get(next).map(|it| it.base)
     }
 
-    #[doc(hidden)]
     pub fn bytes_from(&self, offset: Offset) -> BytesFrom {
         let (mut sum, mut end) = (BytesFrom::default(), None::<Offset>);
         for segment in self.inner.state.borrow().segments.iter().rev() {
@@ -48,7 +46,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The greatest timestamp of the segment that contains `offset`.
-    #[doc(hidden)]
     pub async fn segment_time(&self, offset: Offset) -> Result<TimestampMs, ReadError> {
         self.inner
             .greatest_timestamp(&self.segment_with(offset))
@@ -57,7 +54,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// When the segment that contains `offset` got its first batch. If that was before the log was opened, its timestamps
     /// tell, unless they are later.
-    #[doc(hidden)]
     pub fn first_append(&self, offset: Offset) -> TimestampMs {
         let segment = self.segment_with(offset);
         let index = &segment.index.borrow().recent;
@@ -73,7 +69,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Its base offset and its bytes.
-    #[doc(hidden)]
     pub fn active_segment(&self) -> (Offset, u64) {
         let state = self.inner.state.borrow();
         (state.active().base, state.active().size_bytes.get())
@@ -81,7 +76,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Begins a new segment if the active one contains `offset`, and returns whether it did. It waits for no write:
     /// on a full disk, that may need the space which the caller is about to free.
-    #[doc(hidden)]
     pub async fn close_segment(&self, offset: Offset, now: TimestampMs) -> bool {
         let _turn = self.inner.maintenance.acquire(1).await;
         let (base, bytes) = self.active_segment();
@@ -100,7 +94,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Calls `work` with the records of a batch, whose CRC must be right. A large one takes a worker thread.
-    #[doc(hidden)]
     pub async fn with_records<T: Send + 'static>(
         &self,
         batch: &[u8],

@@ -36,7 +36,6 @@ pub type FindRecord<'a> = &'a dyn Fn(
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The first record that is not older than `timestamp`, among those from the log start up to `visible_end`.
     /// Without `find_record` the log decodes the batches, large ones on a worker thread.
-    #[doc(hidden)]
     pub async fn search_time(
         &self,
         timestamp: TimestampMs,
@@ -89,7 +88,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The first record with the greatest timestamp (KIP-734), which may not be flushed yet. See [`search_time`](Self::search_time).
-    #[doc(hidden)]
     pub async fn search_max_timestamp(
         &self,
         find_record: Option<FindRecord<'_>>,

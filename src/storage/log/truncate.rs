@@ -57,7 +57,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The device is full and the log is as it was, the log is damaged, or the device failed.
-    #[doc(hidden)]
     pub async fn truncate(
         &self,
         cut: Cut,
@@ -108,7 +107,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn is_truncating(&self) -> bool {
         self.inner.is_truncating()
     }

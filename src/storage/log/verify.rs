@@ -44,40 +44,33 @@ pub(super) struct Integrity {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Asks for a scan of the segment with this offset.
-    #[doc(hidden)]
     pub fn suspect(&self, offset: Offset) {
         self.inner.suspect(offset);
     }
 
     /// Asks for [`Log::check_files`].
-    #[doc(hidden)]
     pub fn suspect_files(&self) {
         self.inner.state.borrow_mut().integrity.are_files_suspect = true;
         self.inner.core.changed.mark(self.inner.identity.key());
     }
 
-    #[doc(hidden)]
     pub fn are_files_suspect(&self) -> bool {
         self.inner.state.borrow().integrity.are_files_suspect
     }
 
-    #[doc(hidden)]
     pub fn unscrubbed(&self) -> Range<Offset> {
         self.inner.state.borrow().integrity.unscrubbed.clone()
     }
 
-    #[doc(hidden)]
     pub fn set_unscrubbed(&self, offsets: Range<Offset>) {
         self.inner.state.borrow_mut().integrity.unscrubbed = offsets;
     }
 
-    #[doc(hidden)]
     pub fn has_suspect(&self) -> bool {
         self.inner.state.borrow().integrity.suspect.is_some()
     }
 
     /// `None` also if the segment is known to be unreadable in part, since whatever meets that suspects it again.
-    #[doc(hidden)]
     pub fn take_suspect(&self) -> Option<Offset> {
         let mut state = self.inner.state.borrow_mut();
         let offset = state.integrity.suspect.take()?;
@@ -88,13 +81,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Whether a scan has found damage in a segment that the log still has, or one is missing.
-    #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
         self.has_gaps() || self.damaged_segments().is_some()
     }
 
     /// The offsets from the first to the last segment in which a scan has found damage above the log start.
-    #[doc(hidden)]
     pub fn damaged_segments(&self) -> Option<Range<Offset>> {
         let state = self.inner.state.borrow();
         if !state.integrity.has_had_damage {
@@ -109,7 +100,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Whether the log is closed because it could not be recovered after a truncation.
-    #[doc(hidden)]
     pub fn is_broken(&self) -> bool {
         self.inner.state.borrow().integrity.is_broken
     }
@@ -117,7 +107,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Scans the segment with this offset, and returns the base of the next one unless the log is closed. No batch
     /// has an epoch above `epoch_max` at the time of the call; `None` is for a log that may come from another cluster.
     /// `pace` is awaited with the bytes that were read.
-    #[doc(hidden)]
     pub async fn verify_segment(
         &self,
         offset: Offset,

@@ -32,7 +32,6 @@ Examples:
   ringmain bench consume --bytes 10GiB --connections 2 --fetch-bytes 4MiB")]
 pub struct ConsumeArgs {
     #[command(flatten)]
-    #[doc(hidden)]
     pub target: TargetArgs,
     /// Maximum size of a fetch response, across all partitions.
     #[arg(long, value_name = "BYTES", default_value = "1MiB", value_parser = parse_bytes)]

@@ -102,7 +102,6 @@ pub struct DiskArgs {
     #[arg(long)]
     save: bool,
     #[command(flatten)]
-    #[doc(hidden)]
     pub output: OutputArgs,
 }
 

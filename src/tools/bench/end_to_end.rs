@@ -61,7 +61,6 @@ Examples:
 )]
 pub struct EndToEndArgs {
     #[command(flatten)]
-    #[doc(hidden)]
     pub produce: ProduceArgs,
     /// Number of consumers, each with its own connection, thread and share of the partitions.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]

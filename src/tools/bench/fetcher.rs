@@ -130,7 +130,7 @@ impl Fetcher {
             }
             self.client.reauthenticate()?;
         }
-        while let Some(mut lane) = self.idle.pop_front() {
+        while let Some(lane) = self.idle.pop_front() {
             let Some(counts) = admit(&lane.cursors) else {
                 continue;
             };

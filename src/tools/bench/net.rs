@@ -70,7 +70,6 @@ pub struct NetArgs {
     #[arg(long, value_name = "DIR", requires = "save")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    #[doc(hidden)]
     pub output: OutputArgs,
 }
 

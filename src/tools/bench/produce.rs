@@ -34,7 +34,6 @@ Examples:
   ringmain bench produce --acks 0 --compression lz4 --json")]
 pub struct ProduceArgs {
     #[command(flatten)]
-    #[doc(hidden)]
     pub target: TargetArgs,
     /// Number of partitions, if the topic has to be created.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i32).range(1..))]
@@ -60,11 +59,9 @@ pub struct ProduceArgs {
     /// Stop after this many bytes of record batches [default: 2GiB, unless --seconds or --records
     /// is set].
     #[arg(long, value_parser = parse_bytes)]
-    #[doc(hidden)]
     pub bytes: Option<u64>,
     /// Stop after this many seconds.
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
-    #[doc(hidden)]
     pub seconds: Option<f64>,
     /// Stop after this many records.
     #[arg(long)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringmain::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 use super::{Link, Mischief, Shared, Trouble, pause};
 use crate::support::groups::{Consumer, code};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Request};
-use ringmain::client::Client;
+use ringmain_client::Client;
 
 use super::readers;
 use super::workload::{EVENTS, PARTITIONS, Worker, Workers};

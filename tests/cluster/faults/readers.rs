@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use ringmain::client::groups::GroupOffsets;
+use ringmain_client::groups::GroupOffsets;
 
 use super::history::FinalState;
 use super::workload::{EVENTS, PARTITIONS, Worker, locate};

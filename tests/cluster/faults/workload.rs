@@ -12,8 +12,8 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, ClientContext, Message};
-use ringmain::client::groups::GroupOffsets;
-use ringmain::client::{self, ConnectOptions};
+use ringmain_client::groups::GroupOffsets;
+use ringmain_client::{self as client, ConnectOptions};
 
 use super::history::{History, Located};
 use crate::clients;

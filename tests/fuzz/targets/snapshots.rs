@@ -181,13 +181,7 @@ fn open(files: &MemoryFiles) -> Option<(LocalMetadataStore<MemoryFiles>, Metadat
     LocalMetadataStore::open_on(files.clone(), data_dir(), CLUSTER_ID, policy).ok()
 }
 
-#[allow(
-    deprecated,
-    reason = "only the retired writer makes directories of format 1"
-)]
 fn format_1_seed(in_snapshot: usize) -> Vec<u8> {
-    use ringmain_cluster::store::MetadataStore;
-
     let (files, entries) = (MemoryFiles::default(), entries());
     let (snapshot, log) = entries.split_at(in_snapshot);
     let (mut store, _) = open(&files).unwrap();

@@ -17,7 +17,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use ringmain::protocol::versions;
+use ringmain_protocol::versions;
 
 use super::sasl::PASSWORD;
 use super::support::batch::Batch;

@@ -82,9 +82,8 @@ impl Scrape {
     /// None if the shard has not updated its times since this scrape, which it does four times a second.
     pub fn shard_time(&self, now: &Self, shard: usize) -> Option<ShardTime> {
         let label = format!("shard=\"{shard}\"");
-        // Every release has these names.
         let [busy, polling, delayed, parked] = ["busy", "polling", "delayed", "parked"]
-            .map(|part| self.grown(now, &format!("{part}_nanoseconds_total"), &[&label]));
+            .map(|part| self.grown(now, &format!("{part}_seconds_total"), &[&label]));
         let all = busy + polling + delayed + parked;
         let working = polling.min(busy * WORKING_POLL_MAX);
         (all > 0.0).then(|| ShardTime {
@@ -107,9 +106,9 @@ mod tests {
 ringmain_flushes_total{shard="1",core="4"} 110
 ringmain_flushes_total{shard="10",core="5"} 100
 ringmain_process_cpu_seconds_total NaN
-ringmain_busy_nanoseconds_total{shard="1",core="4"} 25
-ringmain_polling_nanoseconds_total{shard="1",core="4"} 75
-ringmain_parked_nanoseconds_total{shard="10",core="5"} 900
+ringmain_busy_seconds_total{shard="1",core="4"} 25
+ringmain_polling_seconds_total{shard="1",core="4"} 75
+ringmain_parked_seconds_total{shard="10",core="5"} 900
 ringmain_request_duration_seconds_count{api="Produce"} 4
 ringmain_request_duration_seconds_sum{api="Produce"} 2
 ringmain_request_duration_seconds_sum{api="Fetch"} 50

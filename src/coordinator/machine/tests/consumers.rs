@@ -291,7 +291,9 @@ fn beat_and_obey(machine: &mut GroupCoordinator, client: &mut Client) {
         from: caller(1),
         request: Request::ConsumerHeartbeat(Box::new(request)),
     };
-    let decision = machine.handle(TimestampMs(1), event);
+    let decision = machine
+        .decide(TimestampMs(1), machine.age, event, Origin::Client)
+        .decision;
     decision
         .records
         .iter()

@@ -66,7 +66,10 @@ impl Host {
     }
 
     fn handle(&mut self, event: Event) -> Option<Reply> {
-        let mut decision = self.machine.handle(self.now, event);
+        let mut decision = self
+            .machine
+            .decide(self.now, self.machine.age, event, Origin::Client)
+            .decision;
         self.append(&decision.records);
         decision.replies.pop().map(|(_, reply)| reply)
     }

@@ -121,7 +121,10 @@ impl Scene {
     }
 
     fn handle(&mut self, event: Event) -> Decision {
-        let decision = self.machine.handle(self.now, event);
+        let decision = self
+            .machine
+            .decide(self.now, self.machine.age, event)
+            .decision;
         for record in &decision.records {
             self.machine.replay(record);
             let (key, value) = record.encode();

@@ -3,11 +3,11 @@
 use futures_lite::future::or;
 
 use super::{Fetch, Part};
-use crate::broker::errors::{ResponseError, replica_code};
+use crate::broker::errors::{ResponseError, partition_code};
 use crate::broker::fetch_session::SessionError;
 use crate::net::unsent::RecordMemory;
+use crate::partition::PartitionError;
 use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds, is_worth_reading};
-use crate::partition::{PartitionError, ReplicaError};
 use crate::shard::reads::{GrantedRead, Read, Wanted};
 use ringmain_io::disk::Extent;
 
@@ -203,14 +203,12 @@ impl Fetch {
             let is_from_log = matches!(
                 reply,
                 Ok(_)
-                    | Err(ReplicaError::Partition(
-                        PartitionError::OffsetOutOfRange { .. }
-                            | PartitionError::OffsetNotAvailable { .. }
-                    ))
+                    | Err(PartitionError::OffsetOutOfRange { .. }
+                        | PartitionError::OffsetNotAvailable { .. })
             );
             let found = match is_from_log && self.access.lacks_leader(&image, read.item.key) {
                 true => Err(ResponseError::NotLeaderOrFollower),
-                false => reply.map_err(|error| replica_code(&error)),
+                false => reply.map_err(|error| partition_code(&error)),
             };
             let part = &mut parts[candidate.index];
             if let Err(error) = found {

@@ -71,6 +71,20 @@ const RECORDS: FetchOutcome = FetchOutcome {
     ..QUIET
 };
 
+/// An accepted request, with all partitions of its session in order.
+#[derive(Debug)]
+struct FetchContext {
+    fetch: OpenFetch,
+    partitions: Vec<FetchPartition>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct FetchAnswer {
+    session_id: i32,
+    /// For each partition of the context, whether the response names it.
+    included: Vec<bool>,
+}
+
 /// A shard's cache with a counter in place of chance.
 struct Shard {
     cache: FetchSessionCache,
@@ -93,23 +107,45 @@ impl Shard {
         outcome: FetchOutcome,
         now: TimestampMs,
     ) -> Result<(i32, Vec<FetchPartition>), SessionError> {
-        let context = self.cache.begin(request, now)?;
+        let context = self.begin(request, now)?;
         let partitions = context.partitions.clone();
         let outcomes = vec![outcome; partitions.len()];
         let answer = self.finish(context, &outcomes, now)?;
         Ok((answer.session_id, partitions))
     }
 
+    fn begin(
+        &mut self,
+        request: FetchRequestView,
+        now: TimestampMs,
+    ) -> Result<FetchContext, SessionError> {
+        let mut fetch = self.cache.open(request, || None, now)?;
+        let session = self.cache.session_of(&mut fetch)?;
+        let request_of = |slot: usize| session.partitions[slot].request.clone();
+        let partitions = session.in_order().into_iter().map(request_of).collect();
+        Ok(FetchContext { fetch, partitions })
+    }
+
     fn finish(
         &mut self,
-        context: FetchContext,
+        mut context: FetchContext,
         outcomes: &[FetchOutcome],
         now: TimestampMs,
     ) -> Result<FetchAnswer, SessionError> {
-        let draws = &mut self.draws;
-        self.cache.finish(context, outcomes, now, || {
-            *draws += 1;
-            *draws
+        assert_eq!(outcomes.len(), context.partitions.len());
+        let is_incremental = context.fetch.is_incremental();
+        let session = self.cache.session_of(&mut context.fetch)?;
+        let outcomes = session.in_order().into_iter().zip(outcomes);
+        let answer = |(slot, outcome)| session.answer(slot, outcome, is_incremental);
+        let included = outcomes.map(answer).collect();
+        let draw = || {
+            self.draws += 1;
+            self.draws
+        };
+        let session_id = self.cache.close(context.fetch, now, draw).0;
+        Ok(FetchAnswer {
+            session_id,
+            included,
         })
     }
 
@@ -136,9 +172,9 @@ fn a_full_fetch_opens_a_session_and_an_empty_incremental_one_fetches_it_all() {
         .fetch(request((0, 0), vec![ask(0, 5), ask(1, 7)]), QUIET, START)
         .expect("a full fetch");
     assert_ne!(id, NO_SESSION);
-    let context = shard.cache.begin(request((id, 1), vec![]), START);
+    let context = shard.begin(request((id, 1), vec![]), START);
     let context = context.expect("the epoch is the expected one");
-    assert!(context.is_incremental());
+    assert!(context.fetch.is_incremental());
     assert_eq!(context.partitions, [ask(0, 5), ask(1, 7)]);
     let answer = shard.finish(context, &[QUIET, QUIET], START);
     assert_eq!(
@@ -161,7 +197,7 @@ fn a_final_epoch_fetches_without_a_session_and_closes_the_old_one() {
     assert_eq!((none, numbers(&partitions)), (NO_SESSION, vec![0]));
     assert!(shard.cache.is_empty());
     assert_eq!(shard.cache.partition_count(), 0);
-    let gone = shard.cache.begin(request((id, 1), vec![]), START);
+    let gone = shard.begin(request((id, 1), vec![]), START);
     assert_eq!(gone.err(), Some(SessionError::IdNotFound));
 }
 
@@ -191,7 +227,7 @@ fn epochs_must_follow_each_other() {
         ((-5, 2), SessionError::IdNotFound, "a negative id"),
     ];
     for (session, error, name) in table {
-        let found = shard.cache.begin(request(session, vec![]), START);
+        let found = shard.begin(request(session, vec![]), START);
         assert_eq!(found.err(), Some(error), "{name}");
     }
     assert!(shard.fetch(request((id, 2), vec![]), QUIET, START).is_ok());
@@ -215,7 +251,7 @@ fn a_session_by_ids_refuses_names_and_the_reverse() {
     wrong.version = 12;
     let wrong = [wrong, request((by_name_id, 1), vec![])];
     for request in wrong {
-        let found = shard.cache.begin(request, START);
+        let found = shard.begin(request, START);
         assert_eq!(found.err(), Some(SessionError::TopicIdError));
     }
 }
@@ -233,7 +269,7 @@ fn sessions_by_name_tell_topics_apart() {
         topic_id: TopicId::ZERO,
         partition: 0,
     }];
-    let context = shard.cache.begin(next, START).expect("incremental");
+    let context = shard.begin(next, START).expect("incremental");
     assert_eq!(context.partitions, [by_name("b", 0)]);
 }
 
@@ -274,7 +310,7 @@ fn an_answer_names_what_has_something_to_say() {
         let id = shard.open(1, START);
         let mut epoch = 1;
         let mut next = |shard: &mut Shard, outcome| {
-            let context = shard.cache.begin(request((id, epoch), vec![]), START);
+            let context = shard.begin(request((id, epoch), vec![]), START);
             epoch += 1;
             let context = context.expect("incremental");
             let answer = shard.finish(context, &[outcome], START);
@@ -306,7 +342,7 @@ fn the_end_of_an_error_is_told_even_if_nothing_else_changed() {
         (3, QUIET, true),
         (4, QUIET, false),
     ] {
-        let context = shard.cache.begin(request((id, epoch), vec![]), START);
+        let context = shard.begin(request((id, epoch), vec![]), START);
         let context = context.expect("incremental");
         let answer = shard.finish(context, &[outcome], START).expect("it lives");
         assert_eq!(answer.included, [included], "epoch {epoch}");
@@ -321,7 +357,7 @@ fn the_newest_request_decides_the_offset() {
     shard
         .fetch(request((id, 1), vec![ask(1, 50)]), RECORDS, START)
         .expect("incremental");
-    let context = shard.cache.begin(request((id, 2), vec![]), START);
+    let context = shard.begin(request((id, 2), vec![]), START);
     let offsets: Vec<_> = context
         .expect("incremental")
         .partitions
@@ -335,9 +371,9 @@ fn the_newest_request_decides_the_offset() {
 fn an_older_request_that_finishes_late_is_refused() {
     let mut shard = Shard::new(10);
     let id = shard.open(1, START);
-    let first = shard.cache.begin(request((id, 1), vec![]), START);
+    let first = shard.begin(request((id, 1), vec![]), START);
     let first = first.expect("incremental");
-    let second = shard.cache.begin(request((id, 2), vec![ask(0, 9)]), START);
+    let second = shard.begin(request((id, 2), vec![ask(0, 9)]), START);
     let second = second.expect("the next epoch");
     assert_eq!(
         shard.finish(first, &[RECORDS], START),
@@ -350,7 +386,7 @@ fn an_older_request_that_finishes_late_is_refused() {
 fn a_session_that_was_closed_meanwhile_is_not_found() {
     let mut shard = Shard::new(10);
     let id = shard.open(1, START);
-    let context = shard.cache.begin(request((id, 1), vec![]), START);
+    let context = shard.begin(request((id, 1), vec![]), START);
     let context = context.expect("incremental");
     let closing = request((id, FINAL_EPOCH), vec![]);
     shard.fetch(closing, QUIET, START).expect("a full fetch");
@@ -366,7 +402,7 @@ fn partitions_are_added_changed_and_forgotten() {
     let id = shard.open(3, START);
     let mut next = request((id, 1), vec![ask(7, 70), ask(1, 11)]);
     next.forgotten = vec![forget(0), forget(99)];
-    let context = shard.cache.begin(next, START).expect("incremental");
+    let context = shard.begin(next, START).expect("incremental");
     assert_eq!(context.partitions, [ask(1, 11), ask(2, 0), ask(7, 70)]);
     assert_eq!(shard.cache.partition_count(), 3);
     let answer = shard.finish(context, &[QUIET; 3], START).expect("it lives");
@@ -383,7 +419,7 @@ fn a_partition_that_is_changed_and_forgotten_at_once_is_gone() {
     let id = shard.open(2, START);
     let mut next = request((id, 1), vec![ask(0, 5)]);
     next.forgotten = vec![forget(0)];
-    let context = shard.cache.begin(next, START).expect("incremental");
+    let context = shard.begin(next, START).expect("incremental");
     assert_eq!(numbers(&context.partitions), [1]);
 }
 
@@ -403,7 +439,7 @@ fn a_session_without_partitions_is_closed() {
 fn what_got_records_goes_to_the_end() {
     let mut shard = Shard::new(10);
     let id = shard.open(3, START);
-    let context = shard.cache.begin(request((id, 1), vec![]), START);
+    let context = shard.begin(request((id, 1), vec![]), START);
     let context = context.expect("incremental");
     assert_eq!(numbers(&context.partitions), [0, 1, 2]);
     let moved_mark = FetchOutcome {
@@ -413,7 +449,7 @@ fn what_got_records_goes_to_the_end() {
     shard
         .finish(context, &[RECORDS, moved_mark, QUIET], START)
         .expect("the session lives");
-    let context = shard.cache.begin(request((id, 2), vec![]), START);
+    let context = shard.begin(request((id, 2), vec![]), START);
     let context = context.expect("incremental");
     assert_eq!(numbers(&context.partitions), [1, 2, 0]);
 }
@@ -447,7 +483,7 @@ fn the_longest_unused_session_is_evicted_after_two_minutes() {
     let second = shard.open(5, later(10));
     let third = shard.open(1, later(120_001));
     assert_ne!(third, NO_SESSION);
-    let begin = |shard: &mut Shard, id| shard.cache.begin(request((id, 1), vec![]), later(120_002));
+    let begin = |shard: &mut Shard, id| shard.begin(request((id, 1), vec![]), later(120_002));
     assert_eq!(
         begin(&mut shard, first).err(),
         Some(SessionError::IdNotFound)
@@ -476,7 +512,7 @@ fn a_larger_session_evicts_a_smaller_old_one_that_is_still_used() {
         "not larger than the smaller one"
     );
     assert_ne!(shard.open(3, now), NO_SESSION);
-    let gone = shard.cache.begin(request((small, 2), vec![]), now);
+    let gone = shard.begin(request((small, 2), vec![]), now);
     assert_eq!(gone.err(), Some(SessionError::IdNotFound));
 }
 
@@ -487,19 +523,14 @@ fn a_follower_evicts_a_young_consumer_and_no_consumer_a_young_follower() {
     let consumer = shard.open(50, START);
     assert_eq!(shard.open(60, START), NO_SESSION);
     assert_ne!(shard.open_as(1, true, START), NO_SESSION);
-    let gone = shard.cache.begin(request((consumer, 1), vec![]), START);
+    let gone = shard.begin(request((consumer, 1), vec![]), START);
     assert_eq!(gone.err(), Some(SessionError::IdNotFound));
     assert_eq!(
         shard.open_as(9, true, START),
         NO_SESSION,
         "all are young followers"
     );
-    assert!(
-        shard
-            .cache
-            .begin(request((follower, 1), vec![]), START)
-            .is_ok()
-    );
+    assert!(shard.begin(request((follower, 1), vec![]), START).is_ok());
 }
 
 #[test]
@@ -515,7 +546,7 @@ fn the_partitions_of_all_sessions_are_limited() {
     let id = shard.open(8, START);
     assert_eq!(shard.open(3, START), NO_SESSION, "11 in all");
     let grown = request((id, 1), (100..103).map(|index| ask(index, 0)).collect());
-    let found = shard.cache.begin(grown, START);
+    let found = shard.begin(grown, START);
     assert_eq!(found.err(), Some(SessionError::IdNotFound));
     assert_eq!((shard.cache.len(), shard.cache.partition_count()), (0, 0));
 }
@@ -532,7 +563,7 @@ fn unused_sessions_give_their_partitions_to_new_and_growing_ones() {
     let id = shard.open(6, now);
     assert_eq!((shard.cache.len(), shard.cache.partition_count()), (2, 9));
     let grown = request((id, 1), (100..104).map(|index| ask(index, 0)).collect());
-    assert!(shard.cache.begin(grown, now).is_ok());
+    assert!(shard.begin(grown, now).is_ok());
     assert_eq!((shard.cache.len(), shard.cache.partition_count()), (1, 10));
 }
 
@@ -543,10 +574,8 @@ fn shards_share_the_slots_and_never_an_id() {
         let mut cache = FetchSessionCache::new(1_000, ShardId(index), 3);
         assert_eq!(cache.slots, 334);
         for random in [0, 1, 715_827_880, u32::MAX] {
-            let context = cache.begin(request((0, 0), vec![]), START);
-            let context = context.expect("a full fetch");
-            let answer = cache.finish(context, &[], START, || random);
-            let id = answer.expect("a full fetch").session_id;
+            let fetch = cache.open(request((0, 0), vec![]), || None, START).unwrap();
+            let id = cache.close(fetch, START, || random).0;
             assert!(id > 0, "shard {index}, random {random}: {id}");
             assert!(seen.insert(id), "shard {index}: {id} is taken");
         }
@@ -557,10 +586,8 @@ fn shards_share_the_slots_and_never_an_id() {
 fn an_id_in_use_is_not_given_again() {
     let mut cache = FetchSessionCache::new(10, ShardId(0), 1);
     let mut open = |mut draws: Vec<u32>| {
-        let context = cache.begin(request((0, 0), vec![]), START);
-        let context = context.expect("a full fetch");
-        let answer = cache.finish(context, &[], START, || draws.pop().unwrap_or(0));
-        answer.expect("a full fetch").session_id
+        let fetch = cache.open(request((0, 0), vec![]), || None, START).unwrap();
+        cache.close(fetch, START, || draws.pop().unwrap_or(0)).0
     };
     let first = open(vec![41]);
     let second = open(vec![77, 41]);
@@ -618,7 +645,7 @@ proptest! {
             }
             forgotten.clear();
             changed.clear();
-            let context = shard.cache.begin(fetch, START).expect("the client plays by the rules");
+            let context = shard.begin(fetch, START).expect("the client plays by the rules");
             let fetched: BTreeSet<_> = numbers(&context.partitions).into_iter().collect();
             prop_assert_eq!(&fetched, &known.keys().copied().collect::<BTreeSet<_>>());
             let partitions = context.partitions.clone();

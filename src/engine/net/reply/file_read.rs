@@ -41,7 +41,7 @@ pub(super) fn buffer_bytes(position: u64, len: usize) -> usize {
 impl<F: DiskFile> FileRead<F> {
     /// The length of the first read of a range, whose buffer has at most `bytes_max`, which are whole blocks.
     pub fn len_from(file: &F::Shared, range: Range<u64>, bytes_max: usize) -> usize {
-        let scheduled_max = F::read_throttle(file).0.read_bytes_max();
+        let scheduled_max = F::scheduler_of(file).read_bytes_max();
         let bytes_max = scheduled_max.map_or(bytes_max, |it| it.min(bytes_max)) as u64;
         (range.end - range.start).min(bytes_max - range.start % DISK_BLOCK_BYTES as u64) as usize
     }
@@ -56,7 +56,7 @@ impl<F: DiskFile> FileRead<F> {
         turns: Option<Semaphore>,
     ) -> io::Result<Self> {
         let (own, permits) = (F::from_shared(file)?, charge.read_permits());
-        let scheduler = F::read_throttle(file).0;
+        let scheduler = F::scheduler_of(file);
         let task = executor::spawn_local(async move {
             let _own_turn = OptionFuture::from(turns.map(|it| it.acquire(1))).await;
             let is_urgent = || is_urgent;

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use super::{REFUSAL_KEPT_MS, is_retriable};
 use crate::partition::producers::verification::precedes;
-use crate::partition::{Busy, PartitionError, ReplicaError};
+use crate::partition::{Busy, PartitionError};
 use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
 use ringmain_base::{ProducerSession, TimestampMs};
 use ringmain_storage::log_manager::PartitionKey;
@@ -23,7 +23,7 @@ pub(crate) struct SequenceGaps {
 struct Gap {
     /// The lowest that was refused.
     sequence: i32,
-    error: ReplicaError,
+    error: PartitionError,
     at: TimestampMs,
 }
 
@@ -33,7 +33,7 @@ impl SequenceGaps {
         &mut self,
         id: (PartitionKey, ProducerSession),
         sequence: i32,
-        error: &ReplicaError,
+        error: &PartitionError,
         now: TimestampMs,
     ) {
         if !is_retriable(error) {
@@ -47,7 +47,7 @@ impl SequenceGaps {
             sequence: (self.before(id, sequence)).map_or(sequence, |gap| gap.sequence),
             error: match error {
                 // It would not be true of the later batches.
-                ReplicaError::Partition(PartitionError::Records(_)) => Busy::EarlierBatch.into(),
+                PartitionError::Records(_) => Busy::EarlierBatch.into(),
                 _ => error.clone(),
             },
             at: now,
@@ -60,7 +60,7 @@ impl SequenceGaps {
         &self,
         id: (PartitionKey, ProducerSession),
         sequence: i32,
-    ) -> Option<ReplicaError> {
+    ) -> Option<PartitionError> {
         let known = self.before(id, sequence).map(|gap| gap.error.clone());
         known.or_else(|| self.overflowed_at.map(|_| Busy::EarlierBatch.into()))
     }

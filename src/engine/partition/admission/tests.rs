@@ -49,7 +49,7 @@ fn with_room() -> Admission {
     admission
 }
 
-fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), ReplicaError> {
+fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), PartitionError> {
     let batch = first(id, 0, sequence);
     let checked = admission.check(batch, false);
     match &checked {
@@ -129,7 +129,7 @@ fn no_batch_behind_a_refused_one_is_out_of_order_however_many_were_refused() {
         admission.refused_early(first(id, 0, 0), START);
     }
     for (id, now_ms, expected) in [
-        (0, 0, ReplicaError::from(PartitionError::NotHere)),
+        (0, 0, PartitionError::from(PartitionError::NotHere)),
         (unremembered, 0, Busy::EarlierBatch.into()),
         (unremembered, REFUSAL_KEPT_MS, out_of_order(1).into()),
     ] {

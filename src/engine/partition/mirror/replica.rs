@@ -8,7 +8,7 @@ use crate::partition::producers::RememberedBatch;
 use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
 use crate::partition::replica::commit::{CommitTarget, CommitWait};
 use crate::partition::replica::{Partition, bytes_of};
-use crate::partition::{PartitionError, ReplicaError, StorageError};
+use crate::partition::{PartitionError, StorageError};
 use ringmain_base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
 use ringmain_cluster::controller::producer_ids::is_unique;
@@ -28,7 +28,7 @@ const FILLER_OFFSETS_MAX: i64 = 1 << 31;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
     #[error(transparent)]
-    Replica(#[from] ReplicaError),
+    Replica(#[from] PartitionError),
     #[error(
         "the source has more than {MIRROR_OPEN_TRANSACTIONS_MAX} transactions open in the partition"
     )]
@@ -36,12 +36,6 @@ pub enum MirrorError {
     /// Write a checkpoint, then call [`Partition::log_start_saved`].
     #[error("the records before the skipped offsets are being deleted")]
     LogStartUnsaved,
-}
-
-impl From<PartitionError> for MirrorError {
-    fn from(error: PartitionError) -> Self {
-        Self::Replica(error.into())
-    }
 }
 
 impl<D: Disk> Partition<D> {
@@ -82,8 +76,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// An append checks that it still holds.
-    #[doc(hidden)]
-    pub async fn mirror_position(&self) -> Result<MirrorPosition, ReplicaError> {
+    pub async fn mirror_position(&self) -> Result<MirrorPosition, PartitionError> {
         self.check_mirror_leader(false)?;
         let (leader_epoch, log_start, end) =
             (self.leader_epoch(), self.log_start(), self.log_end());
@@ -113,7 +106,6 @@ impl<D: Disk> Partition<D> {
 
     /// Appends in memory, whatever the topic's limits for producers are, and returns the number of records. After an
     /// error a prefix may be appended.
-    #[doc(hidden)]
     pub fn append_mirrored(
         &self,
         append: MirrorAppend,
@@ -168,7 +160,7 @@ impl<D: Disk> Partition<D> {
         Ok(records)
     }
 
-    fn fill_mirror(&self, end: Offset, now: TimestampMs) -> Result<(), ReplicaError> {
+    fn fill_mirror(&self, end: Offset, now: TimestampMs) -> Result<(), PartitionError> {
         while self.log_end() < end {
             let next = end.min(self.log_end().plus(FILLER_OFFSETS_MAX));
             self.fill_until(next, self.leader_epoch(), now)?;
@@ -224,7 +216,7 @@ impl<D: Disk> Partition<D> {
         producers: &[ProducerSession],
         coordinator_epoch: i32,
         now: TimestampMs,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         for &producer in producers {
             let marker = EndMarker {
                 producer,
@@ -239,8 +231,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Aborts the open transactions of a sealed mirror. The seal holds once the wait has succeeded.
-    #[doc(hidden)]
-    pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), ReplicaError> {
+    pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), PartitionError> {
         self.check_mirror_leader(true)?;
         let end = self.log_end();
         let open = match flaw!(SealWithoutAborts) {

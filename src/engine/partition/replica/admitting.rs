@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 
 use super::{Partition, Produced};
+use crate::partition::PartitionError;
 use crate::partition::admission::{Admission, FirstBatch};
-use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::Disk;
 use ringmain_protocol::ingest::Ingested;
@@ -13,14 +13,13 @@ use ringmain_protocol::marker::EndMarker;
 impl<D: Disk> Partition<D> {
     /// Appends a batch unless its producer is new and not admitted. `make_room` runs first for a new producer, and may
     /// borrow `admission`. Pass an error to [`Admission::refuse`].
-    #[doc(hidden)]
     pub fn append_admitted(
         &self,
         ingested: Ingested,
         admission: &RefCell<Admission>,
         make_room: impl FnOnce(),
         now: TimestampMs,
-    ) -> Result<Produced, ReplicaError> {
+    ) -> Result<Produced, PartitionError> {
         let header = &ingested.valid.header;
         let Some(first) = FirstBatch::of(self.key(), header, |id| self.knows_producer(id)) else {
             return self.append_ingested(ingested, now);
@@ -44,13 +43,12 @@ impl<D: Disk> Partition<D> {
     }
 
     /// [`Partition::place_marker`], which keeps the state of a new producer only if there is room for it.
-    #[doc(hidden)]
     pub fn append_marker(
         &self,
         marker: &EndMarker,
         admission: &RefCell<Admission>,
         now: TimestampMs,
-    ) -> Result<Offset, ReplicaError> {
+    ) -> Result<Offset, PartitionError> {
         let is_new = !self.knows_producer(marker.producer.id);
         let end = self.place_marker(marker, now)?;
         if is_new && !admission.borrow_mut().admit_marker() {
@@ -74,7 +72,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether a producer may have sent earlier batches to another leader.
-    #[doc(hidden)]
     pub fn may_have_failed_over(&self) -> bool {
         !self.is_sole_replica() && self.leader_epoch().0 > 0
     }

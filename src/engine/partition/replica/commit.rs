@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Partition;
 use super::role::Role;
-use crate::partition::{Busy, PartitionError, ReplicaError, StorageError};
+use crate::partition::PartitionError;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 use ringmain_storage::error::LogError;
@@ -29,15 +29,11 @@ pub enum CommitTarget {
     LogStart(Offset),
 }
 
-/// The change may still be committed after any of these but `Busy`.
+/// The change may still be committed after any of these but [`PartitionError::Busy`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
-    #[error(transparent)]
-    Busy(Busy),
-    #[error(transparent)]
-    Storage(#[from] StorageError),
     #[error("the in-sync replicas did not acknowledge within the request's timeout")]
     TimedOut,
     #[error(
@@ -54,28 +50,16 @@ pub enum CommitError {
 pub enum AppendFailure {
     /// This attempt has not reached the log.
     #[error(transparent)]
-    NotStored(ReplicaError),
+    NotStored(PartitionError),
     /// The batch has reached the log, or may have. It may yet be committed, here or by another leader.
     #[error("the batch may be stored, but that is not confirmed: {0}")]
     MayBeStored(CommitError),
 }
 
-impl From<ReplicaError> for CommitError {
-    fn from(error: ReplicaError) -> Self {
-        match error {
-            ReplicaError::Partition(error) => Self::Partition(error),
-            ReplicaError::Busy(cause) => Self::Busy(cause),
-            ReplicaError::Storage(cause) => Self::Storage(cause),
-        }
-    }
-}
-
-impl From<CommitError> for ReplicaError {
+impl From<CommitError> for PartitionError {
     fn from(error: CommitError) -> Self {
         match error {
-            CommitError::Partition(error) => error.into(),
-            CommitError::Busy(cause) => cause.into(),
-            CommitError::Storage(cause) => cause.into(),
+            CommitError::Partition(error) => error,
             CommitError::TimedOut | CommitError::IsrTooSmall | CommitError::Moved => {
                 PartitionError::NotLeader.into()
             }
@@ -85,7 +69,6 @@ impl From<CommitError> for ReplicaError {
 
 impl<D: Disk> Partition<D> {
     /// A wait in the current epoch. Call it with no await after the append.
-    #[doc(hidden)]
     pub fn commit_wait(&self, target: CommitTarget, deadline: Option<Duration>) -> CommitWait {
         CommitWait {
             target,
@@ -94,7 +77,6 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    #[doc(hidden)]
     pub async fn wait_for(&self, wait: CommitWait) -> Result<(), CommitError> {
         let (CommitTarget::Records(end)
         | CommitTarget::SyncedRecords(end)
@@ -133,12 +115,11 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Resolves when this replica alone has flushed what it appended below `end` in `leader_epoch` (`acks=1`).
-    #[doc(hidden)]
     pub async fn wait_durable(
         &self,
         end: Offset,
         leader_epoch: LeaderEpoch,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         self.while_leading(leader_epoch, self.log.wait_durable(end))
             .await
     }
@@ -148,8 +129,8 @@ impl<D: Disk> Partition<D> {
         &self,
         leader_epoch: LeaderEpoch,
         flush: impl Future<Output = Result<(), LogError>>,
-    ) -> Result<(), ReplicaError> {
-        let flush = async { flush.await.map_err(ReplicaError::from) };
+    ) -> Result<(), PartitionError> {
+        let flush = async { flush.await.map_err(PartitionError::from) };
         if self.is_sole_replica() {
             return flush.await;
         }

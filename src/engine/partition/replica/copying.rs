@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::gaps::is_gap_batch;
 use super::{Partition, SharedFile};
 use crate::partition::replayed::TransactionChange;
-use crate::partition::{ReplicaError, StorageError};
+use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::gap_filler;
@@ -43,12 +43,11 @@ type Copied<D> = (Vec<Extent<SharedFile<D>>>, CopySource);
 
 impl<D: Disk> Partition<D> {
     /// Whole stored batches from the one that contains `from`, unflushed ones too. At least one below the LEO.
-    #[doc(hidden)]
     pub async fn read_for_copy(
         &self,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), ReplicaError> {
+    ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), PartitionError> {
         let read = async || {
             self.log
                 .read(from, bytes_max as u64, self.log_end(), true)
@@ -62,7 +61,7 @@ impl<D: Disk> Partition<D> {
         &self,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<Option<Copied<D>>, ReplicaError> {
+    ) -> Result<Option<Copied<D>>, PartitionError> {
         let read = async || {
             self.log
                 .read_or_load(from, bytes_max as u64, self.log_end())
@@ -75,7 +74,7 @@ impl<D: Disk> Partition<D> {
         &self,
         from: Offset,
         read: impl AsyncFn() -> Result<ReadOutcome<SharedFile<D>>, ReadError>,
-    ) -> Result<Option<Copied<D>>, ReplicaError> {
+    ) -> Result<Option<Copied<D>>, PartitionError> {
         loop {
             let dropped_below = self.dropped_below();
             if let Some(end) = self.skip_gap(from)? {
@@ -121,7 +120,7 @@ impl<D: Disk> Partition<D> {
         source: &CopySource,
         leader_epoch: LeaderEpoch,
         now: TimestampMs,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let from = self.log_end();
         if let Ok(first) = BatchView::header(&batches)
             && first.base_offset() < self.log_end()
@@ -180,7 +179,6 @@ impl<D: Disk> Partition<D> {
 
     /// Above the highest tombstone or marker that this log lacks. A replica that ends below it may have records
     /// whose deletion it would never copy.
-    #[doc(hidden)]
     pub fn dropped_below(&self) -> Offset {
         self.log.dropped_below().min(self.log_end())
     }
@@ -190,7 +188,7 @@ impl<D: Disk> Partition<D> {
         &self,
         mut batches: &[u8],
         source: &CopySource,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let mut end = self.log_end();
 
         while let Ok(batch) = BatchView::header(batches) {
@@ -208,7 +206,7 @@ impl<D: Disk> Partition<D> {
         batches: &'a [u8],
         source: &CopySource,
         leader_epoch: LeaderEpoch,
-    ) -> Result<BatchView<'a>, ReplicaError> {
+    ) -> Result<BatchView<'a>, PartitionError> {
         let end = self.log_end();
         let refused = |reason: String| {
             invalid_copy(format!(
@@ -240,7 +238,7 @@ impl<D: Disk> Partition<D> {
         next: &BatchView<'_>,
         source: &CopySource,
         now: TimestampMs,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let gap = self.log_end()..next.base_offset();
         if gap.end > source.gaps_below {
             return Err(invalid_copy(format!(
@@ -272,7 +270,7 @@ impl<D: Disk> Partition<D> {
         end: Offset,
         epoch: LeaderEpoch,
         now: TimestampMs,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let base = self.log_end();
         if end <= base {
             return Ok(());
@@ -291,7 +289,7 @@ impl<D: Disk> Partition<D> {
         bytes: &Bytes,
         age_check: AgeCheck,
         now: TimestampMs,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let batch = BatchView::header(bytes).map_err(invalid_copy)?;
         let (base_offset, last_offset, leader_epoch) = (
             batch.base_offset(),
@@ -332,10 +330,10 @@ impl<D: Disk> Partition<D> {
     }
 }
 
-fn invalid_copy(reason: impl ToString) -> ReplicaError {
+fn invalid_copy(reason: impl ToString) -> PartitionError {
     StorageError::InvalidCopy(reason.to_string()).into()
 }
 
-fn write_error(error: impl ToString) -> ReplicaError {
+fn write_error(error: impl ToString) -> PartitionError {
     StorageError::Write(error.to_string()).into()
 }

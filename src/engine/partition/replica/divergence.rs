@@ -55,7 +55,6 @@ impl fmt::Display for Divergence {
 
 impl<D: Disk> Partition<D> {
     /// Kept in memory only: the next start finds it again.
-    #[doc(hidden)]
     pub fn is_diverged(&self) -> bool {
         self.replication.state.borrow().is_diverged
     }

@@ -15,7 +15,6 @@ const READ_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> Partition<D> {
     /// The epoch of `offset - 1`, for an offset from the log start to the LEO; else unknown.
-    #[doc(hidden)]
     pub fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
         let epoch = self.replayed.borrow().epochs.epoch_at(offset.plus(-1));
         epoch

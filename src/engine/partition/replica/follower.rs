@@ -86,7 +86,6 @@ fn failed(error: impl ToString) -> FetchError {
 
 impl<D: Disk> Partition<D> {
     /// What to tell the leader. `None` unless this replica follows, and while its log is being changed.
-    #[doc(hidden)]
     pub fn position(&self) -> Option<Position> {
         let replication = self.replication.state.borrow();
         let Role::Follower(following) = &replication.role else {
@@ -135,7 +134,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Acts on the leader's response. Appended batches are not flushed yet when it resolves. Must not be cancelled.
-    #[doc(hidden)]
     pub async fn apply_fetched(
         &self,
         response: FetchResponse,

@@ -2,8 +2,8 @@
 
 use super::role::Role;
 use super::{CountedRead, Partition, ReadInfo, SharedFile};
+use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
-use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_io::disk::Disk;
 use ringmain_storage::log::FirstBatch;
@@ -46,7 +46,6 @@ impl<D: Disk> Partition<D> {
 
     /// [`Partition::read`] on a follower, up to its own high watermark. `is_debugging` is for a tool that compares
     /// replicas, which also reads from one that is out of sync or cut off.
-    #[doc(hidden)]
     pub async fn read_on_follower(
         &self,
         offset: Offset,
@@ -55,7 +54,7 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         first: FirstBatch,
         is_debugging: bool,
-    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let committed = self.check_serving(leader_epoch, is_debugging)?;
         let current = self.leader_epoch();
         if self.log_end() < offset && offset <= committed {

@@ -10,7 +10,7 @@ use crate::partition::gap_copy::{
     Compacted, Gap, GapRequest, GapResponse, PeerRecords, RESPONSE_BYTES_MAX, Refusal,
 };
 use crate::partition::state::{FetchRange, Isolation};
-use crate::partition::{PartitionError, ReplicaError, StorageError};
+use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::{MISSING_SEQUENCE, filler, gap_filler};
@@ -136,7 +136,7 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// Another replica or the object store may have the records.
-    pub(super) fn skip_gap(&self, offset: Offset) -> Result<Option<Offset>, ReplicaError> {
+    pub(super) fn skip_gap(&self, offset: Offset) -> Result<Option<Offset>, PartitionError> {
         let Some(gap) = self.log.gap_at(offset) else {
             return Ok(None);
         };
@@ -186,7 +186,7 @@ impl<D: Disk> Partition<D> {
         batch: BatchView<'_>,
         leader_epoch: LeaderEpoch,
         now: TimestampMs,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<(), PartitionError> {
         let (from, epoch) = (self.log_end(), batch.leader_epoch());
         let refused = |reason: &str| {
             let text = format!("the leader lacks the records from offset {from} on, and {reason}");

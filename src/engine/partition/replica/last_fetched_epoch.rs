@@ -3,7 +3,7 @@
 use super::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
-use crate::partition::{EpochEnd, PartitionError, ReplicaError};
+use crate::partition::{EpochEnd, PartitionError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 
@@ -27,7 +27,7 @@ impl<D: Disk> Partition<D> {
         current: LeaderEpoch,
         last_fetched: LeaderEpoch,
         offset: Offset,
-    ) -> Result<Option<CountedRead<SharedFile<D>>>, ReplicaError> {
+    ) -> Result<Option<CountedRead<SharedFile<D>>>, PartitionError> {
         match served_as {
             ServedAs::Leader => self.check_epoch_lookup(current, last_fetched)?,
             ServedAs::Follower { is_debugging } => {

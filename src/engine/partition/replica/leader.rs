@@ -4,11 +4,11 @@ use bytes::BytesMut;
 
 use super::role::Role;
 use super::{Partition, Produced, saturated};
+use crate::partition::Busy;
 use crate::partition::error::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::partition::producers::{AppendedBatch, Verdict};
 use crate::partition::replication::MarkerStamp;
-use crate::partition::{Busy, ReplicaError};
 use ringmain_base::schema_ids::SchemaValidation;
 use ringmain_base::{Offset, ProducerId, TimestampMs};
 use ringmain_config::{CompressionType, TimestampType, TopicConfig};
@@ -49,7 +49,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// How to validate and convert a produced batch, which any thread can do. It collects no schema ids.
-    #[doc(hidden)]
     pub fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
         let rules = ValidationRules {
@@ -77,7 +76,7 @@ impl<D: Disk> Partition<D> {
         &self,
         ingested: Ingested,
         now: TimestampMs,
-    ) -> Result<Produced, ReplicaError> {
+    ) -> Result<Produced, PartitionError> {
         self.check_writable()?;
         if self.is_mirror() {
             return Err(Busy::Unpromoted.into());
@@ -112,7 +111,7 @@ impl<D: Disk> Partition<D> {
         &self,
         records: BytesMut,
         now: TimestampMs,
-    ) -> Result<Offset, ReplicaError> {
+    ) -> Result<Offset, PartitionError> {
         self.check_in_sync()?;
         let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
         let valid = as_declared(header);
@@ -144,7 +143,7 @@ impl<D: Disk> Partition<D> {
         &self,
         marker: &EndMarker,
         now: TimestampMs,
-    ) -> Result<Offset, ReplicaError> {
+    ) -> Result<Offset, PartitionError> {
         self.check_in_sync()?;
         if self.is_mirror() {
             // No producer of this cluster has records here, and one of the source may have the same id.
@@ -166,7 +165,6 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// All are retriable, with a new stamp.
-    #[doc(hidden)]
     pub fn admit_marker(&self, stamp: MarkerStamp) -> Result<(), PartitionError> {
         self.check_leadership(stamp.leader_epoch)?;
         if let Role::Leader(leadership) = &mut self.replication.state.borrow_mut().role
@@ -180,7 +178,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Of the producer's last marker here; -1 for none. An older coordinator cannot verify its transactions.
-    #[doc(hidden)]
     pub fn last_coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
         self.replayed
             .borrow()
@@ -219,7 +216,7 @@ impl<D: Disk> Partition<D> {
         valid: &ValidBatch,
         log_append_time: bool,
         now: TimestampMs,
-    ) -> Result<Offset, ReplicaError> {
+    ) -> Result<Offset, PartitionError> {
         let header = &valid.header;
         let max_timestamp = if log_append_time {
             now
@@ -247,7 +244,7 @@ impl<D: Disk> Partition<D> {
         max_timestamp: TimestampMs,
         log_append_time: bool,
         now: TimestampMs,
-    ) -> Result<Offset, ReplicaError> {
+    ) -> Result<Offset, PartitionError> {
         let base_offset = self.log.log_end_offset();
         let leader_epoch = self.state.borrow().leader_epoch();
         let last_offset = base_offset.plus(i64::from(header.last_offset_delta));

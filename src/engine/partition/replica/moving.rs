@@ -72,7 +72,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// See [`Log::freeze`]. No fetched batch is appended either, and the leader epoch stays.
-    #[doc(hidden)]
     pub async fn freeze(
         &self,
         segments: [Permit; 2],

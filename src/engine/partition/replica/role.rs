@@ -146,7 +146,6 @@ impl<D: Disk> Partition<D> {
     /// Takes the role that `image` gives the process `incarnation` of `node`. An image from before that process
     /// registered gives none: a replica that lost an unflushed tail must not write again in the same epoch.
     /// True if the leader epoch changed.
-    #[doc(hidden)]
     pub async fn follow_image(
         &self,
         image: &MetadataImage,
@@ -308,7 +307,6 @@ impl<D: Disk> Partition<D> {
 
     /// To be called a few times a second unless it [is idle](Self::is_idle): expires waits, tells followers the high
     /// watermark, and returns the ISR change to send.
-    #[doc(hidden)]
     pub fn tick(
         &self,
         image: &MetadataImage,
@@ -340,7 +338,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether further ticks would do nothing until the replica is marked as changed, or the brokers of `image` change.
-    #[doc(hidden)]
     pub fn is_idle(&self, image: &MetadataImage) -> bool {
         let watermarks = self.is_leader().then(|| self.watermarks());
         let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
@@ -373,7 +370,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// A leader that is cut off takes no writes, and fails those that wait for followers. True if this changes anything.
-    #[doc(hidden)]
     pub fn set_cut_off(&self, is_cut_off: bool) -> bool {
         let former = std::mem::replace(
             &mut self.replication.state.borrow_mut().is_cut_off,
@@ -386,7 +382,6 @@ impl<D: Disk> Partition<D> {
         former != is_cut_off
     }
 
-    #[doc(hidden)]
     pub fn is_cut_off(&self) -> bool {
         self.replication.state.borrow().is_cut_off
     }
@@ -416,7 +411,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Notifies a consumer once, as soon as a read could have another result than now.
-    #[doc(hidden)]
     pub fn subscribe(&self, notifier: Notifier) {
         self.replication.consumers.add(notifier);
     }
@@ -429,7 +423,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Wakes `watcher` once, when a leader has something new to send or a follower something to report.
-    #[doc(hidden)]
     pub fn watch(&self, watcher: &Waker) {
         let mut watchers = self.replication.watchers.borrow_mut();
         if !watchers.iter().any(|known| known.data() == watcher.data()) {
@@ -441,7 +434,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// While the permit lives, no fetched batch is appended and the leader epoch stays.
-    #[doc(hidden)]
     pub async fn lock_edits(&self) -> Permit {
         let permit = self.replication.edit_lock.acquire(1).await;
         // A follower reports no position meanwhile, and a tick has to wake its fetcher afterwards.
@@ -449,7 +441,6 @@ impl<D: Disk> Partition<D> {
         permit
     }
 
-    #[doc(hidden)]
     pub fn key(&self) -> PartitionKey {
         PartitionKey {
             topic_id: self.topic_id,
@@ -457,17 +448,14 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_leader(&self) -> bool {
         self.state.borrow().is_leader()
     }
 
-    #[doc(hidden)]
     pub fn leader(&self) -> Option<NodeId> {
         self.state.borrow().assignment().leader
     }
 
-    #[doc(hidden)]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.state.borrow().leader_epoch()
     }
@@ -486,18 +474,15 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether the partition is known to have no other replica.
-    #[doc(hidden)]
     pub fn is_sole_replica(&self) -> bool {
         self.state.borrow().assignment().replicas.len() == 1
     }
 
     /// Fails unless this replica leads, in `claimed` if that is known.
-    #[doc(hidden)]
     pub fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         self.state.borrow().check_leadership(claimed)
     }
 
-    #[doc(hidden)]
     pub fn end(&self) -> LogEnd {
         self.end_at(self.log_end())
     }

@@ -30,7 +30,6 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// What a fetch at that position is told instead of records. It counts for nothing.
-    #[doc(hidden)]
     pub fn record_progress(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
         self.check_position(message)?;
         let FollowerMessage {
@@ -62,7 +61,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Answers a fetch. If there is nothing new, returns `None` and wakes `watcher` when it is worth asking again.
-    #[doc(hidden)]
     pub async fn serve_fetch(
         &self,
         message: FollowerMessage<'_>,
@@ -123,7 +121,6 @@ impl<D: Disk> Partition<D> {
 
     /// By how many offsets each follower's flushes are behind the LEO; nothing unless this replica leads. Of a follower
     /// whose position this process has never known, only the records of this epoch count.
-    #[doc(hidden)]
     pub fn follower_lags(&self) -> Vec<(NodeId, u64)> {
         let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
         let Role::Leader(leadership) = &replication.role else {

@@ -133,7 +133,7 @@ impl Node {
                 };
                 apply_flaw(flaw, &mut setup);
                 Ok(Managed(Rc::new(
-                    Part::open_replica(&core, setup, ReplayBound::None).await?,
+                    Part::open(&core, setup, ReplayBound::None, false).await?,
                 )))
             };
             let own = (shard.0 + 1 == shard_count).then(|| (KEY, "t-0".to_owned(), open));

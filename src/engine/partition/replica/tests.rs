@@ -90,7 +90,10 @@ impl World {
             on_failed: Box::new(|_| {}),
             now: NOW,
         };
-        let partition = Part::open(&core, setup).await?;
+        let partition = Part::open(&core, setup, ReplayBound::None, false).await?;
+        let assignment = Assignment::single(NodeId(1), LeaderEpoch(0));
+        partition.state.borrow_mut().reassigned(assignment, NOW);
+        partition.begin_epoch(LeaderEpoch(0));
         let end = partition.log_end();
         if end < self.committed.get() {
             return Err(format!(
@@ -102,7 +105,7 @@ impl World {
         Ok(partition)
     }
 
-    fn append(&self, partition: &Part, entry: Entry) -> Result<(), ReplicaError> {
+    fn append(&self, partition: &Part, entry: Entry) -> Result<(), PartitionError> {
         let Entry {
             producer,
             sequence,
@@ -279,8 +282,9 @@ async fn consume(partition: &Part, from: usize, until: usize) -> Result<BTreeSet
     let mut offset = Offset(from as i64);
     while (offset.0 as usize) < until {
         let isolation = Isolation::Committed;
-        let read = partition.read(offset, LeaderEpoch::UNKNOWN, isolation, 1_500, true);
-        let read = read.await.map_err(|error| error.to_string())?;
+        let read =
+            partition.read_on_leader(offset, LeaderEpoch::UNKNOWN, isolation, 1_500, true.into());
+        let read = read.await.map_err(|error| error.to_string())?.read;
         let mut ahead = read.aborted.clone().expect("a list");
         let mut bytes = bytes_of::<SimDisk>(read.extents)
             .await
@@ -350,7 +354,7 @@ fn run(seed: u64, crash_at: Option<u64>) -> Result<(u64, usize, usize), String> 
             let mut batches = 0;
             let mut offset = Offset::ZERO;
             while offset < partition.high_watermark() {
-                let bytes = partition.read_bytes(offset, 1).await;
+                let bytes = partition.read_into_memory(offset, 1).await;
                 let bytes = bytes.map_err(|error| error.to_string())?;
                 let header = BatchHeader::parse(&bytes).map_err(|error| error.to_string())?;
                 offset = header.next_offset();

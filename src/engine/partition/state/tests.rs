@@ -196,24 +196,6 @@ fn an_older_assignment_is_ignored() {
 }
 
 #[test]
-#[allow(deprecated)]
-fn a_replica_that_does_not_catch_up_in_time_lags() {
-    let log = range(0, 0);
-    let mut state = PartitionState::new(NODE, replicated(&[1, 2, 3]), log, NOW);
-    state.appended(Offset(10));
-    let later = |ms| TimestampMs(NOW.0 + ms);
-    state.follower_progressed(NodeId(2), Offset(10), Offset(10), later(20_000));
-    let lagging = |ms| state.laggards(later(ms), 30_000).collect::<Vec<_>>();
-    assert_eq!(lagging(30_000), []);
-    assert_eq!(lagging(30_001), [NodeId(3)]);
-    assert_eq!(
-        lagging(99_000),
-        [NodeId(3)],
-        "node 2 has everything there is"
-    );
-}
-
-#[test]
 fn latest_is_unknown_until_the_high_watermark_reaches_the_epochs_start() {
     let log = range(0, 10);
     let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);

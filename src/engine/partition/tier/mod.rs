@@ -42,7 +42,6 @@ use ringmain_storage::Retention;
 use ringmain_storage::log::Expiry;
 use ringmain_storage::log_manager::PartitionKey;
 
-const LOGGER: &str = "ringmain::partition::tiering";
 /// Of one core.
 const UPLOADS_MAX: usize = 4;
 
@@ -128,7 +127,7 @@ impl<H: TierHost> Tiering<H> {
                 if let Err(reason) = &result
                     && this.failures.admit_at(now).is_some()
                 {
-                    warn!(target: LOGGER, dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
+                    warn!(dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
                 }
                 let due = || replica.tier_work_at(now, H::Runtime::timestamp(), this.host.access());
                 if result != Ok(true) || due().is_none_or(|due| due > now) {

@@ -9,7 +9,7 @@ use crate::partition::list_offsets::{self, ListedOffset};
 use crate::partition::replica::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
-use crate::partition::{LeaderEpochs, PartitionError, ReplicaError, StorageError};
+use crate::partition::{LeaderEpochs, PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::tier::cache::{Cache, Demand, Found, RemoteRead};
@@ -49,12 +49,11 @@ impl<D: Disk> Partition<D> {
         &self,
         tiering: Option<&Tiering<H>>,
         mut request: ReadRequest,
-        read_local: impl AsyncFn(Offset) -> Result<CountedRead<SharedFile<D>>, ReplicaError>,
-    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
+        read_local: impl AsyncFn(Offset) -> Result<CountedRead<SharedFile<D>>, PartitionError>,
+    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         loop {
             match read_local(request.offset).await {
-                Err(ReplicaError::Partition(PartitionError::OffsetOutOfRange { .. }))
-                    if self.is_remote(request.offset) => {}
+                Err(PartitionError::OffsetOutOfRange { .. }) if self.is_remote(request.offset) => {}
                 result => return result,
             }
             match self.read_remote(&tiering.ok_or(StorageError::NoObjectStore)?.cache, request)? {
@@ -69,7 +68,7 @@ impl<D: Disk> Partition<D> {
         &self,
         cache: &Cache<H>,
         request: ReadRequest,
-    ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, ReplicaError> {
+    ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, PartitionError> {
         let place = self.with_tiered(|it| Arc::clone(&it.place));
         let place = place.ok_or(PartitionError::NotLeader)?;
         let (state, offset) = (self.state.borrow(), request.offset);
@@ -170,7 +169,7 @@ impl<D: Disk> Partition<D> {
         &self,
         tiering: Option<&Tiering<H>>,
         epoch: LeaderEpoch,
-    ) -> Result<bool, ReplicaError> {
+    ) -> Result<bool, PartitionError> {
         if !self.lacks_end_of(epoch) {
             return Ok(false);
         }
@@ -202,13 +201,12 @@ impl<D: Disk> Partition<D> {
 
     /// Answers ListOffsets for a time, the greatest timestamp or the log start. If the store has not responded by
     /// `deadline`, a search gives `None`, and the log start lacks its leader epoch.
-    #[doc(hidden)]
     pub async fn search_tiers<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
         request: OffsetRequest,
         deadline: Duration,
-    ) -> Result<Option<ListedOffset>, ReplicaError> {
+    ) -> Result<Option<ListedOffset>, PartitionError> {
         let OffsetRequest {
             timestamp,
             version,

@@ -26,7 +26,6 @@ use ringmain_observability::snapshot::TierSnapshot;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Age;
 
-const LOGGER: &str = "ringmain::partition::replica::tiered";
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 
 /// Times are monotonic.
@@ -74,13 +73,11 @@ pub(in crate::partition) struct Restart {
 }
 
 impl<D: Disk> Partition<D> {
-    #[doc(hidden)]
     pub fn tier(&self) -> Option<TierState> {
         self.state.borrow().tier()
     }
 
     /// The log start that clients see. [`Partition::log_start`] is the local one.
-    #[doc(hidden)]
     pub fn earliest_offset(&self) -> Offset {
         self.state.borrow().earliest_offset()
     }
@@ -335,7 +332,7 @@ impl<D: Disk> Partition<D> {
         let lock = self.lock_edits().await;
         if self.with_tiered(|it| it.awaits_reset) == Some(true) && self.tier() == Some(tier) {
             if self.log_end() > Offset::ZERO {
-                warn!(target: LOGGER, dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
+                warn!(dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
                     "the new leader lacks tiered records; its log begins again behind them");
             }
             self.reset_to_boundary(start, producers, H::Runtime::timestamp())
@@ -363,7 +360,7 @@ impl<D: Disk> Partition<D> {
         // The store is not waited for with the lock, which an election needs.
         let _lock = self.lock_edits().await;
         if self.restart() == Some(restart) && self.leader_epoch() == epoch {
-            info!(target: LOGGER, dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
+            info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
                 "earlier records are in the object store; copying the leader's log from there on");
             self.reset_to_boundary(start, producers, H::Runtime::timestamp())
                 .await?;
@@ -402,7 +399,7 @@ impl<D: Disk> Partition<D> {
             Err(error) => {
                 let successor = Box::pin(successor(host.store(), &place, tier)).await?;
                 if successor.is_none() {
-                    error!(target: LOGGER, %error, "going on without the idempotent producers that wrote last below offset {}", tier.end.offset);
+                    error!(%error, "going on without the idempotent producers that wrote last below offset {}", tier.end.offset);
                 }
                 successor
             }
@@ -454,7 +451,7 @@ async fn rebuild_manifest(
         .await
     {
         Ok(manifest) => {
-            warn!(target: LOGGER, %loss, "rebuilt a manifest from its objects");
+            warn!(%loss, "rebuilt a manifest from its objects");
             store.dismiss(&loss);
             Ok(manifest)
         }
@@ -479,7 +476,7 @@ pub(super) async fn producers_after(
         Ok(meta) => Ok(Some(meta.producers)),
         Err(error @ StoreError::Unavailable(_)) => Err(error),
         Err(error) => {
-            error!(target: LOGGER, %error, "going on without the stored snapshot of the idempotent producers at offset {}", object.end);
+            error!(%error, "going on without the stored snapshot of the idempotent producers at offset {}", object.end);
             Ok(None)
         }
     }

@@ -15,7 +15,7 @@ use ringmain_base::log::warn;
 
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
-use crate::partition::{Partition, ReplicaError, StorageError};
+use crate::partition::{Partition, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::{TierCommit, TierUpdate};
 use ringmain_cluster::image::tiers::TierState;
@@ -29,7 +29,6 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
 use ringmain_io::runtime::Runtime;
 
-const LOGGER: &str = "ringmain::partition::replica::uploading";
 /// One step of the leader of one epoch.
 struct Step<'a, D: Disk, H> {
     replica: &'a Partition<D>,
@@ -105,12 +104,11 @@ impl<D: Disk> Partition<D> {
     }
 
     /// [`Partition::delete_records`] on a leader. The log start of a tiered partition is committed first.
-    #[doc(hidden)]
     pub async fn delete_records_with<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
         before: Option<Offset>,
-    ) -> Result<Offset, ReplicaError> {
+    ) -> Result<Offset, PartitionError> {
         let Some(tier) = self.tier() else {
             return Ok(self.delete_records(before)?);
         };
@@ -215,7 +213,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             if tier.end.offset >= local_start {
                 return Ok(());
             }
-            warn!(target: LOGGER, dir = %self.replica.log.dir().display(), tier_end = %tier.end.offset, %local_start,
+            warn!(dir = %self.replica.log.dir().display(), tier_end = %tier.end.offset, %local_start,
                 "the leader lacks the records behind the tier end, so the log now starts with its own");
         }
         self.commit_start(local_start).await

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::groups::Groups;
 use super::{Condition, Coordinators, Hosted, Kind};
-use crate::partition::{PartitionError, ReplicaError};
+use crate::partition::PartitionError;
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_io::local::OneshotReceiver;
 use ringmain_io::runtime::Runtime;
@@ -19,7 +19,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         &self,
         key: PartitionKey,
         marker: &EndMarker,
-    ) -> Option<impl Future<Output = Result<(), ReplicaError>> + use<R>> {
+    ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<R>> {
         let hosted = self.0.hosted.borrow().get(&key).cloned()?;
         let appended = match hosted.condition.get() {
             Condition::Active => self.append_marker(&hosted, marker),
@@ -35,7 +35,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         &self,
         hosted: &Rc<Hosted<Groups>>,
         marker: &EndMarker,
-    ) -> Result<OneshotReceiver<()>, ReplicaError> {
+    ) -> Result<OneshotReceiver<()>, PartitionError> {
         self.append_gathered(hosted)?;
         let replica = self.0.replicas.get(hosted.key)?;
         let end = replica.place_marker(marker, R::timestamp())?;

@@ -21,16 +21,13 @@ use super::groups::OFFSETS_TOPIC;
 use super::outbox::BATCH_BYTES;
 use super::{Condition, Coordinators, Hosted, Kind};
 use crate::partition::replica::commit::CommitTarget;
-use crate::partition::{ReplicaError, flaw};
+use crate::partition::{PartitionError, flaw};
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_coordinator::Text;
 use ringmain_io::runtime::Runtime;
 use ringmain_protocol::contents::BatchContents;
 use ringmain_protocol::marker::EndMarker;
-
-/// Operators set log levels by this name.
-const LOGGER: &str = "ringmain::shard::coordinators::log";
 
 /// The largest read while a partition is loaded, in bytes, whatever the load buffer size.
 const LOAD_BYTES: usize = 1 << 20;
@@ -64,7 +61,7 @@ impl Length {
 
 impl<K: Kind, R: Runtime> Coordinators<K, R> {
     /// Appends in memory, and returns the offset after the batch.
-    pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, ReplicaError> {
+    pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
         let replica = self.0.replicas.get(key)?;
         // A shared batch has to be copied, and only the simulation looks at it.
         let observed = cfg!(feature = "testing").then(|| (replica.log_end(), batch.clone()));
@@ -84,7 +81,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         if !flaw!(LoadBeforeCommit) {
             let tail = CommitTarget::Records(partition.log_end());
             let committed = partition.wait_for(partition.commit_wait(tail, None)).await;
-            committed.map_err(|error| ReplicaError::from(error).to_string())?;
+            committed.map_err(|error| PartitionError::from(error).to_string())?;
         }
         let mut offset = partition.log_start();
         let mut record_count = 0;
@@ -123,7 +120,6 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             Ok(()) => {
                 length.rewritten_bytes.set(length.bytes.get());
                 info!(
-                    target: LOGGER,
                     partition = hosted.key.partition,
                     former_bytes,
                     bytes = length.bytes.get(),
@@ -135,7 +131,6 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             Err(reason) => {
                 length.bytes.set(length.bytes.get() + former_bytes);
                 warn!(
-                    target: LOGGER,
                     partition = hosted.key.partition,
                     reason,
                     "a partition of {} was not rewritten; it stays long",
@@ -228,7 +223,7 @@ fn replay_batches<K: Kind>(
             record_count += 1;
             let key = record.key.unwrap_or_default();
             if let Err(error) = K::load(machine, key, record.value, transaction) {
-                warn!(target: LOGGER, error, "passing over a record of {}", K::TOPIC);
+                warn!(error, "passing over a record of {}", K::TOPIC);
             }
         }
     }

@@ -17,17 +17,14 @@ use std::time::Duration;
 use ringmain_base::log::{info, warn};
 
 use super::transactions::{HostedEnding, TransactionCoordinators};
+use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
-use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{NodeId, TopicPartition};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
-
-/// Operators set log levels by this name.
-const LOGGER: &str = "ringmain::shard::markers";
 
 /// Before markers that failed are sent again; it doubles up to the maximum.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -144,12 +141,12 @@ async fn send_once<S: MarkerSender>(
             {
                 MarkerOutcome::Committed => marked[index].push(partition),
                 MarkerOutcome::Superseded(error) => {
-                    warn!(target: LOGGER, id, %partition, error, "a transaction was over before its coordinator ended it");
+                    warn!(id, %partition, error, "a transaction was over before its coordinator ended it");
                     marked[index].push(partition);
                 }
                 MarkerOutcome::Retry(error) => {
                     if logs_failures {
-                        info!(target: LOGGER, id, %partition, error, "a transaction cannot be ended here yet");
+                        info!(id, %partition, error, "a transaction cannot be ended here yet");
                     }
                     ending.partitions.push(partition);
                 }
@@ -164,9 +161,9 @@ async fn send_once<S: MarkerSender>(
 /// On a marker's leader: resolves when the marker is committed, or the state that refuses it. The coordinator forgets
 /// the transaction in both cases. `committed` waits for the log's end after the append.
 pub async fn confirm_marker(
-    appended: impl Future<Output = Result<(), ReplicaError>>,
+    appended: impl Future<Output = Result<(), PartitionError>>,
     committed: impl Future<Output = Result<(), CommitError>>,
-) -> Result<(), ReplicaError> {
+) -> Result<(), PartitionError> {
     let outcome = appended.await;
     if outcome.as_ref().err().is_none_or(is_over) {
         committed.await?;
@@ -175,7 +172,7 @@ pub async fn confirm_marker(
 }
 
 impl MarkerOutcome {
-    pub fn of(confirmed: Result<(), ReplicaError>) -> Self {
+    pub fn of(confirmed: Result<(), PartitionError>) -> Self {
         match confirmed {
             Ok(()) => Self::Committed,
             Err(error) if is_over(&error) => Self::Superseded(error.to_string()),
@@ -193,12 +190,10 @@ pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Optio
 }
 
 /// Whether the partition knows a later producer or coordinator: somebody else has ended the transaction there.
-fn is_over(error: &ReplicaError) -> bool {
+fn is_over(error: &PartitionError) -> bool {
     use PartitionError as Error;
     matches!(
         error,
-        ReplicaError::Partition(
-            Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
-        )
+        Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
     )
 }

@@ -41,9 +41,9 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::{debug, warn};
 
 use super::{Replica, ReplicaManager};
+use crate::partition::PartitionError;
 use crate::partition::flaw;
 use crate::partition::replica::commit::CommitTarget;
-use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::timers::Timers;
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
@@ -57,9 +57,6 @@ use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
 use outbox::Outbox;
-
-/// Operators set log levels by this name.
-const LOGGER: &str = "ringmain::shard::coordinators";
 
 /// What sets one kind of coordinators apart from the others.
 pub trait Kind: Sized + 'static {
@@ -422,14 +419,13 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
                 if !flaw!(NoResumeAfterLoad) {
                     K::loaded(&self, &hosted);
                 }
-                debug!(target: LOGGER, partition = hosted.key.partition, record_count,
+                debug!(partition = hosted.key.partition, record_count,
                     known = K::count(&hosted.machine.borrow()), elapsed = ?(R::instant() - started),
                     "loaded a partition of {}", K::TOPIC);
             }
             Err(_) if self.0.is_stopped.get() || self.log_of(&hosted).is_err() => {}
             Err(reason) => {
                 warn!(
-                    target: LOGGER,
                     partition = hosted.key.partition,
                     reason,
                     "a partition of {} cannot be loaded yet",
@@ -565,7 +561,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
 
     /// Puts what was gathered at the end of the log, in memory. Where the log does not take it, all who
     /// wait are let go.
-    fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, ReplicaError> {
+    fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
             let partition = self.log_of(hosted)?;
@@ -594,7 +590,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         if self.0.is_stopped.get() || self.log_of(hosted).is_err() {
             return self.abandon(hosted);
         }
-        warn!(target: LOGGER, %error, partition = hosted.key.partition,
+        warn!(%error, partition = hosted.key.partition,
             "records of {} cannot be committed; the partition is loaded again", K::TOPIC);
         self.reload(hosted, RELOAD_PAUSE);
     }

@@ -26,8 +26,6 @@ use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log::copy::CopyError;
 use ringmain_storage::log_manager::{FormerLog, moves_of};
 
-const LOGGER: &str = "ringmain::shard::dir_moves::handover";
-
 /// What each disk gets to finish its part while calls are held. It doubles with each attempt, so that a slow disk
 /// succeeds in the end.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
@@ -226,7 +224,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
             .unwrap_or(Ok(()))
         };
         if let Err(error) = deleted.await {
-            warn!(target: LOGGER, %error, dir = %self.partition.log().dir().display(), "cannot remove the old folder of a replica that has moved; the next start removes it");
+            warn!(%error, dir = %self.partition.log().dir().display(), "cannot remove the old folder of a replica that has moved; the next start removes it");
         }
     }
 }

@@ -33,8 +33,6 @@ use ringmain_storage::dir_moves::MovePaths;
 use ringmain_storage::log::RESERVE_PART;
 use ringmain_storage::log::copy::{CopyError, LogCopy};
 
-const LOGGER: &str = "ringmain::shard::dir_moves";
-
 /// Replicas that a core copies at the same time. Each takes two steps' worth of memory.
 const COPIES_AT_A_TIME: usize = 2;
 
@@ -163,7 +161,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
                         false => paths.discard_future(&disk).await,
                     };
                     if let Err(error) = ended {
-                        warn!(target: LOGGER, %error, dir = %paths.future.display(), "cannot remove the copy of a replica that does not move; remove it");
+                        warn!(%error, dir = %paths.future.display(), "cannot remove the copy of a replica that does not move; remove it");
                     }
                     claim.set_future_in(None);
                 }
@@ -220,7 +218,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
 
     fn give_up(&self, claim: &Claim<'_>, target: DirIndex, reason: String) {
         let partition = format!("{}-{}", claim.get().topic, claim.key.partition);
-        warn!(target: LOGGER, partition, to = %self.dirs.get(target).path.display(), reason, "a replica stays in its data directory");
+        warn!(partition, to = %self.dirs.get(target).path.display(), reason, "a replica stays in its data directory");
         claim.give_up(target, Some(reason));
     }
 
@@ -298,7 +296,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let failure = async || Err(Stop::Failed(mover.failure_of(&dirs).await));
         let partition = format!("{}-{}", self.claim.get().topic, self.claim.key.partition);
         let [from, to] = dirs.map(|dir| mover.dirs.get(dir).path.display());
-        info!(target: LOGGER, partition, %from, %to, bytes = self.size_bytes, "moving a replica to another data directory");
+        info!(partition, %from, %to, bytes = self.size_bytes, "moving a replica to another data directory");
         or(failure(), self.prepare()).await?;
         let mut attempts = 0;
         loop {
@@ -316,7 +314,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                 .observe(self.claim.key, event);
             let obstacle = match outcome {
                 Ok(Ok(pause)) => {
-                    info!(target: LOGGER, partition, %from, %to, ?pause, "a replica moved to another data directory");
+                    info!(partition, %from, %to, ?pause, "a replica moved to another data directory");
                     return Ok(());
                 }
                 Ok(Err(obstacle)) => obstacle.to_string(),
@@ -325,10 +323,10 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
             attempts += 1;
             match attempts % ATTEMPTS_PER_LOG_LINE {
                 0 => {
-                    warn!(target: LOGGER, partition, %to, obstacle, "a copied replica cannot take over yet")
+                    warn!(partition, %to, obstacle, "a copied replica cannot take over yet")
                 }
                 _ => {
-                    debug!(target: LOGGER, partition, %to, obstacle, "a copied replica cannot take over yet")
+                    debug!(partition, %to, obstacle, "a copied replica cannot take over yet")
                 }
             }
             R::sleep(RETRY_PAUSE * attempts.min(10)).await;

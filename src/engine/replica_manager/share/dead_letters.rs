@@ -23,7 +23,6 @@ use ringmain_io::runtime::Runtime;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_observability::share::Counts;
 
-const LOGGER: &str = "ringmain::shard::share::dead_letters";
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_BYTES_MAX: usize = 1 << 20;
 
@@ -86,8 +85,9 @@ impl Hosted {
                 if retry_warnings.allows() {
                     let (group, partition) = (&*self.group, self.key.partition);
                     let reason = format!("{}: {reason}", config.topic);
-                    warn!(target: LOGGER,
-                        group, partition, reason, "cannot write to the dead-letter topic; retrying"
+                    warn!(
+                        group,
+                        partition, reason, "cannot write to the dead-letter topic; retrying"
                     );
                 }
                 C::Runtime::sleep(RETRY_PAUSE).await;
@@ -175,7 +175,7 @@ impl Hosted {
         self.count(shard, &counts);
         if let Some(reason) = refusal.filter(|_| round.drop_warnings.allows()) {
             let topic = shard.replicas().topic_name(self.key).unwrap_or_default();
-            warn!(target: LOGGER,
+            warn!(
                 group = &*self.group,
                 topic = &*topic,
                 partition = self.key.partition,

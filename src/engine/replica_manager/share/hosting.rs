@@ -14,7 +14,7 @@ use crate::partition::share::lease::Leased;
 use crate::partition::share::window::AcknowledgeError;
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::OffsetRequest;
-use crate::partition::{Partition, PartitionError, ReplicaError};
+use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::Replica;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_config::share::{OffsetReset, ShareConfig};
@@ -341,7 +341,7 @@ impl Hosted {
         shard: &C,
         config: &ShareConfig,
         latest: Option<Offset>,
-    ) -> Result<Option<Offset>, ReplicaError> {
+    ) -> Result<Option<Offset>, PartitionError> {
         /// The first version of ListOffsets that waits for the object store.
         const VERSION: i16 = 10;
         let replica = self.replica(shard)?;
@@ -361,9 +361,7 @@ impl Hosted {
         match replica.search_tiers(tiering, request, deadline).await {
             Ok(Some(found)) if found.offset >= Offset::ZERO => Ok(Some(found.offset)),
             Ok(Some(_)) => Ok(known_end),
-            Ok(None) | Err(ReplicaError::Partition(PartitionError::OffsetNotAvailable { .. })) => {
-                Ok(None)
-            }
+            Ok(None) | Err(PartitionError::OffsetNotAvailable { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use super::hosting::{HOSTED_BYTES, Hosted, isolation};
 use super::reads::Wanted;
 use super::{ShareError, ShareHost};
+use crate::partition::PartitionError;
 use crate::partition::consumers::subscriptions::Notifier;
 use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspect};
-use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::Text;
@@ -261,7 +261,7 @@ impl Acquire {
             };
             // Reads are boxed, so that an idle member's call is small.
             let found = match Box::pin(hosted.find_batches(shard, from, wanted, config)).await {
-                Err(ReplicaError::Partition(PartitionError::OffsetOutOfRange { .. }))
+                Err(PartitionError::OffsetOutOfRange { .. })
                     if from < replica.earliest_offset() =>
                 {
                     continue;

@@ -20,7 +20,7 @@ use super::Replica;
 use super::core::Core;
 use crate::partition::share::sessions::Sessions;
 use crate::partition::share::window::AcknowledgeError;
-use crate::partition::{PartitionError, ReplicaError, flaw};
+use crate::partition::{PartitionError, flaw};
 use hosting::Hosted;
 use ringmain_base::sync::lock;
 use ringmain_base::{NodeId, PartitionKey, ShardId};
@@ -37,7 +37,7 @@ pub type SharedSessions = Arc<Mutex<Sessions>>;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ShareError {
     #[error(transparent)]
-    Replica(#[from] ReplicaError),
+    Replica(#[from] PartitionError),
     #[error(transparent)]
     Acknowledge(#[from] AcknowledgeError),
     #[error("There is no share group with this id.")]
@@ -48,12 +48,6 @@ pub enum ShareError {
         "The group's coordinator has not stored the acknowledgement in time. It may still take effect."
     )]
     TimedOut,
-}
-
-impl From<PartitionError> for ShareError {
-    fn from(error: PartitionError) -> Self {
-        Self::Replica(error.into())
-    }
 }
 
 /// `None` stands for all groups without configs of their own.

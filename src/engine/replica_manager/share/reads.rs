@@ -10,7 +10,7 @@ use super::ShareHost;
 use super::hosting::{Hosted, isolation};
 use crate::partition::share::batches::Batches;
 use crate::partition::state::Isolation;
-use crate::partition::{ReplicaError, StorageError};
+use crate::partition::{PartitionError, StorageError};
 use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_config::share::ShareConfig;
@@ -88,7 +88,7 @@ impl Hosted {
         from: Offset,
         wanted: Wanted,
         config: &ShareConfig,
-    ) -> Result<Rc<Found>, ReplicaError> {
+    ) -> Result<Rc<Found>, PartitionError> {
         let (reads, budget) = (&self.reads, &shard.shares().kept_budget.0);
         reads.advance(from, config);
         let kept = reads.kept.borrow().as_ref().map(|(it, _)| Rc::clone(it));
@@ -150,7 +150,7 @@ impl Hosted {
         isolation: Isolation,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<ReadBatches, ReplicaError> {
+    ) -> Result<ReadBatches, PartitionError> {
         let item = self.read_item(offset, isolation, bytes_max);
         let read = async {
             let partition = shard.replicas().get(item.key)?;

@@ -84,7 +84,7 @@ fn send_in_sequence(leader: &Leader, sequence: i32, ids: &[i32]) -> Appending {
     send_batch(leader, with_ids(builder, ids))
 }
 
-async fn offset(appending: Appending) -> Result<i64, ReplicaError> {
+async fn offset(appending: Appending) -> Result<i64, PartitionError> {
     let appended = appending.appended().await.unwrap().remove(0);
     appended.map(|it| it.produced.base_offset.0)
 }
@@ -164,7 +164,7 @@ fn no_answer_outlives_a_deletion_or_its_strategy() {
             .partition
             .set_schema_validation(SchemaValidation { key: None, value });
         overtaken.answer.send(IdAnswer::Allowed).unwrap();
-        assert!(matches!(offset(second).await, Err(ReplicaError::Busy(_))));
+        assert!(matches!(offset(second).await, Err(PartitionError::Busy(_))));
         let _third = send(&leader, &[1]);
         assert_eq!(Some(registry.asked(&[1]).await.strategy), value);
     });
@@ -181,7 +181,7 @@ fn a_retry_of_a_stored_batch_needs_no_registry() {
         drop(registry);
         assert_eq!(offset(send_in_sequence(&leader, 0, &[1])).await, Ok(0));
         let next = offset(send_in_sequence(&leader, 1, &[1])).await;
-        assert!(matches!(next, Err(ReplicaError::Busy(_))), "{next:?}");
+        assert!(matches!(next, Err(PartitionError::Busy(_))), "{next:?}");
     });
 }
 

@@ -12,8 +12,8 @@ use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem};
 use super::produce::{Produce, Producing};
 use super::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
+use crate::partition::PartitionError;
 use crate::partition::replica::commit::AppendFailure::NotStored;
-use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::Replica;
 use crate::replica_manager::share::{Appended, ShareHost, Shares};
 use ringmain_base::NodeId;
@@ -80,17 +80,17 @@ impl Shard {
         match &producing.finished().await.results[0] {
             Ok(_) => Appended::Committed,
             // The error's own message only counts the records.
-            Err(NotStored(ReplicaError::Partition(PartitionError::Records(
-                RecordsError::Records {
-                    message, records, ..
-                },
-            )))) => {
+            Err(NotStored(PartitionError::Records(RecordsError::Records {
+                message,
+                records,
+                ..
+            }))) => {
                 let reason = records.first().map_or(message.as_str(), |it| it.message);
                 Appended::Refused(reason.to_owned())
             }
-            Err(NotStored(ReplicaError::Partition(
+            Err(NotStored(
                 error @ (PartitionError::Records(_) | PartitionError::LargerThanSegment { .. }),
-            ))) => Appended::Refused(error.to_string()),
+            )) => Appended::Refused(error.to_string()),
             Err(error) => Appended::Retry(error.to_string()),
         }
     }

@@ -12,8 +12,6 @@ use super::{Balancer, Memory};
 use crate::admin::state::MovedPartition;
 use ringmain_base::{PartitionKey, ShardId};
 
-const LOGGER: &str = "ringmain::admin::balancer";
-
 /// Partitions that move at the same time. Each takes an fsync while the clients of all of them wait.
 pub(super) const MOVES_AT_A_TIME: usize = 128;
 
@@ -87,14 +85,31 @@ impl Balancer {
         let (from_core, to_core) = (self.core_of(from), self.core_of(planned.to));
         match &outcome {
             _ if planned.is_routine => {
-                debug!(target: LOGGER, partition, from_core, to_core, reason, ?outcome, "a move between cores has ended")
+                debug!(
+                    partition,
+                    from_core,
+                    to_core,
+                    reason,
+                    ?outcome,
+                    "a move between cores has ended"
+                )
             }
             Ok(pause) => {
-                info!(target: LOGGER, partition, from_core, to_core, ?pause, reason, "a partition moved to another core");
+                info!(
+                    partition,
+                    from_core,
+                    to_core,
+                    ?pause,
+                    reason,
+                    "a partition moved to another core"
+                );
                 memory.moved_at.insert(key, Instant::now());
             }
             Err(problem) if memory.obstacles.get(&key) != Some(problem) => {
-                warn!(target: LOGGER, partition, from_core, to_core, reason, problem, "a partition stays on its core for now");
+                warn!(
+                    partition,
+                    from_core, to_core, reason, problem, "a partition stays on its core for now"
+                );
                 memory.obstacles.insert(key, problem.clone());
             }
             Err(_) => {}

@@ -75,7 +75,6 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Whether the disk is the bottleneck.
-    #[doc(hidden)]
     pub fn is_overloaded(&self) -> bool {
         self.state.borrow().is_overloaded()
     }

@@ -102,7 +102,6 @@ pub struct Usage {
 }
 
 impl<D: Disk> CommitLog<D> {
-    #[doc(hidden)]
     pub fn usage(&self) -> Usage {
         let state = self.state.borrow();
         let members = state.files.iter().map(|it| it.members.len());

@@ -168,7 +168,6 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    #[doc(hidden)]
     pub fn fail(&self, error: &io::Error) {
         let members: Vec<_> = {
             let state = &mut *self.state.borrow_mut();

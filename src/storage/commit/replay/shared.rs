@@ -16,9 +16,6 @@ use crate::error::TORN_TAIL_CAUSES;
 use ringmain_base::{PartitionIndex, ShardId, TopicId};
 use ringmain_io::disk::Disk;
 
-/// Operators set log levels by this name.
-const LOGGER: &str = "ringmain::storage::log_manager::reading";
-
 /// The commit logs of a data directory. Its futures are woken by other threads.
 ///
 /// Both methods take the same `shard_of`: the shard that gets a partition's entries, or `None` to drop them.
@@ -63,7 +60,6 @@ impl SharedLogs {
                 let contents = log.read(disk).await?;
                 if let Some((file, position)) = &contents.torn_at {
                     warn!(
-                        target: LOGGER,
                         file = %file.display(),
                         position,
                         later_groups = contents.torn_groups,

@@ -17,7 +17,6 @@ use ringmain_cluster::tier::writers::Access;
 use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 
-const LOGGER: &str = "ringmain::partition::replica::uploading::lost_commits";
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// True if it has committed something, or must look again.
     pub(super) async fn recover_commits(&self) -> Result<bool, String> {
@@ -153,7 +152,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let (tier, stamp) = (self.tier()?, self.stamp()?);
         let next = Arc::new(Manifest { stamp, ..newest });
         self.commit_manifest(&next, tier.manifest).await?;
-        warn!(target: LOGGER, dir = %replica.log.dir().display(), tier_end = %next.end,
+        warn!(dir = %replica.log.dir().display(), tier_end = %next.end,
             "the store had uploads that the metadata lacked; they count again");
         Ok(())
     }

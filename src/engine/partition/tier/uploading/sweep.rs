@@ -13,7 +13,6 @@ use ringmain_cluster::tier::writers::Access;
 use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 
-const LOGGER: &str = "ringmain::partition::replica::uploading::sweep";
 const KEYS_PER_PAUSE: usize = 1024;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
@@ -162,7 +161,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let keys = uploads.len();
         store.delete(uploads).await?;
         store.delete(claims).await?;
-        warn!(target: LOGGER, dir = %replica.log.dir().display(), keys, "deleted the uploads that `tier claim` has given up");
+        warn!(dir = %replica.log.dir().display(), keys, "deleted the uploads that `tier claim` has given up");
         Ok(())
     }
 }

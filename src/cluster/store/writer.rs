@@ -1,14 +1,12 @@
-//! The writer of format 1, which only the released API keeps. Tests make old directories with it.
-#![allow(deprecated)]
+//! Writes directories of format 1, for the tests and fuzz targets of its reader.
 
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::files::{publish_file, temporary_path};
-use super::frame::{FRAME_BYTES_MAX, FileHeader, FileKind, encode_frame};
+use super::frame::{FILE_HEADER_BYTES, FRAME_BYTES_MAX, FileHeader, FileKind, encode_frame};
 use super::{
-    BATCH_BYTES_MAX, LocalMetadataStore, MetadataFile, MetadataFiles, RealFiles, SnapshotPolicy,
-    StoreError, create_log, file_name, io_error, is_disk_full, recovery,
+    BATCH_BYTES_MAX, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, create_log,
+    file_name, io_error, is_disk_full, recover_format_1, recovery,
 };
 use crate::entries::MetadataEntry;
 use crate::{MetadataImage, MetadataRecord};
@@ -16,53 +14,77 @@ use crate::{MetadataImage, MetadataRecord};
 /// Records per frame of a snapshot, where they fit: a frame is read into memory whole.
 const SNAPSHOT_FRAME_RECORDS: usize = 256;
 
-/// Where decided records become durable.
-#[deprecated(note = "writes format 1; use `ControlHandle` to change the metadata of a broker")]
-pub trait MetadataStore {
-    /// Makes a batch durable, all of it or nothing, and returns the offset after it. Records must
-    /// not be applied before this has returned.
-    fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError>;
-    /// Whether the store implements [`MetadataStore::append_entries`], and its snapshots hold
-    /// [`MetadataImage::to_entries`]. If not, changes that need them are refused.
-    fn supports_entries(&self) -> bool {
-        false
-    }
-    /// Like [`MetadataStore::append`], for entries of any kind.
-    fn append_entries(&mut self, entries: &[MetadataEntry]) -> Result<i64, StoreError> {
-        let unsupported = || {
-            io_error(
-                "append to",
-                Path::new("metadata"),
-                io::ErrorKind::Unsupported.into(),
-            )
+/// The store of one directory, which must be locked by the caller (see
+/// [`identity`](crate::identity)). Its calls block.
+#[derive(Debug)]
+pub struct LocalMetadataStore<F: MetadataFiles> {
+    files: F,
+    directory: PathBuf,
+    cluster_id: String,
+    policy: SnapshotPolicy,
+    pub(super) log: ActiveLog<F::File>,
+    last_snapshot_bytes: u64,
+    /// A write or a flush failed: what the disk holds is unknown until recovery.
+    is_stopped: bool,
+}
+
+/// The log that is appended to.
+#[derive(Debug)]
+pub(super) struct ActiveLog<File> {
+    pub path: PathBuf,
+    file: File,
+    base_offset: i64,
+    /// The offset of the next record.
+    next_offset: i64,
+    /// The end of the last whole frame, in bytes from the file's start.
+    pub end_position: u64,
+}
+
+impl<F: MetadataFiles> LocalMetadataStore<F> {
+    /// Recovers the image, and continues the last log.
+    pub fn open_on(
+        files: F,
+        data_dir: &Path,
+        cluster_id: &str,
+        policy: SnapshotPolicy,
+    ) -> Result<(Self, MetadataImage), StoreError> {
+        let image = recover_format_1(&files, data_dir, cluster_id)?;
+        let directory = data_dir.join("metadata");
+        let listing = recovery::Listing::read(&files, &directory)?;
+        let size_of = |path: &Path| match files.read(path) {
+            Ok(bytes) => Ok(bytes.len() as u64),
+            Err(error) => Err(io_error("read", path, error)),
         };
-        self.append(&MetadataEntry::as_records(entries).ok_or_else(unsupported)?)
+        let base_offset = *listing.logs.last().expect("recovery leaves a log");
+        let path = directory.join(file_name(FileKind::Log, base_offset));
+        let last_snapshot_bytes = match listing.snapshots.last() {
+            Some(offset) => size_of(&directory.join(file_name(FileKind::Snapshot, *offset)))?,
+            None => 0,
+        };
+        let log = ActiveLog {
+            file: (files.open(&path)).map_err(|error| io_error("open", &path, error))?,
+            end_position: size_of(&path)?,
+            path,
+            base_offset,
+            next_offset: image.version(),
+        };
+        let store = Self {
+            files,
+            directory,
+            cluster_id: cluster_id.to_owned(),
+            policy,
+            log,
+            last_snapshot_bytes,
+            is_stopped: false,
+        };
+        Ok((store, image))
     }
-    /// Whether enough was appended that a snapshot is worth its cost.
-    fn is_snapshot_due(&self) -> bool;
-    /// Lets the store forget the records up to the image's version; the image must hold all that
-    /// was appended.
-    fn snapshot(&mut self, image: &MetadataImage) -> Result<(), StoreError>;
-}
 
-impl LocalMetadataStore<RealFiles> {
-    /// [`LocalMetadataStore::open_on`] on the real file system.
-    #[deprecated(note = "use `read_image` or `open_on`")]
-    pub fn open(data_dir: &Path, cluster_id: &str) -> Result<(Self, MetadataImage), StoreError> {
-        Self::open_on(RealFiles, data_dir, cluster_id, SnapshotPolicy::default())
-    }
-}
-
-impl<F: MetadataFiles> MetadataStore for LocalMetadataStore<F> {
-    fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError> {
+    pub fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError> {
         self.append_entries(&MetadataEntry::from_records(records))
     }
 
-    fn supports_entries(&self) -> bool {
-        true
-    }
-
-    fn append_entries(&mut self, records: &[MetadataEntry]) -> Result<i64, StoreError> {
+    pub fn append_entries(&mut self, records: &[MetadataEntry]) -> Result<i64, StoreError> {
         if self.is_stopped {
             return Err(StoreError::Stopped);
         }
@@ -74,13 +96,13 @@ impl<F: MetadataFiles> MetadataStore for LocalMetadataStore<F> {
         Ok(self.log.next_offset)
     }
 
-    fn is_snapshot_due(&self) -> bool {
+    pub fn is_snapshot_due(&self) -> bool {
         let records = self.log.next_offset.abs_diff(self.log.base_offset);
         let bytes_max = self.policy.log_bytes_max.max(self.last_snapshot_bytes);
         records > 0 && (records >= self.policy.records_max || self.log.end_position >= bytes_max)
     }
 
-    fn snapshot(&mut self, image: &MetadataImage) -> Result<(), StoreError> {
+    pub fn snapshot(&mut self, image: &MetadataImage) -> Result<(), StoreError> {
         assert_eq!(image.version(), self.log.next_offset, "a stale image");
         if self.is_stopped {
             return Err(StoreError::Stopped);
@@ -96,9 +118,7 @@ impl<F: MetadataFiles> MetadataStore for LocalMetadataStore<F> {
         self.last_snapshot_bytes = snapshot_bytes;
         Ok(())
     }
-}
 
-impl<F: MetadataFiles> LocalMetadataStore<F> {
     fn append_frame(&mut self, frame: &[u8]) -> Result<(), StoreError> {
         let log = &mut self.log;
         if let Err(error) = log.file.write_all_at(frame, log.end_position) {
@@ -138,7 +158,7 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
 
     fn replace_log(&mut self, offset: i64) -> Result<(), StoreError> {
         let created = create_log(&self.files, &self.directory, &self.cluster_id, offset);
-        self.log = created.map_err(|error| match error {
+        let file = created.map_err(|error| match error {
             // While it has its temporary name, the old log goes on.
             StoreError::Io { path, error, .. }
                 if is_disk_full(&error) && self.files.remove(&temporary_path(&path)).is_ok() =>
@@ -147,6 +167,13 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
             }
             error => error,
         })?;
+        self.log = ActiveLog {
+            path: self.directory.join(file_name(FileKind::Log, offset)),
+            file,
+            base_offset: offset,
+            next_offset: offset,
+            end_position: FILE_HEADER_BYTES as u64,
+        };
         recovery::remove_outdated(&self.files, &self.directory, offset)
     }
 }
