@@ -100,11 +100,11 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         return check(loaded);
     }
     let (config, warnings) = loaded.map_err(one_line)?;
-    logging::init_with(config.log_format());
+    logging::init_with(config.observability.log_format);
     for warning in warnings {
         warn!("{warning}");
     }
-    for listener in config.client_listeners() {
+    for listener in &config.client_listeners {
         match listener.forwarding_notice() {
             // Containers publish their ports under other numbers as a matter of course.
             Some(notice) if args.kafka_env && listener.bind.is_wildcard() => info!("{notice}"),
@@ -134,7 +134,7 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
                 _ => {}
             }
             // Loading a key store logs its warnings, such as of a certificate that expires.
-            logging::init_with(config.log_format());
+            logging::init_with(config.observability.log_format);
             problems.extend(
                 Node::problems(config)
                     .iter()
@@ -156,13 +156,14 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
 /// Prints the warnings that depend on the host. Returns the backend, which a dedicated controller does not have.
 fn check_host(config: &BrokerConfig) -> Result<Option<IoBackend>, Failure> {
     let host = Host::look(config)?;
-    if !config.has_broker_role() {
+    if !config.cluster.has_broker_role {
         return Ok(None);
     }
     let fitted = host.fit(config)?;
     let choice = choose_backend(&fitted)?;
     let forwarded = config
-        .client_listeners()
+        .client_listeners
+        .clone()
         .into_iter()
         .map(|it| it.forwarding_notice());
     for warning in forwarded
@@ -175,17 +176,17 @@ fn check_host(config: &BrokerConfig) -> Result<Option<IoBackend>, Failure> {
 }
 
 fn choose_backend(fitted: &Fitted) -> Result<backend::Choice, Failure> {
-    backend::choose(fitted.config.io_backend(), fitted.shards.len())
+    backend::choose(fitted.config.io.backend, fitted.shards.len())
         .map_err(|error| Failure::run(format!("{error}; or set {IO_BACKEND}=auto to run on epoll")))
 }
 
 fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
     let host = Host::look(config)?;
-    if !config.has_broker_role() {
+    if !config.cluster.has_broker_role {
         return run_controller(config, &host);
     }
     let fitted = host.fit(config)?;
-    if fitted.config.unpinned_shards().is_some() {
+    if fitted.config.unpinned_shards.is_some() {
         features::confine_to(&host.cores).map_err(Failure::run)?;
     }
     logging::start_thread().map_err(Failure::run)?;
@@ -203,9 +204,9 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
             Some(warning) => warn!("{warning}"),
             None => info!("using the {io_backend} I/O backend"),
         }
-        ringmain_io::allocator::fit_to(fitted.config.memory_bytes().unwrap_or(u64::MAX));
-        ringmain_io::splice::configure(fitted.config.is_splice_enabled());
-        ringmain_io::scheduler::configure(fitted.config.io_shares());
+        ringmain_io::allocator::fit_to(fitted.config.memory_bytes.unwrap_or(u64::MAX));
+        ringmain_io::splice::configure(fitted.config.io.is_splice_enabled);
+        ringmain_io::scheduler::configure(fitted.config.io.shares);
         node.run(open_files)
     });
     ended.map_err(node_failure)
@@ -221,7 +222,7 @@ fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
     let Some(node) = Node::open(config.clone(), Vec::new()).map_err(node_failure)? else {
         return Ok(());
     };
-    if config.metadata_log_dir().is_none() {
+    if config.disks.metadata_dir.is_none() {
         warn_of_volatile_dirs(host);
     }
     node.run(open_files).map_err(node_failure)

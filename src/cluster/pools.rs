@@ -55,7 +55,7 @@ impl CoreLayout {
 
     /// `cores` are by shard.
     pub fn new(config: &BrokerConfig, cores: &[usize]) -> Self {
-        let (pools, pins) = (config.settings.pools(), &config.pinned_partitions);
+        let (pools, pins) = (config.settings.pools(), &config.placement.pinned);
         let mut layout = Self {
             cores: cores.to_vec(),
             pool_by_shard: vec![None; cores.len()],

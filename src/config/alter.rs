@@ -480,9 +480,9 @@ fn accepted_broker(
     })?;
     check_cores(broker, &changed, scope).map_err(AlterError::InvalidRequest)?;
     // A bad value that is already in force must not block unrelated changes.
-    if changed.cordoned_dirs() != broker.cordoned_dirs() {
+    if changed.disks.cordoned != broker.disks.cordoned {
         (changed.check_cordoned_dirs()).map_err(AlterError::InvalidRequest)?;
-        let cordoned = changed.cordoned_dirs();
+        let cordoned = changed.disks.cordoned.clone();
         let are_all = changed.log_dirs().iter().all(|dir| cordoned.contains(dir));
         super::dir_moves::set_all_dirs_cordoned(&mut entries, are_all);
     }

@@ -10,7 +10,7 @@ use super::cluster::{
 };
 use super::endpoint::Endpoint;
 use super::error::Problem;
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 use super::listeners::{client_listeners, controller_addresses, controller_listener};
 use ringmain_base::compact::SortCompact;
 
@@ -103,11 +103,11 @@ pub(super) fn unused_warning(settings: &BrokerSettings) -> Option<String> {
 }
 
 fn has_voters(settings: &BrokerSettings) -> bool {
-    Reader(|name: &str| settings.value(name)).list(VOTERS).len() > 1
+    settings.reader().list(VOTERS).len() > 1
 }
 
 fn list(settings: &BrokerSettings, key: &str) -> Vec<String> {
-    let mut entries = Reader(|name: &str| settings.value(name)).list(key);
+    let mut entries = settings.reader().list(key);
     entries.retain(|entry| !entry.is_empty());
     entries
 }

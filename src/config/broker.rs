@@ -7,12 +7,20 @@ use ringmain_base::NodeId;
 
 use super::cluster::ClusterConfig;
 use super::cores::CoreSelection;
+use super::disks::DisksConfig;
 use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::groups::GroupsConfig;
-use super::layers::{BrokerSettings, Entries, Reader};
-use super::listeners::{ClientListener, client_listeners, controller_addresses};
-use super::pinned::PinnedPartition;
+use super::io::IoConfig;
+use super::layers::{BrokerSettings, Entries};
+use super::listeners::{
+    ClientListener, client_listeners, controller_addresses, controller_listener_name,
+};
+use super::observability::{ConsoleConfig, ObservabilityConfig};
+use super::placement::PlacementConfig;
+use super::schema_registry::RegistryConfig;
+use super::throttles::Throttles;
+use super::tier::TierTuning;
 use super::topic::{TopicConfig, TopicDefaults};
 use super::transactions::TransactionsConfig;
 
@@ -33,6 +41,28 @@ pub struct BrokerConfig {
     pub advertised: Option<Endpoint>,
     pub admin: Endpoint,
     pub cores: CoreSelection,
+    /// The number of shards, unless each core has a pinned one.
+    pub unpinned_shards: Option<usize>,
+    /// `None` until the broker's startup has resolved the default.
+    pub memory_bytes: Option<u64>,
+    pub shutdown_timeout: Option<Duration>,
+
+    pub cluster: ClusterConfig,
+    pub has_controller_role: bool,
+    /// In the order of `listeners`; empty only on a dedicated controller.
+    pub client_listeners: Vec<ClientListener>,
+    pub controller_listener_name: Option<String>,
+    pub metadata_bytes_between_snapshots: u64,
+    pub ignores_zookeeper: bool,
+
+    pub disks: DisksConfig,
+    pub io: IoConfig,
+    pub throttles: Throttles,
+    pub tier: TierTuning,
+    pub links: LinksConfig,
+    pub schema_registry: RegistryConfig,
+    pub observability: ObservabilityConfig,
+    pub console: ConsoleConfig,
 
     pub num_partitions: i32,
     pub default_replication_factor: i16,
@@ -49,12 +79,15 @@ pub struct BrokerConfig {
     pub max_request_partition_size_limit: usize,
 
     pub producer_id_expiration_ms: i64,
+    pub producer_id_expiration_check_interval_ms: u64,
     pub checkpoint_interval_ms: u64,
     pub retention_check_interval_ms: u64,
     pub cleaner_enable: bool,
     pub cleaner_backoff_ms: u64,
     /// Partitions that each core compacts at a time.
     pub cleaner_threads: usize,
+    /// The part of the deduplication buffer that keys may fill, across all cores.
+    pub cleaner_key_bytes: usize,
     /// Of all cores together.
     pub cleaner_dedupe_buffer_bytes: usize,
     pub cleaner_io_max_bytes_per_second: f64,
@@ -67,26 +100,26 @@ pub struct BrokerConfig {
     pub commit_log_bytes: u64,
     pub tail_cache_bytes: usize,
     pub network_in_bytes: usize,
+    pub producer_state_bytes: usize,
 
-    /// `None` leaves partitions where they are.
-    pub placement_interval: Option<Duration>,
-    pub pinned_partitions: Vec<PinnedPartition>,
+    pub placement: PlacementConfig,
 
     /// How long each core's executor looks for work before it sleeps.
     pub poll: Duration,
     pub direct_bytes: usize,
 }
 
-impl BrokerConfig {
-    /// A setting in milliseconds that has a default and cannot be negative.
-    pub fn duration(&self, name: &str) -> Duration {
-        Duration::from_millis(Reader(|name: &str| self.settings.value(name)).unsigned(name))
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LinksConfig {
+    pub sync_interval: Duration,
+    pub quiet_time: Duration,
+}
 
+impl BrokerConfig {
     /// Derives everything from checked layers. The problems that remain are those of settings
     /// that do not fit each other.
     pub fn from_settings(settings: BrokerSettings) -> Result<Self, Vec<Problem>> {
-        let reader = Reader(|name: &str| settings.value(name));
+        let reader = settings.reader();
         let mut problems = Problems(Vec::new());
         let node_id = problems.collect(node_id(&settings));
         let data_dir = problems.collect(data_dir(&settings));
@@ -94,23 +127,46 @@ impl BrokerConfig {
         let admin = problems.collect(admin_endpoint(&settings));
         let cores = problems.collect(cores(&settings));
         let topic_defaults = TopicDefaults::from_broker(&settings);
+        let (mut cluster, mut schema_registry) = (None, None);
         if let (Some(node_id), Some(_)) = (node_id, &listeners) {
-            problems.collect(ClusterConfig::from_settings(&settings, node_id));
+            cluster = problems.collect(ClusterConfig::from_settings(&settings, node_id));
             problems.collect(super::security_rules::check(&settings));
-            problems.collect(super::schema_registry::check(&settings));
+            schema_registry = problems.collect(RegistryConfig::from_settings(&settings));
         }
         check_replicas(&settings, &mut problems);
         check_log(&settings, &topic_defaults, &mut problems);
         check_budget(&settings, &mut problems);
         problems.collect(super::tier::location(&settings));
-        let (Some(node_id), Some(data_dir), Some((listen, advertised)), Some(admin), Some(cores)) =
-            (node_id, data_dir, listeners, admin, cores)
+        let (
+            Some(node_id),
+            Some(data_dir),
+            Some(listeners),
+            Some(admin),
+            Some(cores),
+            Some(cluster),
+            Some(schema_registry),
+        ) = (
+            node_id,
+            data_dir,
+            listeners,
+            admin,
+            cores,
+            cluster,
+            schema_registry,
+        )
         else {
             return Err(problems.0);
         };
         if !problems.0.is_empty() {
             return Err(problems.0);
         }
+        let (client_listeners, listen, advertised) = listeners;
+        // Kafka has no lower limit for it.
+        let dedupe_bytes = reader.limit("log.cleaner.dedupe.buffer.size").unwrap_or(0) as usize;
+        let load_factor = match reader.double("log.cleaner.io.buffer.load.factor") {
+            factor if factor > 0.0 => factor.min(1.0),
+            _ => 1.0,
+        };
         Ok(Self {
             node_id,
             rack: reader.text("broker.rack"),
@@ -119,6 +175,27 @@ impl BrokerConfig {
             advertised,
             admin,
             cores,
+            unpinned_shards: reader.unless_zero("ringmain.shards").map(|it| it as usize),
+            memory_bytes: reader.unless_zero(super::memory::MEMORY),
+            shutdown_timeout: reader.interval("ringmain.shutdown.timeout.ms"),
+            cluster,
+            has_controller_role: super::cluster::has_controller_role(&settings),
+            client_listeners,
+            controller_listener_name: controller_listener_name(&settings),
+            metadata_bytes_between_snapshots: reader
+                .unsigned("metadata.log.max.record.bytes.between.snapshots"),
+            ignores_zookeeper: reader.boolean(super::zookeeper::IGNORED),
+            disks: DisksConfig::from_settings(&settings),
+            io: IoConfig::from_settings(&settings),
+            throttles: Throttles::from_settings(&settings),
+            tier: TierTuning::from_settings(&settings),
+            links: LinksConfig {
+                sync_interval: reader.duration("ringmain.links.sync.interval.ms"),
+                quiet_time: reader.duration("ringmain.links.promote.quiet.ms"),
+            },
+            schema_registry,
+            observability: ObservabilityConfig::from_settings(&settings),
+            console: ConsoleConfig::from_settings(&settings),
             num_partitions: reader.unsigned("num.partitions"),
             default_replication_factor: i16::try_from(reader.integer("default.replication.factor"))
                 .unwrap_or(i16::MAX),
@@ -131,17 +208,16 @@ impl BrokerConfig {
             fetch_session_slots: reader.unsigned("max.incremental.fetch.session.cache.slots"),
             max_request_partition_size_limit: reader.unsigned("max.request.partition.size.limit"),
             producer_id_expiration_ms: reader.integer("producer.id.expiration.ms"),
+            producer_id_expiration_check_interval_ms: reader
+                .unsigned("producer.id.expiration.check.interval.ms"),
             checkpoint_interval_ms: reader.unsigned("log.flush.offset.checkpoint.interval.ms"),
             retention_check_interval_ms: reader.unsigned("log.retention.check.interval.ms"),
             cleaner_enable: reader.boolean("log.cleaner.enable"),
             cleaner_backoff_ms: reader.unsigned("log.cleaner.backoff.ms"),
             cleaner_threads: reader.unsigned("log.cleaner.threads"),
             cleaner_io_max_bytes_per_second: reader.double("log.cleaner.io.max.bytes.per.second"),
-            // Kafka has no lower limit for it.
-            cleaner_dedupe_buffer_bytes: usize::try_from(
-                reader.integer("log.cleaner.dedupe.buffer.size"),
-            )
-            .unwrap_or(0),
+            cleaner_dedupe_buffer_bytes: dedupe_bytes,
+            cleaner_key_bytes: (dedupe_bytes as f64 * load_factor) as usize,
             groups: GroupsConfig::from_settings(&settings),
             transaction_partition_verification_enable: reader
                 .boolean("transaction.partition.verification.enable"),
@@ -149,14 +225,8 @@ impl BrokerConfig {
             commit_log_bytes: reader.unsigned("ringmain.commit.log.bytes"),
             tail_cache_bytes: reader.unsigned("ringmain.tail.cache.bytes"),
             network_in_bytes: reader.unsigned("ringmain.network.in.bytes"),
-            placement_interval: Some(reader.unsigned("ringmain.placement.interval.ms"))
-                .filter(|interval_ms| *interval_ms > 0)
-                .map(Duration::from_millis),
-            pinned_partitions: reader
-                .list("ringmain.placement.pinned")
-                .iter()
-                .filter_map(|text| PinnedPartition::parse(text))
-                .collect(),
+            producer_state_bytes: reader.unsigned("ringmain.producer.state.bytes"),
+            placement: PlacementConfig::from_settings(&settings),
             poll: Duration::from_micros(reader.unsigned("ringmain.poll.us")),
             direct_bytes: reader.unsigned("ringmain.direct.bytes"),
             settings: with_broker_id(settings, node_id),
@@ -219,108 +289,6 @@ impl BrokerConfig {
             _ => vec![self.data_dir.clone()],
         }
     }
-
-    pub fn metadata_log_dir(&self) -> Option<PathBuf> {
-        let text = Reader(|name: &str| self.settings.value(name)).text("metadata.log.dir")?;
-        Some(text.trim())
-            .filter(|it| !it.is_empty())
-            .map(PathBuf::from)
-    }
-
-    /// False on a dedicated controller.
-    pub fn has_broker_role(&self) -> bool {
-        super::cluster::has_broker_role(&self.settings)
-    }
-
-    pub fn has_controller_role(&self) -> bool {
-        super::cluster::has_controller_role(&self.settings)
-    }
-
-    /// In the order of `listeners`; empty only on a dedicated controller.
-    pub fn client_listeners(&self) -> Vec<ClientListener> {
-        client_listeners(&self.settings).expect("`from_settings` checked the listeners")
-    }
-
-    /// Parses the settings on each call: keep the result.
-    pub fn cluster(&self) -> ClusterConfig {
-        ClusterConfig::from_settings(&self.settings, self.node_id)
-            .expect("`from_settings` checked the cluster settings")
-    }
-
-    /// How many shards there are, unless there is a pinned one on each core.
-    pub fn unpinned_shards(&self) -> Option<usize> {
-        Some(self.unsigned("ringmain.shards")).filter(|count| *count > 0)
-    }
-
-    pub fn backlog_bytes(&self) -> u64 {
-        self.unsigned("ringmain.backlog.bytes")
-    }
-
-    pub(crate) fn producer_state_bytes(&self) -> usize {
-        self.unsigned("ringmain.producer.state.bytes")
-    }
-
-    pub fn producer_id_expiration_check_interval_ms(&self) -> u64 {
-        self.unsigned("producer.id.expiration.check.interval.ms")
-    }
-
-    /// In bytes per second; `None` for the default, which is no limit.
-    pub fn throttled_rate(&self, setting: &str) -> Option<u64> {
-        Some(self.unsigned(setting)).filter(|rate| *rate < i64::MAX as u64)
-    }
-
-    pub fn scrub_bytes_per_second(&self) -> u64 {
-        self.unsigned("ringmain.scrub.bytes.per.second")
-    }
-
-    pub fn scrub_interval(&self) -> Duration {
-        Duration::from_millis(self.unsigned("ringmain.scrub.interval.ms"))
-    }
-
-    pub fn log_dir_io_timeout(&self) -> Duration {
-        Duration::from_millis(self.unsigned("ringmain.log.dir.io.timeout.ms"))
-    }
-
-    /// A timeout that the operator has set holds for a frozen file system too.
-    pub fn waits_for_frozen_dirs(&self) -> bool {
-        !self.settings.is_explicit("ringmain.log.dir.io.timeout.ms")
-    }
-
-    pub fn log_dir_failure_timeout(&self) -> Duration {
-        Duration::from_millis(self.unsigned("log.dir.failure.timeout.ms"))
-    }
-
-    pub fn offsets_commit_timeout(&self) -> Duration {
-        Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
-    }
-
-    pub fn consumer_assignment_interval_ms(&self) -> u64 {
-        self.unsigned("group.consumer.assignment.interval.ms")
-    }
-
-    pub fn offsets_load_buffer_bytes(&self) -> usize {
-        self.unsigned("offsets.load.buffer.size")
-    }
-
-    pub fn transactions_load_buffer_bytes(&self) -> usize {
-        self.unsigned("transaction.state.log.load.buffer.size")
-    }
-
-    pub fn metadata_bytes_between_snapshots(&self) -> u64 {
-        self.unsigned("metadata.log.max.record.bytes.between.snapshots")
-    }
-
-    /// The part of the deduplication buffer that keys may fill, across all cores.
-    pub fn cleaner_key_bytes(&self) -> usize {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        let factor = reader.double("log.cleaner.io.buffer.load.factor");
-        let factor = if factor > 0.0 { factor.min(1.0) } else { 1.0 };
-        (self.cleaner_dedupe_buffer_bytes as f64 * factor) as usize
-    }
-
-    fn unsigned<T: TryFrom<i64>>(&self, name: &str) -> T {
-        Reader(|name: &str| self.settings.value(name)).unsigned(name)
-    }
 }
 
 struct Problems(Vec<Problem>);
@@ -333,7 +301,7 @@ impl Problems {
 }
 
 pub(super) fn node_id(settings: &BrokerSettings) -> Result<NodeId, Problem> {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let id = if settings.is_explicit("broker.id") && !settings.is_explicit("node.id") {
         reader.integer("broker.id")
     } else {
@@ -361,7 +329,7 @@ fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
 
 /// Never empty.
 pub(super) fn log_dirs(settings: &BrokerSettings) -> Result<Vec<PathBuf>, Problem> {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let key = if settings.is_explicit("log.dirs") {
         "log.dirs"
     } else {
@@ -382,9 +350,7 @@ pub(super) fn log_dirs(settings: &BrokerSettings) -> Result<Vec<PathBuf>, Proble
 
 fn admin_endpoint(settings: &BrokerSettings) -> Result<Endpoint, Problem> {
     let key = ADMIN_LISTENER;
-    let text = Reader(|name: &str| settings.value(name))
-        .text(key)
-        .unwrap_or_default();
+    let text = settings.reader().text(key).unwrap_or_default();
     text.parse().map_err(|problem| Problem::Endpoint {
         key: key.to_owned(),
         problem,
@@ -393,29 +359,30 @@ fn admin_endpoint(settings: &BrokerSettings) -> Result<Endpoint, Problem> {
 
 fn cores(settings: &BrokerSettings) -> Result<CoreSelection, Problem> {
     let key = "ringmain.cores";
-    let text = Reader(|name: &str| settings.value(name))
-        .text(key)
-        .unwrap_or_default();
+    let text = settings.reader().text(key).unwrap_or_default();
     CoreSelection::parse(&text).map_err(|problem| Problem::Cores {
         key: key.to_owned(),
         problem,
     })
 }
 
-/// The address to bind and the one to advertise, of the first client listener.
-fn listeners(settings: &BrokerSettings) -> Result<(Endpoint, Option<Endpoint>), Problem> {
-    if let Some(first) = client_listeners(settings)?.into_iter().next() {
-        return Ok((first.bind, first.advertised));
+/// The client listeners, and the first listener's bound and advertised addresses.
+fn listeners(
+    settings: &BrokerSettings,
+) -> Result<(Vec<ClientListener>, Endpoint, Option<Endpoint>), Problem> {
+    let clients = client_listeners(settings)?;
+    if let Some(first) = clients.first().cloned() {
+        return Ok((clients, first.bind, first.advertised));
     }
     let sentence = "has no listener of `controller.listener.names`; add one";
     match controller_addresses(settings) {
-        (Some(bind), advertised) => Ok((bind, advertised)),
+        (Some(bind), advertised) => Ok((clients, bind, advertised)),
         (None, _) => Err(Problem::unusable("listeners", sentence)),
     }
 }
 
 fn check_replicas(settings: &BrokerSettings, problems: &mut Problems) {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let replicas = reader.integer("default.replication.factor");
     if replicas < 1 {
         let sentence = "has to be 1 or more";
@@ -452,7 +419,7 @@ fn check_log(settings: &BrokerSettings, defaults: &TopicDefaults, problems: &mut
 /// The budget has to hold the largest single request, unless it may have shrunk to fit the memory. Such a request is
 /// then the one that may exceed it.
 fn check_budget(settings: &BrokerSettings, problems: &mut Problems) {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let request_bytes = reader.integer("socket.request.max.bytes");
     let key = "ringmain.network.in.bytes";
     let budget_bytes = reader.integer(key);

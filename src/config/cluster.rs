@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::bootstrap;
 use super::endpoint::Endpoint;
 use super::error::Problem;
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 use super::listeners::{
     PROTOCOL_MAP, client_listener_index, client_listeners, controller_listener,
     implicit_controller_listener, security_protocol,
@@ -119,7 +119,7 @@ impl ClusterConfig {
     }
 
     pub(super) fn from_settings(settings: &BrokerSettings, node: NodeId) -> Result<Self, Problem> {
-        let reader = Reader(|name: &str| settings.value(name));
+        let reader = settings.reader();
         let millis = |key| {
             Duration::from_millis(reader.limit(key).unwrap_or(0).max(TIMER_MS_MIN)).min(TIMER_MAX)
         };
@@ -219,7 +219,7 @@ impl ClusterConfig {
 
 /// Whether the list has one voter, which cannot be this node, and no bootstrap server leads to another node instead.
 pub(super) fn joins_one_voter(settings: &BrokerSettings, node: NodeId) -> bool {
-    let [entry] = &Reader(|name: &str| settings.value(name)).list(VOTERS)[..] else {
+    let [entry] = &settings.reader().list(VOTERS)[..] else {
         return false;
     };
     let id = entry
@@ -233,7 +233,7 @@ fn voters(
     settings: &BrokerSettings,
     joins_one_voter: bool,
 ) -> Result<Vec<(NodeId, Endpoint)>, Problem> {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let entries = reader.list(VOTERS);
     if entries.len() < 2 && !joins_one_voter {
         return Ok(Vec::new());
@@ -277,12 +277,12 @@ pub(super) fn parse_voter(entry: &str) -> Option<(NodeId, Endpoint)> {
 }
 
 pub(super) fn has_controller_role(settings: &BrokerSettings) -> bool {
-    let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
+    let roles = settings.reader().list(ROLES);
     roles.is_empty() || roles.iter().any(|role| role == "controller")
 }
 
 pub(super) fn has_broker_role(settings: &BrokerSettings) -> bool {
-    let roles = Reader(|name: &str| settings.value(name)).list(ROLES);
+    let roles = settings.reader().list(ROLES);
     roles.is_empty() || roles.iter().any(|role| role == "broker")
 }
 
@@ -306,10 +306,7 @@ fn check_role(
 }
 
 fn has_rack_selector(settings: &BrokerSettings) -> Result<bool, Problem> {
-    match Reader(|name: &str| settings.value(name))
-        .text(SELECTOR)
-        .as_deref()
-    {
+    match settings.reader().text(SELECTOR).as_deref() {
         None | Some("") => Ok(false),
         Some(RACK_SELECTOR) => Ok(true),
         Some(_) => Err(Problem::unusable(
@@ -320,7 +317,7 @@ fn has_rack_selector(settings: &BrokerSettings) -> Result<bool, Problem> {
 }
 
 fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     for key in [HEARTBEAT, SESSION, ELECTION, LAG, SOCKET, CHECKPOINT] {
         if reader.limit(key).unwrap_or(0) < TIMER_MS_MIN {
             return Err(Problem::unusable(
@@ -341,7 +338,7 @@ fn check_timers(settings: &BrokerSettings) -> Result<(), Problem> {
 
 pub(super) fn inter_broker_listener(settings: &BrokerSettings) -> Result<usize, Problem> {
     const NAME: &str = "inter.broker.listener.name";
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let wanted = reader
         .text(PROTOCOL)
         .and_then(|it| SecurityProtocol::from_name(&it));

@@ -2,7 +2,6 @@
 
 use std::path::{Path, absolute};
 
-use super::layers::Reader;
 use super::{BrokerConfig, Entries};
 
 pub const CORDONED_DIRS: &str = "cordoned.log.dirs";
@@ -41,15 +40,10 @@ pub fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
 }
 
 impl BrokerConfig {
-    pub fn cordoned_dirs(&self) -> CordonedDirs {
-        let entries = Reader(|name: &str| self.settings.value(name)).list(CORDONED_DIRS);
-        CordonedDirs::parse(&entries.join(","))
-    }
-
     /// # Errors
     /// `cordoned.log.dirs` names something that is not a data directory of this broker.
     pub fn check_cordoned_dirs(&self) -> Result<(), String> {
-        let (cordoned, dirs) = (self.cordoned_dirs(), self.log_dirs());
+        let (cordoned, dirs) = (&self.disks.cordoned, self.log_dirs());
         let is_unknown = |entry: &&String| !dirs.iter().any(|dir| is_same(entry, dir));
         match cordoned.0.iter().find(is_unknown) {
             Some(_) if cordoned.is_all() => Ok(()),

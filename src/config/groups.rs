@@ -1,6 +1,8 @@
 //! The settings of groups and their offsets.
 
-use super::layers::{BrokerSettings, Reader};
+use std::time::Duration;
+
+use super::layers::BrokerSettings;
 
 /// Where `group.coordinator.append.linger.ms` leaves the choice to the broker.
 const APPEND_LINGER_MS: u64 = 5;
@@ -21,11 +23,14 @@ pub struct GroupsConfig {
     /// Budget of each core.
     pub coordinator_bytes: usize,
     pub append_linger_ms: u64,
+    pub commit_timeout: Duration,
+    pub load_buffer_bytes: usize,
     /// Whether groups of the newer protocol are coordinated.
     pub serves_consumers: bool,
     pub consumer_session_timeout_ms: i32,
     pub consumer_heartbeat_interval_ms: i32,
     pub consumer_members_max: usize,
+    pub consumer_assignment_interval_ms: u64,
     pub consumer_migration: ConsumerMigration,
     /// By name, the default one first.
     pub consumer_assignors: Vec<String>,
@@ -47,7 +52,7 @@ impl ConsumerMigration {
 
 impl GroupsConfig {
     pub(super) fn from_settings(settings: &BrokerSettings) -> Self {
-        let reader = Reader(|name: &str| settings.value(name));
+        let reader = settings.reader();
         // Kafka takes negative numbers for these and behaves as if they were 0.
         let at_least_0 = |name| i32::try_from(reader.integer(name).max(0)).unwrap_or(i32::MAX);
         Self {
@@ -67,6 +72,8 @@ impl GroupsConfig {
             append_linger_ms: reader
                 .limit("group.coordinator.append.linger.ms")
                 .unwrap_or(APPEND_LINGER_MS),
+            commit_timeout: reader.duration("offsets.commit.timeout.ms"),
+            load_buffer_bytes: reader.unsigned("offsets.load.buffer.size"),
             serves_consumers: reader
                 .list("group.coordinator.rebalance.protocols")
                 .iter()
@@ -74,6 +81,8 @@ impl GroupsConfig {
             consumer_session_timeout_ms: at_least_0("group.consumer.session.timeout.ms"),
             consumer_heartbeat_interval_ms: at_least_0("group.consumer.heartbeat.interval.ms"),
             consumer_members_max: reader.unsigned("group.consumer.max.size"),
+            consumer_assignment_interval_ms: reader
+                .unsigned("group.consumer.assignment.interval.ms"),
             consumer_migration: ConsumerMigration(
                 reader
                     .text("group.consumer.migration.policy")

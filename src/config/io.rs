@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::BrokerConfig;
-use super::layers::{Entries, Reader};
+use super::layers::{BrokerSettings, Entries};
 use ringmain_base::io_class::{IoClass, Resource, Shares};
 
 pub const IO_BACKEND: &str = "ringmain.io.backend";
@@ -38,30 +38,30 @@ impl BrokerConfig {
             backend.to_string(),
         )]))
     }
+}
 
-    pub fn is_splice_enabled(&self) -> bool {
-        Reader(|name: &str| self.settings.value(name)).boolean("ringmain.io.splice.enable")
-    }
-
-    pub fn io_shares(&self) -> Shares {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        let key = |class: IoClass| format!("ringmain.io.share.{}", class.name().replace('_', "."));
-        Shares(IoClass::ALL.map(|it| reader.unsigned(&key(it))))
-    }
-
-    /// The bytes and operations a second that settings state for each data directory.
-    pub fn disk_limits(&self) -> [Option<u64>; 2] {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        let limit =
-            |it: Resource| reader.unsigned(&format!("ringmain.disk.{}.per.second", it.name()));
-        Resource::ALL.map(|it| Some(limit(it)).filter(|it| *it > 0))
-    }
-
+#[derive(Debug, Clone, PartialEq)]
+pub struct IoConfig {
     /// `None` for `auto`, until the broker has chosen.
-    pub fn io_backend(&self) -> Option<IoBackend> {
-        let text = Reader(|name: &str| self.settings.value(name)).text(IO_BACKEND)?;
-        [IoBackend::IoUring, IoBackend::Epoll]
-            .into_iter()
-            .find(|it| text.eq_ignore_ascii_case(it.name()))
+    pub backend: Option<IoBackend>,
+    pub is_splice_enabled: bool,
+    pub shares: Shares,
+    /// The bytes and operations a second that settings state for each data directory.
+    pub disk_limits: [Option<u64>; 2],
+}
+
+impl IoConfig {
+    pub(super) fn from_settings(settings: &BrokerSettings) -> Self {
+        let reader = settings.reader();
+        let backend = reader.text(IO_BACKEND).unwrap_or_default();
+        let mut backends = [IoBackend::IoUring, IoBackend::Epoll].into_iter();
+        let share_key = |it: IoClass| format!("ringmain.io.share.{}", it.name().replace('_', "."));
+        let limit_key = |it: Resource| format!("ringmain.disk.{}.per.second", it.name());
+        Self {
+            backend: backends.find(|it| backend.eq_ignore_ascii_case(it.name())),
+            is_splice_enabled: reader.boolean("ringmain.io.splice.enable"),
+            shares: Shares(IoClass::ALL.map(|it| reader.unsigned(&share_key(it)))),
+            disk_limits: Resource::ALL.map(|it| reader.unless_zero(&limit_key(it))),
+        }
     }
 }

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use super::secrets::Redacted;
 use super::table::{self, Setting};
@@ -62,6 +63,10 @@ impl fmt::Debug for BrokerSettings {
 }
 
 impl BrokerSettings {
+    pub(super) fn reader(&self) -> Reader<impl Fn(&str) -> Option<Value> + Copy> {
+        Reader(|name: &str| self.value(name))
+    }
+
     /// Settings without dynamic entries.
     pub fn from_static(static_entries: Entries) -> Self {
         Self {
@@ -155,6 +160,21 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
             Ok(value) => value,
             Err(_) => mismatch(name, "number of this range", Some(Value::Long(number))),
         }
+    }
+
+    /// A setting in milliseconds that cannot be negative.
+    pub fn duration(&self, name: &str) -> Duration {
+        Duration::from_millis(self.unsigned(name))
+    }
+
+    /// A number for which 0 means "off" or "not set".
+    pub fn unless_zero(&self, name: &str) -> Option<u64> {
+        Some(self.unsigned(name)).filter(|it| *it > 0)
+    }
+
+    /// A setting in milliseconds for which 0 means "off".
+    pub fn interval(&self, name: &str) -> Option<Duration> {
+        self.unless_zero(name).map(Duration::from_millis)
     }
 
     /// A number of a few digits, whatever its sign.

@@ -8,7 +8,7 @@ use super::cluster::{
 use super::endpoint::{Endpoint, Listener, parse_listeners};
 use super::error::Problem;
 use super::families::setting_of;
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 use super::security::SecurityProtocol;
 
 const LISTENERS: &str = "listeners";
@@ -123,13 +123,7 @@ fn check_no_client_listener(settings: &BrokerSettings) -> Result<(), Problem> {
     }
 }
 
-impl super::BrokerConfig {
-    pub fn controller_listener_name(&self) -> Option<String> {
-        controller_listener_name(&self.settings)
-    }
-}
-
-fn controller_listener_name(settings: &BrokerSettings) -> Option<String> {
+pub(super) fn controller_listener_name(settings: &BrokerSettings) -> Option<String> {
     let names = text(settings, "controller.listener.names");
     names
         .split(',')
@@ -336,9 +330,7 @@ fn unknown_protocol(listener: &str, protocol: &str) -> String {
 }
 
 fn text(settings: &BrokerSettings, key: &str) -> String {
-    Reader(|name: &str| settings.value(name))
-        .text(key)
-        .unwrap_or_default()
+    settings.reader().text(key).unwrap_or_default()
 }
 
 fn entries(settings: &BrokerSettings, key: &'static str) -> Result<Vec<Listener>, Problem> {

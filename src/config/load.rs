@@ -340,7 +340,7 @@ impl Loading {
     fn warn_of_cluster_settings(&mut self, config: &BrokerConfig) {
         let settings = &config.settings;
         self.warn_of(bootstrap::SERVERS, bootstrap::unused_warning(settings));
-        if let Some(own) = config.cluster().controller_listener {
+        if let Some(own) = config.cluster.controller_listener.clone() {
             let warning = "`listeners` has no controller listener, on which a node receives its metadata, so this \
                            node opens one on a free port; add one with a fixed port if a firewall or a container is \
                            between the nodes";

@@ -10,7 +10,7 @@
 
 use super::broker::BrokerConfig;
 use super::core_keys::{COORDINATOR, CoreKey, NETWORK_IN, PRODUCER_STATE, TAIL_CACHE};
-use super::layers::{BrokerSettings, Entries, Reader};
+use super::layers::{BrokerSettings, Entries};
 use super::per_core::Overrides;
 use ringmain_base::limits::{
     INDEX_CACHE_BYTES, NOTED_KEYS_BYTES_MAX, QUEUED_BATCH_BYTES_PER_CORE_MAX,
@@ -96,12 +96,7 @@ fn registry_bytes(memory_bytes: u64) -> (u64, u64) {
 
 impl BrokerConfig {
     pub fn http_budgets(&self) -> HttpBudgets {
-        HttpBudgets::new(self.memory_bytes(), self.schema_registry().is_some())
-    }
-
-    /// `None` until the broker's startup has resolved the default.
-    pub fn memory_bytes(&self) -> Option<u64> {
-        Some(number(&self.settings, MEMORY)).filter(|bytes| *bytes > 0)
+        HttpBudgets::new(self.memory_bytes, self.schema_registry.listen.is_some())
     }
 
     /// They get what the static budgets leave, and keep their size while the broker runs.
@@ -118,7 +113,7 @@ impl BrokerConfig {
 
     /// Says so if the budgets in force exceed the memory, and exceed those of `before`.
     pub fn memory_excess(&self, before: &Self) -> Option<String> {
-        let (memory, shards) = (self.memory_bytes()?, self.settings.running_cores()?.len());
+        let (memory, shards) = (self.memory_bytes?, self.settings.running_cores()?.len());
         let configured = configured_bytes(&self.settings, shards);
         let internal = (INTERNAL_BYTES as f64 * self.internal_factor(shards)) as u64;
         let budgets = configured.saturating_add(internal);
@@ -135,7 +130,7 @@ impl BrokerConfig {
 
     fn internal_factor(&self, shards: usize) -> f64 {
         let settings = BrokerSettings::from_static(self.settings.static_entries.clone());
-        let left = self.memory_bytes().map_or(u64::MAX, |memory| {
+        let left = self.memory_bytes.map_or(u64::MAX, |memory| {
             share_bytes(&settings, memory, shards)
                 .saturating_sub(configured_bytes(&settings, shards))
         });
@@ -270,9 +265,7 @@ fn whole_bytes(share_bytes: u64, shards: usize) -> u64 {
 }
 
 fn number(settings: &BrokerSettings, name: &str) -> u64 {
-    Reader(|name: &str| settings.value(name))
-        .limit(name)
-        .unwrap_or(0)
+    settings.reader().limit(name).unwrap_or(0)
 }
 
 #[cfg(test)]

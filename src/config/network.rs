@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::broker::BrokerConfig;
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 use super::listener_keys::ListenerKey;
 
 const MAX: &str = "max.connections";
@@ -40,7 +39,7 @@ pub struct ListenerLimits {
 
 impl ConnectionLimits {
     pub fn from_settings(settings: &BrokerSettings) -> Self {
-        let reader = Reader(|name: &str| settings.value(name));
+        let reader = settings.reader();
         let mut limits = Self {
             total: reader.unsigned(MAX),
             per_ip: reader.unsigned(PER_IP),
@@ -127,7 +126,7 @@ pub struct NetworkLimits {
 
 impl NetworkLimits {
     pub fn from_settings(settings: &BrokerSettings) -> Self {
-        let reader = Reader(|name: &str| settings.value(name));
+        let reader = settings.reader();
         let explicit = |name| {
             let value = usize::try_from(reader.integer(name)).ok()?;
             (value > 0 && settings.is_explicit(name)).then_some(value)
@@ -139,13 +138,6 @@ impl NetworkLimits {
             send_buffer_bytes: explicit("socket.send.buffer.bytes"),
             receive_buffer_bytes: explicit("socket.receive.buffer.bytes"),
         }
-    }
-}
-
-impl BrokerConfig {
-    pub fn moves_connections(&self) -> bool {
-        Reader(|name: &str| self.settings.value(name))
-            .boolean("ringmain.placement.connections.enable")
     }
 }
 

@@ -1,9 +1,8 @@
-//! The settings of metrics, logging and the console. Each accessor parses its settings: keep the result.
+//! The settings of metrics, logging and the console.
 
 use std::time::Duration;
 
-use super::broker::BrokerConfig;
-use super::layers::Reader;
+use super::layers::BrokerSettings;
 
 /// The most label sets that `/metrics` shows of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,57 +35,45 @@ pub struct ConsoleConfig {
     pub allowed_hosts: Vec<String>,
 }
 
-impl BrokerConfig {
-    pub fn metrics_limits(&self) -> MetricsLimits {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        MetricsLimits {
-            topics: reader.unsigned("ringmain.metrics.max.topics"),
-            partitions: reader.unsigned("ringmain.metrics.max.partitions"),
-            groups: reader.unsigned("ringmain.metrics.max.groups"),
-        }
-    }
-
-    pub fn client_metrics_limits(&self) -> ClientMetricsLimits {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        ClientMetricsLimits {
-            push_bytes: reader.unsigned("telemetry.max.bytes"),
-            series_bytes: reader.unsigned("ringmain.metrics.max.client.bytes"),
-        }
-    }
-
-    pub fn log_format(&self) -> LogFormat {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        match reader.text("ringmain.log.format") {
-            Some(format) if format.eq_ignore_ascii_case("json") => LogFormat::Json,
-            _ => LogFormat::Text,
-        }
-    }
-
+#[derive(Debug, Clone, PartialEq)]
+pub struct ObservabilityConfig {
+    pub metrics: MetricsLimits,
+    pub client_metrics: ClientMetricsLimits,
+    pub log_format: LogFormat,
     /// `None` if slow requests are not logged.
-    pub fn slow_request_threshold(&self) -> Option<Duration> {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        Some(reader.unsigned("ringmain.log.slow.request.ms"))
-            .filter(|ms| *ms > 0)
-            .map(Duration::from_millis)
-    }
+    pub slow_request_threshold: Option<Duration>,
+}
 
-    pub fn shutdown_timeout(&self) -> Option<Duration> {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        Some(reader.unsigned("ringmain.shutdown.timeout.ms"))
-            .filter(|ms| *ms > 0)
-            .map(Duration::from_millis)
+impl ObservabilityConfig {
+    pub(super) fn from_settings(settings: &BrokerSettings) -> Self {
+        let reader = settings.reader();
+        Self {
+            metrics: MetricsLimits {
+                topics: reader.unsigned("ringmain.metrics.max.topics"),
+                partitions: reader.unsigned("ringmain.metrics.max.partitions"),
+                groups: reader.unsigned("ringmain.metrics.max.groups"),
+            },
+            client_metrics: ClientMetricsLimits {
+                push_bytes: reader.unsigned("telemetry.max.bytes"),
+                series_bytes: reader.unsigned("ringmain.metrics.max.client.bytes"),
+            },
+            log_format: match reader.text("ringmain.log.format") {
+                Some(format) if format.eq_ignore_ascii_case("json") => LogFormat::Json,
+                _ => LogFormat::Text,
+            },
+            slow_request_threshold: reader.interval("ringmain.log.slow.request.ms"),
+        }
     }
+}
 
-    pub fn console(&self) -> ConsoleConfig {
-        let reader = Reader(|name: &str| self.settings.value(name));
+impl ConsoleConfig {
+    pub(super) fn from_settings(settings: &BrokerSettings) -> Self {
+        let reader = settings.reader();
         let hosts = reader.list("ringmain.console.allowed.hosts");
-        ConsoleConfig {
+        let hosts = hosts.iter().filter(|host| !host.is_empty());
+        Self {
             allow_remote: reader.boolean("ringmain.console.allow.remote"),
-            allowed_hosts: hosts
-                .iter()
-                .filter(|host| !host.is_empty())
-                .map(|host| host.to_ascii_lowercase())
-                .collect(),
+            allowed_hosts: hosts.map(|host| host.to_ascii_lowercase()).collect(),
         }
     }
 }

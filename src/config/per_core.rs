@@ -13,7 +13,7 @@ use super::core_keys::{
     BY_CORE, COORDINATOR, CoreKey, DIRECT, NETWORK_IN, POLL, PRODUCER_STATE, TAIL_CACHE,
 };
 use super::cores::{CoreSelection, format_cores};
-use super::layers::{BrokerSettings, Entries, Reader, Source};
+use super::layers::{BrokerSettings, Entries, Source};
 use super::table::{self, Setting};
 use super::value::InvalidValue;
 use ringmain_base::compact::SortCompact;
@@ -86,7 +86,7 @@ impl BrokerConfig {
             direct_bytes: bytes(DIRECT, self.direct_bytes),
             network_in_bytes: bytes(NETWORK_IN, self.network_in_bytes),
             coordinator_bytes: bytes(COORDINATOR, self.groups.coordinator_bytes),
-            producer_state_bytes: bytes(PRODUCER_STATE, self.producer_state_bytes()),
+            producer_state_bytes: bytes(PRODUCER_STATE, self.producer_state_bytes),
         }
     }
 
@@ -202,7 +202,7 @@ impl<'a> Overrides<'a> {
                 let value = number(table::broker_setting(name)?, entries.get(name)?)?;
                 Some((value, source))
             });
-        let reader = Reader(|name: &str| self.settings.value(name));
+        let reader = self.settings.reader();
         explicit.unwrap_or_else(|| (reader.unsigned(name), Source::Default))
     }
 }

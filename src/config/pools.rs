@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use super::BrokerConfig;
 use super::cores::CoreSelection;
 use super::families::Family;
 use super::layers::{BrokerSettings, Entries};
@@ -136,21 +135,10 @@ pub fn from_entries<'a>(
     pools
 }
 
-fn parse_cores_min(text: &str) -> Option<usize> {
+pub(super) fn parse_cores_min(text: &str) -> Option<usize> {
     match text.trim() {
         text if text.eq_ignore_ascii_case("all") => Some(usize::MAX),
         text => text.parse().ok().filter(|it| *it > 0),
-    }
-}
-
-impl BrokerConfig {
-    pub fn cores_in_use_min(&self) -> usize {
-        let text = self
-            .settings
-            .layers()
-            .into_iter()
-            .find_map(|(_, it)| it.get(CORES_MIN));
-        text.and_then(|it| parse_cores_min(it)).unwrap_or(1)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Settings that ask for more replicas than there can be.
 
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 
 const DEFAULT_FACTOR: &str = "default.replication.factor";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -9,7 +9,7 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 pub fn unsatisfied(settings: &BrokerSettings, brokers: usize) -> Vec<(&'static str, String)> {
     const FEWER_COPIES: &str = "`acks=all` is acknowledged with fewer copies";
     const FEWER_REPLICAS: &str = "the internal topic gets fewer replicas";
-    let number = |key| Reader(|name: &str| settings.value(name)).integer(key);
+    let number = |key| settings.reader().integer(key);
     let is_above = |key, limit| settings.is_explicit(key) && number(key) > limit;
     let limit = i64::try_from(brokers).unwrap_or(i64::MAX);
     let plural = if brokers == 1 { "" } else { "s" };

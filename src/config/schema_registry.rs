@@ -3,7 +3,7 @@
 use super::broker::BrokerConfig;
 use super::endpoint::Endpoint;
 use super::error::Problem;
-use super::layers::{BrokerSettings, Entries, Reader};
+use super::layers::{BrokerSettings, Entries};
 use super::security::SecuritySettings;
 use super::tier::is_true;
 use super::{cluster, listeners};
@@ -52,17 +52,6 @@ impl BrokerConfig {
             tls: SecuritySettings::under_prefix(&self.settings, CONSOLE_PREFIX),
         })
     }
-
-    /// Where the registry listens. `None` if this node runs none, which a dedicated controller never does.
-    pub fn schema_registry(&self) -> Option<Endpoint> {
-        let endpoint = endpoint(&self.settings).ok().flatten();
-        endpoint.filter(|_| self.has_broker_role())
-    }
-
-    /// The name of the listener whose security the registry has, if one is set.
-    pub fn schema_registry_listener(&self) -> Option<String> {
-        text(&self.settings, SECURITY_LISTENER)
-    }
 }
 
 pub fn is_topic_setting(name: &str) -> bool {
@@ -96,15 +85,28 @@ pub(super) fn is_set(settings: &BrokerSettings) -> bool {
     text(settings, LISTEN).is_some()
 }
 
-pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
-    endpoint(settings)?;
-    check_outside(settings)?;
-    match text(settings, SECURITY_LISTENER) {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegistryConfig {
+    /// `None` if this node runs no registry, which a dedicated controller never does.
+    pub listen: Option<Endpoint>,
+    /// The name of the listener whose security the registry has, if one is set.
+    pub security_listener: Option<String>,
+}
+
+impl RegistryConfig {
+    pub(super) fn from_settings(settings: &BrokerSettings) -> Result<Self, Problem> {
+        let is_broker = cluster::has_broker_role(settings);
+        let listen = endpoint(settings)?.filter(|_| is_broker);
+        check_outside(settings)?;
+        let security_listener = text(settings, SECURITY_LISTENER);
         // A dedicated controller may share its file with brokers, whose listeners it lacks.
-        Some(name) if cluster::has_broker_role(settings) => {
-            listeners::client_listener_index(settings, SECURITY_LISTENER, &name).map(drop)
+        if let Some(name) = security_listener.as_ref().filter(|_| is_broker) {
+            listeners::client_listener_index(settings, SECURITY_LISTENER, name)?;
         }
-        _ => Ok(()),
+        Ok(Self {
+            listen,
+            security_listener,
+        })
     }
 }
 
@@ -140,7 +142,7 @@ fn endpoint(settings: &BrokerSettings) -> Result<Option<Endpoint>, Problem> {
 }
 
 fn text(settings: &BrokerSettings, key: &str) -> Option<String> {
-    let text = Reader(|name: &str| settings.value(name)).text(key);
+    let text = settings.reader().text(key);
     text.filter(|it| !it.is_empty())
 }
 

@@ -1,7 +1,7 @@
 //! The rules that span several security settings.
 
 use super::error::Problem;
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 use super::listener_keys::ListenerKey;
 use super::listeners;
 use super::network::LISTENER_LIMITS;
@@ -84,6 +84,6 @@ pub(super) fn warning(settings: &BrokerSettings, key: &str) -> Option<String> {
 }
 
 fn text(settings: &BrokerSettings, key: &str) -> String {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     reader.text(key).unwrap_or_default()
 }

@@ -39,7 +39,7 @@ pub struct DeadLetterConfig {
 
 impl ShareConfig {
     pub fn new(settings: &BrokerSettings, overrides: &Entries) -> Self {
-        let broker = Reader(|name: &str| settings.value(name));
+        let broker = settings.reader();
         let group = Reader(|name: &str| effective(settings, overrides, name));
         let reset = group.text("share.auto.offset.reset").unwrap_or_default();
         let age_ns = reset.strip_prefix("by_duration:");
@@ -82,7 +82,7 @@ impl ShareConfig {
 /// Warnings about the broker's defaults that lie outside their bounds, each with the key that was set. Kafka refuses
 /// them, but earlier releases have started with them.
 pub(super) fn out_of_bounds(settings: &BrokerSettings) -> Vec<(String, String)> {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let mut warnings = Vec::new();
     for name in [
         "session.timeout.ms",

@@ -340,7 +340,7 @@ fn the_load_factor_limits_the_memory_for_compaction_keys() {
         let text = format!(
             "log.cleaner.dedupe.buffer.size = 1000\nlog.cleaner.io.buffer.load.factor = {factor}"
         );
-        assert_eq!(config(&text).cleaner_key_bytes(), bytes, "{factor}");
+        assert_eq!(config(&text).cleaner_key_bytes, bytes, "{factor}");
     }
 }
 
@@ -497,5 +497,22 @@ fn the_listen_option_moves_the_first_client_listener() {
             warns,
             "{listeners}"
         );
+    }
+}
+
+#[test]
+fn every_number_that_a_setting_accepts_can_be_read() {
+    for setting in table::broker_settings() {
+        for text in ["-1", "0", "2147483647", "9223372036854775807"] {
+            if setting
+                .parse(text)
+                .is_ok_and(|it| it.as_integer().is_some())
+            {
+                let settings = BrokerSettings::from_static(entries(&[(setting.name, text)]));
+                let outcome =
+                    std::panic::catch_unwind(|| BrokerConfig::from_settings(settings).is_ok());
+                assert!(outcome.is_ok(), "{}={text}", setting.name);
+            }
+        }
     }
 }

@@ -69,21 +69,21 @@ pub struct S3Config {
 fn text(settings: &BrokerSettings, name: &str) -> Option<String> {
     let text = match settings.value(name) {
         Some(Value::Password(secret)) => secret,
-        _ => Reader(|name: &str| settings.value(name)).text(name)?,
+        _ => settings.reader().text(name)?,
     };
     Some(text.trim().to_owned()).filter(|it| !it.is_empty())
 }
 
 /// Whether topics may be tiered.
 pub(super) fn has_store(settings: &BrokerSettings) -> bool {
-    let is_enabled = Reader(|name: &str| settings.value(name)).boolean(SYSTEM_ENABLE);
+    let is_enabled = settings.reader().boolean(SYSTEM_ENABLE);
     text(settings, URL).is_some() && (is_enabled || !settings.is_explicit(SYSTEM_ENABLE))
 }
 
 /// No message repeats a value: a URL may hold a secret by mistake.
 pub fn location(settings: &BrokerSettings) -> Result<Option<Location>, Problem> {
     let Some(url) = text(settings, URL) else {
-        let is_enabled = Reader(|name: &str| settings.value(name)).boolean(SYSTEM_ENABLE);
+        let is_enabled = settings.reader().boolean(SYSTEM_ENABLE);
         let is_wanted = is_enabled || text(settings, ENDPOINT).is_some();
         let sentence = "is not set, and tiered storage needs it; set it to s3://BUCKET/PREFIX or file:///DIRECTORY";
         return match is_wanted {
@@ -119,7 +119,7 @@ fn is_plain_name(name: &str) -> bool {
 }
 
 fn s3(settings: &BrokerSettings, path: &str) -> Result<S3Config, Problem> {
-    let reader = Reader(|name: &str| settings.value(name));
+    let reader = settings.reader();
     let path = path.trim_end_matches('/');
     if !path.split('/').all(is_plain_name) {
         let sentence = "must be s3://BUCKET or s3://BUCKET/PREFIX, of letters, digits and `._-=/`; the endpoint and the credentials have settings of their own";
@@ -193,21 +193,42 @@ fn http_url(settings: &BrokerSettings, key: &'static str) -> Result<Option<Strin
 }
 
 /// The node's settings for its work with the store. Some change while it runs.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TierTuning {
     pub task_interval: Duration,
     pub sweep_interval: Duration,
     pub catalog_interval: Duration,
+    pub fetch_wait: Duration,
     pub list_offsets_timeout: Duration,
     pub copy_bytes_per_second: u64,
     pub fetch_bytes_per_second: u64,
+    pub skips_uploaded: bool,
+    pub upload_delay_ms_max: Option<u64>,
+}
+
+impl TierTuning {
+    pub(super) fn from_settings(settings: &BrokerSettings) -> Self {
+        let reader = settings.reader();
+        Self {
+            task_interval: reader.duration("remote.log.manager.task.interval.ms"),
+            sweep_interval: reader.duration("ringmain.tier.sweep.interval.ms"),
+            catalog_interval: reader.duration("ringmain.tier.catalog.interval.ms"),
+            fetch_wait: reader.duration("remote.fetch.max.wait.ms"),
+            list_offsets_timeout: reader.duration("remote.list.offsets.request.timeout.ms"),
+            copy_bytes_per_second: reader.unsigned("remote.log.manager.copy.max.bytes.per.second"),
+            fetch_bytes_per_second: reader
+                .unsigned("remote.log.manager.fetch.max.bytes.per.second"),
+            skips_uploaded: reader.boolean("follower.fetch.last.tiered.offset.enable"),
+            upload_delay_ms_max: reader.limit("ringmain.tier.upload.max.delay.ms"),
+        }
+    }
 }
 
 impl BrokerConfig {
     /// `None` without tiered storage.
     pub fn object_store(&self, shards: usize) -> Option<StoreConfig> {
         let location = location(&self.settings).ok()??;
-        let memory_bytes = self.memory_bytes().unwrap_or(u64::MAX);
+        let memory_bytes = self.memory_bytes.unwrap_or(u64::MAX);
         Some(StoreConfig {
             url: text(&self.settings, URL)?,
             location,
@@ -218,39 +239,18 @@ impl BrokerConfig {
 
     /// Of each shard. By default all of them take at most half of the memory that has no other budget.
     pub fn tier_cache_bytes(&self, shards: usize) -> usize {
-        let bytes: u64 = Reader(|name: &str| self.settings.value(name)).unsigned(CACHE);
-        let share = self.memory_bytes().map(|it| it / 8 / shards.max(1) as u64);
+        let bytes: u64 = self.settings.reader().unsigned(CACHE);
+        let share = self.memory_bytes.map(|it| it / 8 / shards.max(1) as u64);
         let share = share.filter(|_| !self.settings.is_explicit(CACHE));
         usize::try_from(bytes.min(share.unwrap_or(bytes))).unwrap_or(usize::MAX)
-    }
-
-    pub fn remote_fetch_wait(&self) -> Duration {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        Duration::from_millis(reader.unsigned("remote.fetch.max.wait.ms"))
-    }
-
-    pub fn tier_tuning(&self) -> TierTuning {
-        let reader = Reader(|name: &str| self.settings.value(name));
-        let duration = |name: &str| Duration::from_millis(reader.unsigned(name));
-        TierTuning {
-            task_interval: duration("remote.log.manager.task.interval.ms"),
-            sweep_interval: duration("ringmain.tier.sweep.interval.ms"),
-            catalog_interval: duration("ringmain.tier.catalog.interval.ms"),
-            list_offsets_timeout: duration("remote.list.offsets.request.timeout.ms"),
-            copy_bytes_per_second: reader.unsigned("remote.log.manager.copy.max.bytes.per.second"),
-            fetch_bytes_per_second: reader
-                .unsigned("remote.log.manager.fetch.max.bytes.per.second"),
-        }
     }
 
     /// For a topic with these entries of its own; `None` unless it is tiered, and this node has a store.
     pub fn tier_config(&self, overrides: &Entries) -> Option<TierConfig> {
         let is_tiered = is_tiered(overrides) && self.topic_defaults.has_object_store();
         is_tiered.then(|| TierConfig {
-            skips_uploaded: Reader(|name: &str| self.settings.value(name))
-                .boolean("follower.fetch.last.tiered.offset.enable"),
-            upload_delay_ms_max: Reader(|name: &str| self.settings.value(name))
-                .limit("ringmain.tier.upload.max.delay.ms"),
+            skips_uploaded: self.tier.skips_uploaded,
+            upload_delay_ms_max: self.tier.upload_delay_ms_max,
             ..TierConfig::of_topic(&self.topic_defaults, overrides)
         })
     }

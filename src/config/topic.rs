@@ -6,6 +6,7 @@ use super::layers::{BrokerSettings, Entries, Reader};
 use super::table;
 use super::value::Value;
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::schema_ids::SchemaValidation;
 
 /// The value of each topic setting where the topic has none of its own.
 #[derive(Debug, Clone, PartialEq)]
@@ -42,12 +43,6 @@ impl TopicDefaults {
 
     pub fn has_schema_registry(&self) -> bool {
         self.has_schema_registry
-    }
-
-    /// `max.decompressed.message.bytes` of a topic with these entries of its own.
-    pub fn record_bytes_max(&self, overrides: &Entries) -> u32 {
-        Reader(|name: &str| self.effective(name, overrides))
-            .unsigned("max.decompressed.message.bytes")
     }
 
     /// The value in force of a topic setting, given the topic's own entries. An own value that
@@ -120,6 +115,7 @@ pub struct TopicConfig {
     pub flush_ms: u64,
     pub index_interval_bytes: u32,
     pub max_compaction_lag_ms: u64,
+    pub max_decompressed_message_bytes: u32,
     pub max_message_bytes: u32,
     pub message_timestamp_after_max_ms: u64,
     pub message_timestamp_before_max_ms: u64,
@@ -130,6 +126,7 @@ pub struct TopicConfig {
     pub preallocate: bool,
     pub retention_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
+    pub schema_validation: SchemaValidation,
     pub segment_bytes: u32,
     pub segment_index_bytes: u32,
     pub segment_jitter_ms: u64,
@@ -165,6 +162,7 @@ impl TopicConfig {
             flush_ms: reader.limit("flush.ms").unwrap_or(0),
             index_interval_bytes: reader.unsigned("index.interval.bytes"),
             max_compaction_lag_ms: reader.unsigned("max.compaction.lag.ms"),
+            max_decompressed_message_bytes: reader.unsigned("max.decompressed.message.bytes"),
             max_message_bytes: reader.unsigned("max.message.bytes"),
             message_timestamp_after_max_ms: reader.unsigned("message.timestamp.after.max.ms"),
             message_timestamp_before_max_ms: reader.unsigned("message.timestamp.before.max.ms"),
@@ -178,6 +176,7 @@ impl TopicConfig {
             preallocate: reader.boolean("preallocate"),
             retention_bytes: reader.limit("retention.bytes"),
             retention_ms: reader.limit("retention.ms"),
+            schema_validation: super::schema_registry::validation(overrides),
             segment_bytes: reader.unsigned("segment.bytes"),
             segment_index_bytes: reader.unsigned("segment.index.bytes"),
             // Likewise without a lower limit on the broker.

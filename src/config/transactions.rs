@@ -1,6 +1,6 @@
 //! The settings of transactions.
 
-use super::layers::{BrokerSettings, Reader};
+use super::layers::BrokerSettings;
 
 /// Each field is the setting that it is read from; their documentation is in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,6 +10,7 @@ pub struct TransactionsConfig {
     pub id_expiration_ms: i64,
     pub expiry_interval_ms: i64,
     pub patience_ms: u64,
+    pub load_buffer_bytes: usize,
     pub topic_partitions: i32,
     pub topic_replication_factor: i16,
     pub topic_min_isr: i16,
@@ -18,7 +19,7 @@ pub struct TransactionsConfig {
 
 impl TransactionsConfig {
     pub(super) fn from_settings(settings: &BrokerSettings) -> Self {
-        let reader = Reader(|name: &str| settings.value(name));
+        let reader = settings.reader();
         Self {
             timeout_ms_max: reader.unsigned("transaction.max.timeout.ms"),
             abort_interval_ms: reader
@@ -27,6 +28,7 @@ impl TransactionsConfig {
             expiry_interval_ms: reader
                 .integer("transaction.remove.expired.transaction.cleanup.interval.ms"),
             patience_ms: reader.unsigned("add.partitions.to.txn.retry.backoff.max.ms"),
+            load_buffer_bytes: reader.unsigned("transaction.state.log.load.buffer.size"),
             topic_partitions: reader.unsigned("transaction.state.log.num.partitions"),
             topic_replication_factor: reader.unsigned("transaction.state.log.replication.factor"),
             topic_min_isr: reader.unsigned("transaction.state.log.min.isr"),

@@ -1,8 +1,5 @@
 //! A node that was given `zookeeper.connect` and no quorum. Several of them look like a cluster, and share nothing.
 
-use super::BrokerConfig;
-use super::layers::Reader;
-
 pub const IGNORED: &str = "ringmain.zookeeper.ignored";
 
 /// Settings stand between backticks.
@@ -11,10 +8,4 @@ pub const ACTION: &str = "Other brokers with the same ZooKeeper are separate clu
 
 pub fn summary(node_id: i32) -> String {
     format!("Node {node_id} ignores zookeeper.connect and runs alone")
-}
-
-impl BrokerConfig {
-    pub fn ignores_zookeeper(&self) -> bool {
-        Reader(|name: &str| self.settings.value(name)).boolean(IGNORED)
-    }
 }

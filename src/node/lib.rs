@@ -127,7 +127,7 @@ impl Node {
             .block_on(async {
                 let signals = Signals::new()?;
                 config
-                    .shutdown_timeout()
+                    .shutdown_timeout
                     .map_or(Ok(()), shutdown_timeout::enforce)
                     .map(|()| signals)
             })
@@ -137,7 +137,7 @@ impl Node {
         // Before the quorum is opened, so that a refused start migrates nothing.
         let (stored, conflict) = stored_config(&config)?;
         // In a cluster, the dynamic setting may have been deleted since.
-        if let Some(conflict) = conflict.filter(|_| !config.cluster().is_clustered()) {
+        if let Some(conflict) = conflict.filter(|_| !config.cluster.is_clustered()) {
             return Err(NodeError::Config(conflict));
         }
         let security = NodeSecurity::load(&stored)
@@ -172,7 +172,7 @@ impl Node {
         let schema_registry = schema_registry
             .map(|address| bind(address, "`ringmain.schema.registry.listen`"))
             .transpose()?;
-        let mut cluster = config.cluster();
+        let mut cluster = config.cluster.clone();
         if let Some(listener) = &controller {
             let bound = listener.local_addr().map_err(NodeError::run)?;
             cluster.set_bound_controller_port(bound.port());
@@ -349,7 +349,7 @@ fn open_quorum(
     let mut policy = SnapshotPolicy::default();
     policy.log_bytes_max = policy
         .log_bytes_max
-        .min(config.metadata_bytes_between_snapshots());
+        .min(config.metadata_bytes_between_snapshots);
     let settings = QuorumSettings {
         node: config.node_id,
         data_dir: config.data_dir.clone(),
@@ -369,7 +369,7 @@ fn stored_config(config: &BrokerConfig) -> Result<(BrokerConfig, Option<String>)
     else {
         return Ok((stored, None));
     };
-    if !config.has_broker_role() {
+    if !config.cluster.has_broker_role {
         check_controller_role(&image, config.node_id).map_err(NodeError::Config)?;
     }
     stored.settings = settings::layers(config, &image);

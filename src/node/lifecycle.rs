@@ -115,7 +115,7 @@ impl Lifecycle {
         if log_dirs.has_map() {
             exit_if_fatal(&log_dirs);
             let (dirs, locks) = (Arc::clone(&log_dirs), Arc::clone(&held.locks));
-            let timeout = self.config.log_dir_failure_timeout();
+            let timeout = self.config.disks.failure_timeout;
             spawn(watch(dirs, self.state.clone(), locks, timeout));
         }
         let (link_calls, link_requests) = flume::bounded(QUEUED_CALLS_MAX);
@@ -278,7 +278,7 @@ impl Lifecycle {
         spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
         spawn(report_cordons(
             Arc::clone(log_dirs),
-            self.config.cordoned_dirs(),
+            self.config.disks.cordoned.clone(),
             self.state.clone(),
             self.quorum.control.clone(),
         ));
@@ -350,8 +350,8 @@ impl Service<'_> {
         let ready = async {
             self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
             security::store_initial_users(self.security, &self.quorum.control).await;
-            if let Some(config) = self.state.config().filter(BrokerConfig::has_broker_role) {
-                let has_registry = config.schema_registry().is_some();
+            if let Some(config) = self.state.config().filter(|it| it.cluster.has_broker_role) {
+                let has_registry = config.schema_registry.listen.is_some();
                 let flag = OwnFlag {
                     name: ringmain_config::schema_registry::RUNNING,
                     holds: Arc::new(move |_| has_registry),

@@ -35,7 +35,7 @@ impl Listeners {
     ) -> Result<Self, NodeError> {
         let limits = NetworkLimits::from_settings(&config.settings);
         let mut all = Self::default();
-        for (address, listener) in addresses.into_iter().zip(config.client_listeners()) {
+        for (address, listener) in addresses.into_iter().zip(config.client_listeners.clone()) {
             let option = if all.bound.is_empty() {
                 "--listen"
             } else {
@@ -79,7 +79,7 @@ pub(super) fn bind_admin(
     config: &BrokerConfig,
     address: SocketAddr,
 ) -> Result<TcpListener, NodeError> {
-    let may_move = config.has_broker_role() != config.has_controller_role()
+    let may_move = config.cluster.has_broker_role != config.has_controller_role
         && !config.settings.is_explicit(ADMIN_LISTENER);
     TcpListener::bind(address).or_else(|error| {
         let spare = (1..=SPARE_ADMIN_PORTS)

@@ -124,8 +124,7 @@ impl QuorumClients {
                         frame: frame.clone(),
                         principal: user.as_deref().unwrap_or(&principal).to_owned(),
                         address,
-                        is_for_controller: self.config.has_controller_role()
-                            || self.state.is_voter(),
+                        is_for_controller: self.config.has_controller_role || self.state.is_voter(),
                     };
                     let (response, share) = self.respond(request).await?;
                     unsent = share;

@@ -108,7 +108,7 @@ impl InForce {
         const HEALTH_PART: &str = "settings";
         const POLL_INTERVAL: Duration = Duration::from_millis(200);
         let warnings = RateLimit::<1, 30>::new();
-        while self.config.cluster().is_clustered()
+        while self.config.cluster.is_clustered()
             && let Some(problem) =
                 conflict(&self.config, &image).or_else(|| Some(security.trust_problem()?.0))
         {
@@ -135,7 +135,7 @@ impl InForce {
 
     /// Dynamic settings were checked against a host that may have changed since, or against another node.
     fn warn_of_misfits(&self, config: &BrokerConfig) {
-        if !config.has_broker_role() {
+        if !config.cluster.has_broker_role {
             return;
         }
         let settings = &config.settings;

@@ -58,8 +58,8 @@ pub(super) struct BindAddresses {
 impl BindNames {
     /// Refuses hosts that can never resolve.
     pub fn new(config: &BrokerConfig) -> Result<Self, NodeError> {
-        let clients = config.client_listeners().into_iter();
-        let controller = config.cluster().controller_listener;
+        let clients = config.client_listeners.clone().into_iter();
+        let controller = config.cluster.controller_listener.clone();
         Ok(Self {
             clients: clients
                 .map(|it| BindName::new("listeners", it.bind))
@@ -69,7 +69,9 @@ impl BindNames {
                 .transpose()?,
             admin: BindName::new("ringmain.admin.listener", config.admin.clone())?,
             schema_registry: config
-                .schema_registry()
+                .schema_registry
+                .listen
+                .clone()
                 .map(|it| BindName::new(schema_registry::LISTEN, it))
                 .transpose()?,
         })

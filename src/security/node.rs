@@ -100,7 +100,7 @@ impl NodeSecurity {
 
     /// What has a problem is left unsecured, so the result must then not serve.
     fn load_with_problems(config: &BrokerConfig) -> (Self, Vec<SecurityError>) {
-        let (settings, cluster) = (&config.settings, config.cluster());
+        let (settings, cluster) = (&config.settings, config.cluster.clone());
         let unprefixed = SecuritySettings::of_client(settings.static_entries.clone());
         let initial_users = unprefixed.get("ringmain.scram.initial.users");
         let mut problems = Vec::new();
@@ -130,7 +130,7 @@ impl NodeSecurity {
                 &mut problems,
             ))
         };
-        for (index, listener) in config.client_listeners().iter().enumerate() {
+        for (index, listener) in config.client_listeners.iter().enumerate() {
             let takes_peers = cluster.is_clustered() && index == cluster.inter_broker_listener;
             let listener = load(
                 &listener.name,
@@ -144,10 +144,10 @@ impl NodeSecurity {
         }
         if let Some(name) = cluster
             .controller_listener
-            .and(config.controller_listener_name())
+            .and(config.controller_listener_name.clone())
         {
             this.controller = load(&name, Some(CONTROLLER_MECHANISM), None);
-            this.has_anonymous_peers = !config.has_controller_role()
+            this.has_anonymous_peers = !config.has_controller_role
                 && this.controller.has_only_anonymous_callers()
                 && (this.authorizer.as_ref()).is_some_and(|it| !it.is_super_user(ANONYMOUS));
         }
@@ -205,7 +205,7 @@ impl NodeSecurity {
             |name: &str| security_protocol(&config.settings, name) != SecurityProtocol::Plaintext;
         !matches!(Authorizer::from_settings(&config.settings), Ok(None))
             || config
-                .client_listeners()
+                .client_listeners
                 .iter()
                 .any(|it| is_secured(&it.name))
     }
@@ -230,7 +230,7 @@ impl NodeSecurity {
 
     /// Names the ways around the authentication that the operator has set up.
     pub fn warn_of_open_listeners(&self, config: &BrokerConfig) {
-        let cluster = config.cluster();
+        let cluster = config.cluster.clone();
         let has_authentication = match cluster.has_broker_role {
             true => self.authenticates_clients(),
             false => self.controller.authenticates(),

@@ -109,7 +109,7 @@ async fn follow_rates(bucket: &Bucket, state: &AdminState) {
         if former.is_none_or(|it| !image.has_broker_configs_of(&it))
             && let Some(config) = state.config()
         {
-            let tuning = config.tier_tuning();
+            let tuning = config.tier;
             bucket.set_rates(tuning.copy_bytes_per_second, tuning.fetch_bytes_per_second);
         }
         former = Some(image);
@@ -182,7 +182,7 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
         repeat_at = match saved {
             None => Some(Instant::now() + REPEAT_AFTER),
             // The store may lose it.
-            Some(_) if must_repeat => Some(Instant::now() + config.tier_tuning().sweep_interval),
+            Some(_) if must_repeat => Some(Instant::now() + config.tier.sweep_interval),
             Some(_) => repeat_at,
         };
         saved = Some((current, image));
@@ -276,7 +276,7 @@ fn catalog_of(image: &MetadataImage, config: &BrokerConfig) -> Catalog {
 /// Empties a prefix at once, again soon for uploads that were under way, and a last time after the sweep interval.
 async fn purge(link: &TierLink, state: &AdminState) {
     const SECOND_PASS_AFTER: Duration = Duration::from_secs(10);
-    let Some(interval) = state.config().map(|it| it.tier_tuning().sweep_interval) else {
+    let Some(interval) = state.config().map(|it| it.tier.sweep_interval) else {
         return;
     };
     let passes = [Duration::ZERO, SECOND_PASS_AFTER.min(interval), interval];

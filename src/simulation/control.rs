@@ -52,7 +52,8 @@ impl Control {
             BrokerConfig::load(Overrides::default())
                 .unwrap()
                 .0
-                .cluster()
+                .cluster
+                .clone()
         });
         let (plan, now) = (&world.plan, world.clock.now());
         let cluster = ClusterConfig {

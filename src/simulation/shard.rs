@@ -113,7 +113,7 @@ impl Shard {
 
     async fn tick_replicas(self: Rc<Self>) {
         let broker = running_broker();
-        let (world, node, config) = (&broker.world, broker.node, broker.config.cluster());
+        let (world, node, config) = (&broker.world, broker.node, broker.config.cluster.clone());
         loop {
             let (image_changed, image) = (broker.image_changed.notified(), self.image());
             self.tick_storage(&broker).await;

@@ -2,7 +2,6 @@
 
 pub mod server;
 
-use std::collections::BTreeSet;
 use std::fs;
 
 use fancy_regex::Regex;

@@ -161,7 +161,7 @@ fn announce(args: &DevArgs, files: &[NodeFile], children: &[Option<Child>]) {
     }
     let registries = files
         .iter()
-        .filter_map(|file| file.config.schema_registry());
+        .filter_map(|file| file.config.schema_registry.listen.clone());
     let registry = match list(registries.map(|it| format!("http://{it}"))) {
         urls if urls.is_empty() => urls,
         urls => format!(" registry={urls}"),

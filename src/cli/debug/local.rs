@@ -257,7 +257,7 @@ fn data_dirs(
         }
     };
     let metadata_dir = match config {
-        Some(config) => config.metadata_log_dir(),
+        Some(config) => config.disks.metadata_dir.clone(),
         None => written.get("metadata.log.dir").map(PathBuf::from),
     };
     dirs.extend(metadata_dir.filter(|it| !dirs.contains(it)));

@@ -188,7 +188,7 @@ impl Seen<'_> {
         process::io_uring(
             &self.plan.io_uring,
             disabled.ok().as_deref(),
-            self.plan.config.io_backend(),
+            self.plan.config.io.backend,
         )
     }
 
@@ -197,7 +197,7 @@ impl Seen<'_> {
         Ok(process::lockable_memory(
             limit,
             self.plan.shards.len(),
-            self.plan.config.io_backend(),
+            self.plan.config.io.backend,
         ))
     }
 
@@ -377,7 +377,7 @@ impl Seen<'_> {
             .machine
             .read("/proc/sys/net/ipv4/ip_local_reserved_ports")?;
         let config = &self.plan.config;
-        let listeners = config.client_listeners().into_iter();
+        let listeners = config.client_listeners.clone().into_iter();
         let ports: Vec<u16> = listeners
             .map(|it| it.bind.port)
             .chain([config.admin.port])

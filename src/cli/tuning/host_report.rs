@@ -22,7 +22,7 @@ const OF_SHARDS: [points::Point; 4] = [
 
 pub fn of(plan: &Plan) -> Value {
     let mut findings = check(&Machine::new("/"), plan);
-    if !plan.config.has_broker_role() {
+    if !plan.config.cluster.has_broker_role {
         findings.retain(|it| !OF_SHARDS.contains(&it.point));
     }
     json!({"version": crate::version(), "host": this_host(), "checks": Report::new(findings)})

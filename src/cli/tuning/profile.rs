@@ -160,7 +160,7 @@ impl Bench {
         let spare = without(&allowed, &cores);
         let mut settings = plan.configured.clone();
         // Set, so that the profile names it.
-        let backend = plan.config.io_backend().unwrap_or_else(backend::current);
+        let backend = plan.config.io.backend.unwrap_or_else(backend::current);
         settings.insert(IO_BACKEND.to_owned(), backend.to_string());
         settings.retain(|key, _| INHERITED.iter().any(|start| key.starts_with(start)));
         let log_bytes = match settings.contains_key(COMMIT_LOG) {

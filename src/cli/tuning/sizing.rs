@@ -126,9 +126,9 @@ impl Host {
     /// What is set does not fit into `ringmain.memory.bytes`, or names a core without a shard.
     pub fn fit(&self, config: &BrokerConfig) -> Result<Fitted, Failure> {
         let mut derived = Entries::new();
-        let memory_bytes = config.memory_bytes().or(self.memory_bytes);
+        let memory_bytes = config.memory_bytes.or(self.memory_bytes);
         let allowed = self.shards_max(memory_bytes);
-        let shards: Vec<usize> = match config.unpinned_shards() {
+        let shards: Vec<usize> = match config.unpinned_shards {
             Some(count) => (0..count).collect(),
             None if allowed < self.cores.len()
                 && !config.settings.is_explicit("ringmain.cores") =>
@@ -172,7 +172,7 @@ impl Host {
         }
         let sized = config.with_fitted(&derived);
         let needed = memory::needed_bytes(&sized.settings, shards.len());
-        let warning = match (config.memory_bytes(), self.memory_bytes) {
+        let warning = match (config.memory_bytes, self.memory_bytes) {
             (Some(set), _) if set < needed => {
                 return Err(Failure::usage(format!(
                     "`{MEMORY}` is {}, and {} shard(s) with the configured budgets need {}; raise it, or use fewer cores \
@@ -313,7 +313,7 @@ mod tests {
                 ..server()
             };
             let sized = fit(&host, toml).unwrap();
-            let found = (sized.shards.len(), sized.config.unpinned_shards().is_none());
+            let found = (sized.shards.len(), sized.config.unpinned_shards.is_none());
             assert_eq!(
                 found,
                 (shards, is_pinned),

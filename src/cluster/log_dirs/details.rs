@@ -15,7 +15,7 @@ impl LogDirs {
         image: &MetadataImage,
         config: &BrokerConfig,
     ) -> Vec<DirDetails> {
-        let (homes, cordoned) = (self.homes(), config.cordoned_dirs());
+        let (homes, cordoned) = (self.homes(), config.disks.cordoned.clone());
         let details = self.iter().map(|(index, dir)| {
             (
                 index,

@@ -100,8 +100,8 @@ impl LogDir {
     /// It fails when an operation takes longer than the configuration allows.
     pub fn with_timeout(self, config: &BrokerConfig) -> Self {
         let probe_file =
-            (config.waits_for_frozen_dirs()).then(|| self.path.join(IDENTITY_FILE_NAME));
-        let device = Device::with_freeze_probe(config.log_dir_io_timeout(), probe_file);
+            (config.disks.waits_while_frozen).then(|| self.path.join(IDENTITY_FILE_NAME));
+        let device = Device::with_freeze_probe(config.disks.io_timeout, probe_file);
         Self { device, ..self }
     }
 
@@ -354,7 +354,7 @@ impl LogDirs {
             return Ok(());
         }
         let has_failed = |dir| self.get(dir).failure().is_some();
-        let (node, cordoned) = (config.node_id, config.cordoned_dirs());
+        let (node, cordoned) = (config.node_id, config.disks.cordoned.clone());
         let mut unplaced = (self.homes().replicas).unplaced(former, image, node, has_failed);
         let preferred = self.take_preferences(image, node, &cordoned);
         if !unplaced.is_empty() {

@@ -41,7 +41,7 @@ pub fn of_node(
     let errors = layout.errors.iter();
     let errors = errors.map(|error| format!("{error} (the setting has no effect on this broker)"));
     let pools = config.settings.pools();
-    let listeners = config.client_listeners();
+    let listeners = config.client_listeners.clone();
     let listeners: Vec<&str> = listeners.iter().map(|it| it.name.as_str()).collect();
     let of_pools = pools.iter();
     let of_pools = of_pools.flat_map(|(name, pool)| of_pool(name, pool, &listeners));

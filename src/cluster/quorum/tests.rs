@@ -36,7 +36,8 @@ fn settings(node: i32, port: u16, voters: u16) -> QuorumSettings {
         BrokerConfig::load(Overrides::default())
             .unwrap()
             .0
-            .cluster()
+            .cluster
+            .clone()
     });
     let cluster = ClusterConfig {
         voters: (1..=voters)

@@ -21,7 +21,7 @@ fn load(changes: &str) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
 fn a_voter_is_reached_at_its_entry_in_the_voter_list() {
     let (config, warnings) = load("").unwrap();
     assert_eq!(warnings, []);
-    let cluster = config.cluster();
+    let cluster = config.cluster.clone();
     assert_eq!(cluster.voters[0], (NodeId(2), "b:2".parse().unwrap()));
     assert_eq!(cluster.inter_broker_listener, 1);
     let listener = cluster.controller_listener.unwrap();
@@ -32,14 +32,14 @@ fn a_voter_is_reached_at_its_entry_in_the_voter_list() {
 #[test]
 fn a_broker_without_a_vote_is_reached_at_its_advertised_address() {
     let text = "node.id = 4\nprocess.roles = 'broker'\nadvertised.listeners = 'CONTROLLER://d:2'";
-    let listener = load(text).unwrap().0.cluster().controller_listener;
+    let listener = load(text).unwrap().0.cluster.controller_listener.clone();
     assert_eq!(listener.unwrap().advertised.to_string(), "d:2");
 }
 
 #[test]
 fn a_broker_without_a_controller_listener_opens_one_on_a_free_port() {
     let text = "node.id = 4\nprocess.roles = 'broker'\nlisteners = 'INTERNAL://i:3'";
-    let cluster = load(text).unwrap().0.cluster();
+    let cluster = load(text).unwrap().0.cluster.clone();
     assert_eq!(cluster.voters.len(), 3);
     let listener = cluster.controller_listener.unwrap();
     assert_eq!(listener.advertised.to_string(), "i:0");
@@ -51,7 +51,7 @@ fn its_own_only_voter_is_a_single_node_whatever_the_other_cluster_settings_say()
         let text =
             format!("{VOTERS} = '{voters}'\n{SESSION} = -1\ninter.broker.listener.name = 'X'");
         let (config, warnings) = load(&text).unwrap();
-        assert!(!config.cluster().is_clustered(), "{voters}");
+        assert!(!config.cluster.is_clustered(), "{voters}");
         assert_eq!(warnings, [], "{voters}");
     }
 }
@@ -70,7 +70,7 @@ fn a_node_whose_only_voter_is_another_joins_it() {
         ),
     ] {
         let (config, _) = load(&format!("{VOTERS} = '2@b:2'\n{changes}")).unwrap();
-        let cluster = config.cluster();
+        let cluster = config.cluster.clone();
         assert_eq!(format_voters(&cluster.voters), "2@b:2");
         assert!(!cluster.is_standalone(), "{changes}");
         let listener = cluster.controller_listener.unwrap();
@@ -86,8 +86,8 @@ fn a_controller_that_is_the_only_voter_lets_others_join() {
     ] {
         let (config, warnings) = load(&format!("{CONTROLLER}\n{quorum}")).unwrap();
         assert_eq!(warnings, []);
-        assert_eq!(config.client_listeners(), []);
-        let cluster = config.cluster();
+        assert_eq!(config.client_listeners, []);
+        let cluster = config.cluster.clone();
         assert!(cluster.is_standalone() && !cluster.has_broker_role);
         let listener = cluster.controller_listener.unwrap();
         assert_eq!(listener.advertised.to_string(), "localhost:2");

@@ -46,7 +46,7 @@ impl Loading {
         for key in settings.static_entries.keys() {
             self.warn_of(key, security_rules::warning(settings, key));
         }
-        if config.cluster().is_clustered() {
+        if config.cluster.is_clustered() {
             let warning = listeners::unmapped_controller_warning(settings);
             self.warn_of(listeners::PROTOCOL_MAP, warning);
         }

@@ -54,7 +54,7 @@ fn the_protocol_chooses_the_inter_broker_listener() {
         ("inter.broker.listener.name=SASL_SSL", 1),
         ("listeners=SSL://a:1,PLAINTEXT://a:2,CONTROLLER://a:9093", 1),
     ] {
-        let cluster = secured(changes).unwrap().0.cluster();
+        let cluster = secured(changes).unwrap().0.cluster.clone();
         assert_eq!(cluster.inter_broker_listener, index, "{changes}");
     }
 }

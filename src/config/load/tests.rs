@@ -284,7 +284,7 @@ fn a_zookeeper_era_broker_runs_alone_unless_it_needs_others() {
         ("KAFKA_PORT", "9094"),
     ])
     .unwrap();
-    assert!(config.ignores_zookeeper());
+    assert!(config.ignores_zookeeper);
     assert_eq!(config.node_id.0, 7);
     assert_eq!(config.listen.to_string(), ":9094");
     assert_eq!(config.advertised.unwrap().to_string(), "kafka:9094");
@@ -296,7 +296,7 @@ fn a_zookeeper_era_broker_runs_alone_unless_it_needs_others() {
     assert!(error.contains("`controller.quorum.voters`"), "{error}");
     let voters = ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@localhost:9093");
     let (config, _) = environment(&[zookeeper, factor, voters]).unwrap();
-    assert!(!config.ignores_zookeeper());
+    assert!(!config.ignores_zookeeper);
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn an_advertised_address_that_is_not_bound_is_noticed() {
     ] {
         let text =
             format!("listeners=PLAINTEXT://{bind}\nadvertised.listeners=PLAINTEXT://{advertised}");
-        let notice = properties(&text).unwrap().0.client_listeners()[0].forwarding_notice();
+        let notice = properties(&text).unwrap().0.client_listeners[0].forwarding_notice();
         assert_eq!(notice.is_some(), is_noticed, "{text}");
     }
 }
@@ -420,14 +420,14 @@ fn a_node_with_bootstrap_servers_finds_its_own_address() {
         ("localhost:2,b:2", ":2", "C://a:2", Some("a:2")),
     ] {
         let (config, warnings) = with_servers(servers, bind, advertised).unwrap();
-        let listener = config.cluster().controller_listener;
+        let listener = config.cluster.controller_listener.clone();
         let address = listener.map(|it| it.advertised.to_string());
         assert_eq!(address.as_deref(), expected, "{servers} at {bind}");
         assert_eq!(warnings, [""; 0]);
     }
     // Another container of the same host.
     let (config, _) = with_servers("a:2", ":2", "C://a:3").unwrap();
-    assert!(config.cluster().is_clustered() && !config.cluster().is_standalone());
+    assert!(config.cluster.is_clustered() && !config.cluster.is_standalone());
     for (servers, expected) in [
         ("b:2", "add C://HOST:PORT to `advertised.listeners`"),
         ("b:2,0.0.0.0:2", "no node can connect"),
@@ -443,6 +443,6 @@ fn a_node_with_bootstrap_servers_finds_its_own_address() {
 fn a_list_of_voters_takes_precedence_over_bootstrap_servers() {
     let (config, warnings) =
         with_servers("x:2\ncontroller.quorum.voters=1@a:2,2@b:2", ":2", "").unwrap();
-    assert_eq!(config.cluster().bootstrap_servers, []);
+    assert_eq!(config.cluster.bootstrap_servers, []);
     assert!(warnings[0].contains("has no effect"), "{warnings:?}");
 }

@@ -139,7 +139,7 @@ pub async fn offset_fetch(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     // The request may have waited in its socket while the topic was deleted and created again.
-    if executor::was_paused_within(CATCH_UP_TIME) && broker.config().cluster().is_clustered() {
+    if executor::was_paused_within(CATCH_UP_TIME) && broker.config().cluster.is_clustered() {
         // Offsets stay readable without a quorum.
         let _ = executor::timeout(CATCH_UP_TIME, broker.control.await_current_image()).await;
     }

@@ -327,7 +327,7 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
             BrokerScope::ThisBroker => {}
         }
         if scope == BrokerScope::ThisBroker
-            && config.cluster().is_clustered()
+            && config.cluster.is_clustered()
             && let Some(name) = ELECTION_SETTINGS.into_iter().find(|name| {
                 altered
                     .entries

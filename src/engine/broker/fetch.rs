@@ -208,7 +208,7 @@ impl Fetch {
                 let is_loading = parts.iter().filter_map(Part::read).any(|it| it.is_loading);
                 // Records of any partition end this wait for the object store.
                 if std::mem::take(&mut may_extend_wait) && bytes == 0 && is_loading {
-                    let wait = self.broker.config().remote_fetch_wait();
+                    let wait = self.broker.config().tier.fetch_wait;
                     self.deadline = self.deadline.max(Instant::now() + wait);
                     self.bytes_min = self.bytes_min.max(1);
                 }

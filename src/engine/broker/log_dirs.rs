@@ -69,7 +69,7 @@ pub async fn describe_log_dirs(
 
 /// Sets the field that version 5 adds (KIP-1066).
 pub(super) fn mark_cordoned(broker: &Broker, response: &mut DescribeLogDirsResponse) {
-    let cordoned = broker.config().cordoned_dirs();
+    let cordoned = broker.config().disks.cordoned.clone();
     for dir in &mut response.results {
         let is_cordoned = cordoned.contains(Path::new(dir.log_dir.as_str()));
         set_added_field(&mut dir.unknown_tagged_fields, &[is_cordoned.into()]);
@@ -172,7 +172,7 @@ pub fn alter_replica_log_dirs(
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let dirs = Arc::clone(broker.shard().replicas().log_dirs());
-    let cordoned = broker.config().cordoned_dirs();
+    let cordoned = broker.config().disks.cordoned.clone();
     let mut topics: BTreeMap<TopicName, BTreeMap<PartitionIndex, i16>> = BTreeMap::new();
     for asked in request.dirs {
         let path = Path::new(asked.path.as_str());

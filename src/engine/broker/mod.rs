@@ -128,7 +128,7 @@ impl Broker {
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count())
             .with_partitions_max(partitions_max);
         Self {
-            has_rack_selector: shard.replicas().config().cluster().has_rack_selector,
+            has_rack_selector: shard.replicas().config().cluster.has_rack_selector,
             authorizer: shard.security().authorizer().cloned().map(Arc::new),
             rules: RefCell::default(),
             shard,

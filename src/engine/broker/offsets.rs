@@ -144,7 +144,7 @@ async fn find_offsets(
     if searches.iter().any(Option::is_some) {
         let timeout = match u64::try_from(timeout_ms) {
             Ok(ms @ 1..) => Duration::from_millis(ms),
-            _ => broker.config().tier_tuning().list_offsets_timeout,
+            _ => broker.config().tier.list_offsets_timeout,
         };
         let found = ask(broker, SearchTiers(timeout), &searches).await;
         for ((answer, found), search) in answers.iter_mut().zip(found).zip(&searches) {
@@ -164,7 +164,7 @@ async fn find_offsets(
         });
     }
     if questions.iter().any(Option::is_some) {
-        let wait = broker.config().remote_fetch_wait();
+        let wait = broker.config().tier.fetch_wait;
         let found = ask(broker, SearchTiers(wait), &questions).await;
         for (answer, found) in answers.iter_mut().zip(found) {
             if found.is_ok() {
@@ -224,7 +224,7 @@ async fn find_epoch_ends(
         }
     }
     if questions.iter().any(Option::is_some) {
-        let wait = broker.config().remote_fetch_wait();
+        let wait = broker.config().tier.fetch_wait;
         let found = ask(broker, EndOfRemoteEpochs(wait), &questions).await;
         for ((answer, found), question) in answers.iter_mut().zip(found).zip(&questions) {
             if question.is_some() {

@@ -253,7 +253,8 @@ fn voter_addresses(access: &AdminAccess, quorum: &QuorumDescription) -> Vec<Node
     let name = StrBytes::from(
         access
             .config()
-            .controller_listener_name()
+            .controller_listener_name
+            .clone()
             .unwrap_or_default(),
     );
     let voters = quorum.members.iter().filter(|it| it.is_voter);

@@ -132,7 +132,7 @@ async fn on_worker<T: Send + 'static>(
         let image = call.broker.image();
         (Arc::clone(image.client_subscriptions()), image.version())
     };
-    let limits = call.broker.config().client_metrics_limits();
+    let limits = call.broker.config().observability.client_metrics;
     let node = Arc::clone(call.broker.shard().metrics().node());
     let job = move || {
         let metrics = node.clients();

@@ -43,7 +43,7 @@ pub(crate) async fn keep_compact<R: Runtime>(
         if passes.len() >= config.cleaner_threads {
             continue;
         }
-        let key_bytes = config.cleaner_key_bytes();
+        let key_bytes = config.cleaner_key_bytes;
         let tables = tables(key_bytes, shard_count * config.cleaner_threads);
         let table = Table {
             keys_max: (key_bytes / KEY_BYTES / tables as usize).max(1),

@@ -19,7 +19,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Runs until it is dropped.
     pub async fn keep_saving_high_watermarks(&self) {
-        let interval = self.config().cluster().high_watermark_checkpoint_interval;
+        let interval = self.config().cluster.high_watermark_checkpoint_interval;
         loop {
             R::sleep(interval).await;
             for store in self

@@ -54,7 +54,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Keeps the background work going until the task is dropped.
     pub async fn keep_up(self, config: Arc<BrokerConfig>) {
-        let expiry_interval_ms = config.producer_id_expiration_check_interval_ms();
+        let expiry_interval_ms = config.producer_id_expiration_check_interval_ms;
         let interval_ms = config.checkpoint_interval_ms;
         let stores = self.keep_each_store(|this, store| this.keep_store_up(store, interval_ms));
         let shared = async {

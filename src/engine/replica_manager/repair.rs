@@ -145,13 +145,13 @@ impl<R: Runtime> ReplicaManager<R> {
     async fn keep_scrubbing(&self, store: &Store<R>) {
         let config = self.config();
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
-        let rate = config.scrub_bytes_per_second() as f64 / stores as f64;
+        let rate = config.disks.scrub_bytes_per_second as f64 / stores as f64;
         if rate > 0.0 {
             let cores = || 1.0 + self.lending().with_partitions as f64;
             let pace = async |bytes| paced::<R>(rate * cores())(bytes).await;
             loop {
                 store.repairs.scrub(&pace).await;
-                let next_at = R::now().saturating_add(config.scrub_interval());
+                let next_at = R::now().saturating_add(config.disks.scrub_interval);
                 loop {
                     R::sleep(next_at.saturating_sub(R::now()).min(ARRIVALS_INTERVAL)).await;
                     if R::now() >= next_at {

@@ -6,7 +6,6 @@ use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
 use ringmain_cluster::reports::BrokerEpoch;
-use ringmain_config::schema_registry;
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::lost;
 
@@ -110,8 +109,7 @@ impl<R: Runtime> ReplicaManager<R> {
             self.forget_lost().await;
         }
         let (config, image) = (self.config(), self.image());
-        let (mut topic_id, mut tier, mut record_bytes_max) = (None, None, None);
-        let mut validation = None;
+        let (mut topic_id, mut tier) = (None, None);
         for key in keys {
             let (Ok(partition), Some(store)) = (self.get(key), self.store_with(key)) else {
                 continue;
@@ -119,12 +117,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if topic_id.replace(key.topic_id) != Some(key.topic_id) {
                 let topic = image.topic_by_id(key.topic_id);
                 tier = topic.and_then(|it| self.0.hooks.tier_config(&config, it));
-                record_bytes_max =
-                    topic.map(|it| config.topic_defaults.record_bytes_max(&it.overrides));
-                validation = topic.map(|it| schema_registry::validation(&it.overrides));
             }
-            partition.set_schema_validation(validation.unwrap_or_default());
-            partition.limit_record_bytes(record_bytes_max);
             partition.configure_tier(tier, &image);
             if partition.is_tiered() {
                 self.0.tiered.add(key);

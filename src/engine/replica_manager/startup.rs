@@ -96,7 +96,7 @@ impl StoreSetup {
         store_count: usize,
     ) -> Result<(Rc<Store<R>>, Found), String> {
         let (config, disk) = (&self.config, dirs.disk::<R>(dir));
-        let replicas = config.cluster().is_clustered().then(|| {
+        let replicas = config.cluster.is_clustered().then(|| {
             let (homes, mut replicas) = (dirs.homes(), folders_of(&self.image, config.node_id));
             replicas.retain(|(key, _)| homes.dir_of(*key) == Some(dir));
             replicas

@@ -103,7 +103,7 @@ impl<R: Runtime> Store<R> {
             commit_log_bytes: config.commit_log_bytes,
             reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
             backlog: backlog(
-                config.backlog_bytes() / dirs.iter().count() as u64,
+                config.disks.backlog_bytes / dirs.iter().count() as u64,
                 config.commit_log_bytes,
                 shard_count,
                 raise_format_for_backlog,
@@ -112,7 +112,7 @@ impl<R: Runtime> Store<R> {
         };
         let reserve_bytes = setup.reserve_bytes;
         if position == ShardId(0) {
-            (storage.disk.scheduler()).attach(&path, config.disk_limits());
+            (storage.disk.scheduler()).attach(&path, config.io.disk_limits);
         }
         let logs = LogManager::new(Rc::clone(&storage), setup);
         Rc::new(Self {
@@ -123,7 +123,7 @@ impl<R: Runtime> Store<R> {
             repairs: Repairs::new(
                 config.node_id,
                 Rc::clone(&logs),
-                config.cluster().session_timeout,
+                config.cluster.session_timeout,
             ),
             logs,
             device: dirs.device(dir),

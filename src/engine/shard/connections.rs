@@ -116,7 +116,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             budget: shard.request_budget().within(places.request_quotas.clone()),
             shard,
             frame_bytes_max: config.socket_request_max_bytes,
-            may_move: config.moves_connections(),
+            may_move: config.placement.moves_connections,
             places,
             open: RefCell::default(),
             sasl_sessions: RefCell::default(),

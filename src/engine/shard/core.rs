@@ -100,7 +100,10 @@ impl Shard {
             &config.transactions,
             Rc::clone(&budget),
         );
-        let observer = RequestObserver::new(Arc::clone(&metrics), config.slow_request_threshold());
+        let observer = RequestObserver::new(
+            Arc::clone(&metrics),
+            config.observability.slow_request_threshold,
+        );
         let shard = Rc::new_cyclic(|this| Self {
             this: this.clone(),
             coordinators,
@@ -112,7 +115,7 @@ impl Shard {
             jobs: Jobs::default(),
             acceptors: Acceptors::default(),
             layout: Layout::default(),
-            peers: Peers::new(config.cluster().session_timeout),
+            peers: Peers::new(config.cluster.session_timeout),
             security,
             registry: OnceCell::new(),
             allowed_ids: AllowedIds::default(),
@@ -126,7 +129,7 @@ impl Shard {
             request_budget: RequestBudget::new(core_config.network_in_bytes),
             coordinator_budget: budget,
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
-            offsets_commit_timeout: config.offsets_commit_timeout(),
+            offsets_commit_timeout: config.groups.commit_timeout,
             overdue_since: Cell::new(None),
         });
         shard.update_layout();

@@ -78,7 +78,7 @@ impl Shards {
         let log_dirs = Arc::clone(&link.log_dirs);
         let readers = DirReaders::new(Arc::clone(&log_dirs));
         let (ending, ended) = flume::bounded(cores.len());
-        let is_pinned = setup.config.unpinned_shards().is_none();
+        let is_pinned = setup.config.unpinned_shards.is_none();
         let mut handles = Vec::new();
         let mut sockets: Vec<Vec<_>> = cores.iter().map(|_| Vec::new()).collect();
         for (socket, shard) in setup.listeners.into_iter().zip((0..cores.len()).cycle()) {

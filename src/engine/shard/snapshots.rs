@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until the task is dropped.
 pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
     let (partitions, metrics) = (shard.replicas(), shard.metrics());
-    let limits = partitions.config().metrics_limits();
+    let limits = partitions.config().observability.metrics;
     metrics.node().set_limits(limits);
     let mut traffic = Traffic::default();
     loop {

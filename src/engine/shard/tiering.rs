@@ -57,7 +57,7 @@ pub struct ShardHost {
 impl ShardHost {
     pub fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
         let config = shard.replicas().config();
-        let tuning = config.tier_tuning();
+        let tuning = config.tier;
         let settings = TieringSettings {
             task_interval: tuning.task_interval,
             sweep_interval: tuning.sweep_interval,
@@ -165,7 +165,7 @@ pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost
 /// Saves high watermarks and group offsets whenever they have changed. It also saves them after each sweep interval, since
 /// the store may have lost an object, or its encryption key.
 async fn save_progress(shard: &Shard, host: &ShardHost) {
-    let tuning = shard.replicas().config().tier_tuning();
+    let tuning = shard.replicas().config().tier;
     let mut saved = BTreeMap::<String, (Rotation, Option<Progress>)>::new();
     let mut cleared_at = monotonic_now();
     loop {

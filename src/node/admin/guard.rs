@@ -178,7 +178,7 @@ impl Guard {
             return Ok(());
         }
         let hosts = self.state.config().map(|config| {
-            let listeners = config.client_listeners().into_iter();
+            let listeners = config.client_listeners.clone().into_iter();
             let advertised: Vec<_> = listeners.filter_map(|it| it.advertised).collect();
             known_hosts(&config, &advertised)
         });

@@ -10,9 +10,9 @@ use ringmain_security::audit::shorten;
 
 /// The names that `Host` may have, beside addresses.
 pub(crate) fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String> {
-    let mut hosts = config.console().allowed_hosts;
+    let mut hosts = config.console.allowed_hosts.clone();
     hosts.push("localhost".to_owned());
-    let registry = config.schema_registry();
+    let registry = config.schema_registry.listen.clone();
     let own = advertised.iter().chain([&config.admin]).chain(&registry);
     hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
     hosts

@@ -68,7 +68,7 @@ impl Console {
         nodes: Arc<Nodes>,
         registry: Option<Registry>,
     ) -> Self {
-        let settings = config.console();
+        let settings = config.console.clone();
         Self {
             state,
             security,

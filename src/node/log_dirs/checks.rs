@@ -51,7 +51,7 @@ pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
             }],
             stored: None,
             locks: Locks::default(),
-            io_timeout: config.log_dir_io_timeout(),
+            io_timeout: config.disks.io_timeout,
         });
     }
     inspect_several(config, paths).map_err(|problem| format!("{problem}. Nothing was changed"))
@@ -60,16 +60,16 @@ pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
 /// With one directory in `log.dirs`, `metadata.log.dir` counts only for a node that is or was a dedicated controller.
 fn needs_metadata_log_dir(config: &BrokerConfig, log_dir: &Path) -> bool {
     let is_ours = |dir: &Path| dir.join(IDENTITY_FILE_NAME).exists();
-    config
-        .metadata_log_dir()
-        .is_some_and(|wanted| !is_ours(log_dir) && (!config.has_broker_role() || is_ours(&wanted)))
+    config.disks.metadata_dir.clone().is_some_and(|wanted| {
+        !is_ours(log_dir) && (!config.cluster.has_broker_role || is_ours(&wanted))
+    })
 }
 
 fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<HeldDirs, String> {
     let count = paths.len();
     let look_at = |path: &PathBuf| {
         let (path, config) = (path.clone(), config.clone());
-        within(config.log_dir_io_timeout(), move || look(&path, &config))
+        within(config.disks.io_timeout, move || look(&path, &config))
     };
     // First, so that nothing else touches a disk that hangs.
     let looks: Vec<_> = paths.iter().map(look_at).collect();
@@ -80,7 +80,7 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
             .map(|(_, it)| it.clone())
             .collect()
     };
-    let wanted = config.metadata_log_dir().map(|wanted| {
+    let wanted = config.disks.metadata_dir.clone().map(|wanted| {
         let mut listed = paths.iter().zip(&looks);
         let listed =
             listed.position(|(it, look)| *it == wanted || (look.is_ok() && is_same(it, &wanted)));
@@ -166,7 +166,7 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
         listed: listed.collect(),
         stored,
         locks: Locks::default(),
-        io_timeout: config.log_dir_io_timeout(),
+        io_timeout: config.disks.io_timeout,
     })
 }
 

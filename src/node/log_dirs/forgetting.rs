@@ -228,7 +228,7 @@ impl Forgetter {
             let written = write_identity(&RealFiles, &path, &identity, SEVERAL_DIRS_FORMAT_VERSION);
             written.map_err(io::Error::other)
         };
-        if let Err(error) = run(self.config.log_dir_io_timeout(), write).await {
+        if let Err(error) = run(self.config.disks.io_timeout, write).await {
             dir.fail(error.to_string());
         }
         self.dirs.replace(index, dir);

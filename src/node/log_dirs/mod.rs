@@ -68,7 +68,7 @@ impl HeldDirs {
         check_metadata_dir(&held.metadata_dir, config).map_err(NodeError::Run)?;
         let file = lock_for_node(&held.metadata_dir, config.node_id).map_err(NodeError::run)?;
         lock(&held.locks).insert(held.metadata_dir.clone(), file);
-        if !config.has_broker_role() {
+        if !config.cluster.has_broker_role {
             return Ok(held);
         }
         // New ones last, so that a refused start has created as little as possible.
@@ -99,7 +99,7 @@ impl HeldDirs {
 
 fn check_metadata_dir(path: &Path, config: &BrokerConfig) -> Result<(), String> {
     check_for_node(path, config.node_id).map_err(|it| it.to_string())?;
-    check_metadata_exists(path, &config.cluster()).map_err(|it| it.to_string())
+    check_metadata_exists(path, &config.cluster).map_err(|it| it.to_string())
 }
 
 impl Listed {

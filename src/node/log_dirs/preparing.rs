@@ -173,7 +173,7 @@ impl HeldDirs {
         let node_of_core = |core: &usize| {
             topology
                 .node_of_core(*core)
-                .filter(|_| joined.config.unpinned_shards().is_none())
+                .filter(|_| joined.config.unpinned_shards.is_none())
         };
         let core_nodes: Vec<_> = joined.cores.iter().map(node_of_core).collect();
         let disk_nodes = devices

@@ -62,7 +62,7 @@ impl Nodes {
         config: &BrokerConfig,
         advertised: &[Endpoint],
     ) -> (Arc<Self>, ConsoleLink) {
-        let cluster = config.cluster();
+        let cluster = config.cluster.clone();
         let (own_shards, connections) = flume::bounded(CHANNEL_CAPACITY);
         let (queries, received) = flume::bounded(CHANNEL_CAPACITY);
         spawn(queries::serve(state.clone(), received));

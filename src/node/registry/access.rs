@@ -26,8 +26,8 @@ pub(super) struct Access {
 impl Access {
     /// Unless a listener is named, it takes the strictest, and the one between brokers last.
     pub fn new(config: &BrokerConfig, state: AdminState, security: Arc<NodeSecurity>) -> Self {
-        let listeners = (0..config.client_listeners().len()).map(|it| security.listener(it));
-        let name = config.schema_registry_listener();
+        let listeners = (0..config.client_listeners.len()).map(|it| security.listener(it));
+        let name = config.schema_registry.security_listener.clone();
         let rank = |it: &Arc<ListenerSecurity>| {
             let is_named = name
                 .as_ref()

@@ -129,9 +129,10 @@ impl Balancer {
             let are_settled = topics.is_some_and(|it| self.are_settled(&it, &image, &memory));
             let are_all_there = are_settled || self.enforce(&image, &mut memory).await;
             let next_look = config
-                .placement_interval
+                .placement
+                .interval
                 .map(|interval| looked_at + interval);
-            if let Some(interval) = config.placement_interval
+            if let Some(interval) = config.placement.interval
                 && next_look.is_some_and(|at| at <= Instant::now())
             {
                 looked_at = Instant::now();

@@ -159,7 +159,7 @@ async fn survey(state: &AdminState) -> Result<Survey, String> {
 /// Those of `nodes` that respond to the quorum's leader after this call.
 async fn responsive_members(state: &AdminState, nodes: Vec<NodeId>) -> Vec<NodeId> {
     let mut silent = nodes.clone();
-    let election_timeout = state.config().map(|it| it.cluster().election_timeout);
+    let election_timeout = state.config().map(|it| it.cluster.election_timeout);
     let limit = election_timeout.unwrap_or_default().max(PROBE_TIMEOUT);
     let started = Instant::now();
     let _ = timeout(limit, async {

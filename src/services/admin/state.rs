@@ -114,9 +114,9 @@ impl AdminState {
     pub fn new(metrics: Arc<MetricsRegistry>, config: &BrokerConfig, cluster_id: &str) -> Self {
         let state = Self::of(config.node_id, metrics, cluster_id);
         state.0.config.get_or_init(|| config.clone());
-        if !config.has_broker_role() {
+        if !config.cluster.has_broker_role {
             state.0.health.set(BROKER, "the controller is starting");
-        } else if let Some(backend) = config.io_backend() {
+        } else if let Some(backend) = config.io.backend {
             state.metrics().node().set_io_backend(backend);
         }
         state
@@ -287,8 +287,8 @@ impl AdminState {
 
     /// A dedicated controller's file does not say what the coordinators' topics should have.
     pub(super) fn short_internal_topics(&self, image: &MetadataImage) -> Vec<Shortfall> {
-        let config = self.0.config.get().filter(|it| it.has_broker_role());
-        let wanted = config.map(|it| it.cluster().internal_topics);
+        let config = self.0.config.get().filter(|it| it.cluster.has_broker_role);
+        let wanted = config.map(|it| it.cluster.internal_topics);
         shortfalls(image, wanted.unwrap_or_default())
     }
 
@@ -389,7 +389,7 @@ impl AdminState {
     /// False on a dedicated controller.
     pub fn has_broker_role(&self) -> bool {
         let config = self.0.config.get();
-        config.is_none_or(BrokerConfig::has_broker_role)
+        config.is_none_or(|it| it.cluster.has_broker_role)
     }
 
     /// The settings in force by the image that the shards act on.

@@ -103,8 +103,8 @@ impl Mirrors {
                 shards: MirrorPort(shards),
                 is_enabled: setting != Some(Value::Boolean(false)),
                 has_authorizer,
-                sync_interval: config.duration("ringmain.links.sync.interval.ms"),
-                quiet_time: config.duration("ringmain.links.promote.quiet.ms"),
+                sync_interval: config.links.sync_interval,
+                quiet_time: config.links.quiet_time,
             },
             runners: Mutex::new(Some(BTreeMap::new())),
         });

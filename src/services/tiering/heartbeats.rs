@@ -83,7 +83,7 @@ impl Heartbeats {
     pub(super) fn new(file: WriterFile, config: &BrokerConfig, image: &MetadataImage) -> Self {
         Self {
             data_dir: config.data_dir.clone(),
-            interval: (config.tier_tuning().catalog_interval).min(HEARTBEAT_INTERVAL_MAX),
+            interval: (config.tier.catalog_interval).min(HEARTBEAT_INTERVAL_MAX),
             tracker: Tracker::new(&image.tier_writers() | &file.members),
             file,
             last: None,

@@ -88,7 +88,7 @@ fn existing_texts(dir: &Path, args: &DevArgs) -> Result<Vec<String>, Failure> {
         fs::read_to_string(&path).map_err(|error| unusable(&path, error))
     };
     let first = parse(&file_path(dir, 1), &read(1)?)?;
-    let (count, port) = (first.cluster().voters.len().max(1), first.listen.port);
+    let (count, port) = (first.cluster.voters.len().max(1), first.listen.port);
     if args.nodes.is_some_and(|it| usize::from(it) != count)
         || args.port.is_some_and(|it| it != 0 && it != port)
     {
@@ -160,7 +160,7 @@ fn add_registries(dir: &Path, texts: &mut [String], picks_free: bool) -> Result<
     let (all, mut sockets) = (texts.concat(), Vec::new());
     for (text, id) in texts.iter_mut().zip(1..) {
         let config = parse(&file_path(dir, id), text)?;
-        if config.schema_registry().is_some() {
+        if config.schema_registry.listen.is_some() {
             continue;
         }
         let wanted = config.listen.port.checked_add(REGISTRY_PORT_OFFSET);
@@ -244,7 +244,7 @@ mod tests {
         fs::write(first[1].config.data_dir.join(IDENTITY_FILE_NAME), "").unwrap();
         let second = prepare(&args(dir.path(), None, "default.replication.factor=5")).unwrap();
         let config = &second[4].config;
-        assert_eq!(config.cluster(), first[4].config.cluster());
+        assert_eq!(config.cluster, first[4].config.cluster);
         assert_eq!(
             (config.num_partitions, config.default_replication_factor),
             (6, 5)

@@ -89,7 +89,8 @@ impl Network {
         let (node, seed) = (NodeId(id), self.starts);
         let mut cluster = BrokerConfig::from_settings(BrokerSettings::default())
             .unwrap()
-            .cluster();
+            .cluster
+            .clone();
         if self.voters > 1 {
             cluster.voters = (1..=self.voters)
                 .map(|id| (NodeId(id), address(id)))

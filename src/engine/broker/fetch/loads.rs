@@ -19,7 +19,7 @@ impl Fetch {
         let Some(missed_at) = parts.iter().filter_map(Part::awaited_since).max() else {
             return false;
         };
-        let wait = self.broker.config().remote_fetch_wait();
+        let wait = self.broker.config().tier.fetch_wait;
         let left = (missed_at + wait).saturating_sub(monotonic_now());
         let now = Instant::now();
         let deadline = self.deadline.min(now + left);

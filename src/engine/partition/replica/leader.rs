@@ -28,19 +28,9 @@ enum Origin {
 }
 
 impl<D: Disk> Partition<D> {
-    /// Takes `max.decompressed.message.bytes`, for which the public [`TopicConfig`] has no field.
-    pub(crate) fn limit_record_bytes(&self, bytes_max: Option<u32>) {
-        self.replication.state.borrow_mut().record_bytes_max = bytes_max;
-    }
-
-    /// Takes the topic's settings for schema ids, for which [`TopicConfig`] has no field either.
-    pub(crate) fn set_schema_validation(&self, validation: SchemaValidation) {
-        self.replication.state.borrow_mut().schema_validation = validation;
-    }
-
     /// What to demand of a client's batch. A retry of a stored batch is acknowledged, whatever has changed since.
     pub(crate) fn schema_validation_of(&self, records: &[u8]) -> SchemaValidation {
-        let validation = self.replication.state.borrow().schema_validation;
+        let validation = self.config.borrow().schema_validation;
         let is_retry = || BatchHeader::parse(records).is_ok_and(|it| self.is_retry(&it));
         match validation.is_on() && is_retry() {
             true => SchemaValidation::default(),
@@ -64,7 +54,7 @@ impl<D: Disk> Partition<D> {
         let level = compression.and_then(|codec| compression_level(&config, codec));
         Ingest {
             rules,
-            record_bytes_max: self.replication.state.borrow().record_bytes_max,
+            record_bytes_max: Some(config.max_decompressed_message_bytes),
             compression,
             level,
             schema_validation: SchemaValidation::default(),

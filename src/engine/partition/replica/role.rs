@@ -16,7 +16,6 @@ use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
 use crate::partition::tier::replica::Tiered;
-use ringmain_base::schema_ids::SchemaValidation;
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_cluster::reports::{Incarnation, IsrChange, LogEnd};
 use ringmain_cluster::{MetadataImage, PartitionImage};
@@ -68,9 +67,6 @@ pub(in crate::partition) struct RoleState {
     pub is_cut_off: bool,
     /// A mirror that takes no more batches from its source.
     pub is_sealed: bool,
-    /// See [`Partition::limit_record_bytes`].
-    pub record_bytes_max: Option<u32>,
-    pub schema_validation: SchemaValidation,
     /// The time of the last tick, which is long ago if the replica is idle.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.

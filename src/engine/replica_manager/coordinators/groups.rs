@@ -225,7 +225,8 @@ impl<R: Runtime> Coordinators<Groups, R> {
     ) -> Self {
         let interval_ms = config.offsets_retention_check_interval_ms;
         let manager = replicas.clone();
-        let assignment_interval_ms = move || manager.config().consumer_assignment_interval_ms();
+        let assignment_interval_ms =
+            move || manager.config().groups.consumer_assignment_interval_ms;
         let groups = Groups {
             assignment_interval_ms: Rc::new(assignment_interval_ms),
             respond,

@@ -86,8 +86,8 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let mut offset = partition.log_start();
         let mut record_count = 0;
         let buffer_bytes = match K::TOPIC {
-            OFFSETS_TOPIC => self.0.replicas.config().offsets_load_buffer_bytes(),
-            _ => self.0.replicas.config().transactions_load_buffer_bytes(),
+            OFFSETS_TOPIC => self.0.replicas.config().groups.load_buffer_bytes,
+            _ => self.0.replicas.config().transactions.load_buffer_bytes,
         };
         loop {
             let read = partition

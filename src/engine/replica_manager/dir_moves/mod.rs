@@ -24,7 +24,6 @@ use ringmain_base::PartitionKey;
 use ringmain_cluster::log_dirs::failure::is_last_copy;
 use ringmain_cluster::log_dirs::moves::{Claim, Move, Progress};
 use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
-use ringmain_config::dir_moves::MOVE_RATE;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::join_all;
 use ringmain_io::ring::across_threads;
@@ -390,7 +389,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     }
 
     fn rate(&self) -> Option<u64> {
-        (self.mover.shard.replicas().config()).throttled_rate(MOVE_RATE)
+        (self.mover.shard.replicas().config()).throttles.disk_move
     }
 
     async fn throttle(&self, mut bytes: u64) -> Result<(), Stop> {

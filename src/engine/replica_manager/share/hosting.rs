@@ -82,7 +82,7 @@ fn known_end(replica: &Partition<impl Disk>, isolation: Isolation) -> Option<Off
 
 /// Resolves when the shard has all metadata changes that any node has confirmed. That needs the quorum.
 async fn await_current_image<C: ShareHost>(shard: &C) {
-    if shard.replicas().config().cluster().is_clustered()
+    if shard.replicas().config().cluster.is_clustered()
         && let Some(control) = shard.shares().control.get()
     {
         while Box::pin(control.await_current_image()).await.is_err() {

@@ -67,7 +67,7 @@ impl FetcherHandle {
             shard: Rc::clone(shard),
             leader,
             dir,
-            config: shard.replicas().config().cluster(),
+            config: shard.replicas().config().cluster.clone(),
             followed: RefCell::default(),
             due: KeyQueue::new(),
             retries: RefCell::default(),

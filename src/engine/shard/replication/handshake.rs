@@ -168,7 +168,7 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>
         let response = check(&shard, &hello, place.is_some());
         peer::send(&transport, &response).await?;
         response.map_err(PeerError::Refused)?;
-        socket.detect_dead_peer(shard.replicas().config().cluster().replica_socket_timeout)?;
+        socket.detect_dead_peer(shard.replicas().config().cluster.replica_socket_timeout)?;
         match hello.purpose {
             Purpose::Fetch {
                 partition_bytes_max,

@@ -19,10 +19,10 @@ use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_base::{NodeId, PartitionIndex, TopicId};
 use ringmain_cluster::TopicImage;
+use ringmain_config::throttles::Throttles;
 use ringmain_io::executor;
 use ringmain_io::local::Notify;
 
-const REASSIGNMENT_RATE: &str = "ringmain.reassignment.throttled.rate";
 /// The longest wait for a response or for quota before the state is checked again. Unused quota lasts as long.
 const INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -33,25 +33,21 @@ const DEPOSIT_BYTES: f64 = 1_048_576.0;
 const ROUND_ROBIN_SHARE: u64 = 4;
 
 /// A process runs one node.
-pub(super) static LEADER: Quota = Quota::new(
-    "leader.replication.throttled.rate",
-    "leader.replication.throttled.replicas",
-);
-pub(super) static FOLLOWER: Quota = Quota::new(
-    "follower.replication.throttled.rate",
-    "follower.replication.throttled.replicas",
-);
+pub(super) static LEADER: Quota =
+    Quota::new(|it| it.leader, "leader.replication.throttled.replicas");
+pub(super) static FOLLOWER: Quota =
+    Quota::new(|it| it.follower, "follower.replication.throttled.replicas");
 
 pub(super) struct Quota {
-    rate_setting: &'static str,
+    rate: fn(&Throttles) -> Option<u64>,
     replicas_setting: &'static str,
     bucket: Mutex<TokenBucket>,
 }
 
 impl Quota {
-    const fn new(rate_setting: &'static str, replicas_setting: &'static str) -> Self {
+    const fn new(rate: fn(&Throttles) -> Option<u64>, replicas_setting: &'static str) -> Self {
         Self {
-            rate_setting,
+            rate,
             replicas_setting,
             bucket: Mutex::new(TokenBucket::new(INTERVAL)),
         }
@@ -203,8 +199,7 @@ impl Throttle {
                 self.queued.notified().await;
                 continue;
             }
-            let rates =
-                [self.quota.rate_setting, REASSIGNMENT_RATE].map(|setting| self.rate(setting));
+            let rates = self.rates();
             let rate = rates.into_iter().flatten().min().unwrap_or(u64::MAX);
             let taken = take_deposit(&mut self.quota.bucket(), rate as f64, monotonic_now());
             match taken {
@@ -232,9 +227,8 @@ impl Throttle {
         else {
             return false;
         };
-        (self.is_added(key) && self.rate(REASSIGNMENT_RATE).is_some())
-            || (self.is_listed(topic, key.partition)
-                && self.rate(self.quota.rate_setting).is_some())
+        (self.is_added(key) && self.rates()[1].is_some())
+            || (self.is_listed(topic, key.partition) && self.rates()[0].is_some())
     }
 
     fn is_added(&self, key: PartitionKey) -> bool {
@@ -260,8 +254,10 @@ impl Throttle {
             .contains(partition)
     }
 
-    fn rate(&self, setting: &str) -> Option<u64> {
-        self.shard.replicas().config().throttled_rate(setting)
+    /// The limits for listed replicas and for reassignments.
+    fn rates(&self) -> [Option<u64>; 2] {
+        let throttles = &self.shard.replicas().config().throttles;
+        [(self.quota.rate)(throttles), throttles.reassignment]
     }
 }
 

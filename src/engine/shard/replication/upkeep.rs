@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_millis(200);
 
 /// Runs until the task is dropped, which stops the fetchers.
 pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
-    let config = shard.replicas().config().cluster();
+    let config = shard.replicas().config().cluster.clone();
     let quorum_contact = &shard.peers().quorum_contact;
     quorum_contact.get_or_init(|| Arc::clone(&link.quorum_contact));
     let partitions = shard.replicas().clone();

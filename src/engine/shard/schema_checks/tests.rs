@@ -17,6 +17,13 @@ const VALUES: SchemaValidation = SchemaValidation {
     value: Some(SubjectStrategy::TopicName),
 };
 
+fn set_validation(leader: &Leader, schema_validation: SchemaValidation) {
+    leader.partition.set_config(ringmain_config::TopicConfig {
+        schema_validation,
+        ..Default::default()
+    });
+}
+
 struct FakeRegistry {
     link: Arc<RegistryLink>,
     questions: flume::Receiver<IdQuestion>,
@@ -33,7 +40,7 @@ impl FakeRegistry {
             last_writer: None.into(),
         });
         leader.shard.set_registry(Arc::clone(&link));
-        leader.partition.set_schema_validation(VALUES);
+        set_validation(leader, VALUES);
         Self { link, questions }
     }
 
@@ -160,9 +167,7 @@ fn no_answer_outlives_a_deletion_or_its_strategy() {
         let second = send(&leader, &[1]);
         let overtaken = registry.asked(&[1]).await;
         let value = Some(SubjectStrategy::RecordName);
-        leader
-            .partition
-            .set_schema_validation(SchemaValidation { key: None, value });
+        set_validation(&leader, SchemaValidation { key: None, value });
         overtaken.answer.send(IdAnswer::Allowed).unwrap();
         assert!(matches!(offset(second).await, Err(PartitionError::Busy(_))));
         let _third = send(&leader, &[1]);
@@ -205,7 +210,7 @@ fn a_new_producer_cannot_overtake_its_batch_that_found_the_registry_unavailable(
 fn a_node_without_a_registry_names_the_setting() {
     with_leader(async |leader| {
         assert_eq!(offset(send(&leader, &[1])).await, Ok(0));
-        leader.partition.set_schema_validation(VALUES);
+        set_validation(&leader, VALUES);
         let error = offset(send(&leader, &[1])).await.unwrap_err().to_string();
         assert!(error.contains(schema_registry::LISTEN), "{error}");
     });

@@ -132,9 +132,9 @@ impl Balancer {
         let classes = kinds
             .iter()
             .filter_map(|kind| kinds.iter().position(|it| it == kind));
-        let (in_use_min, reason) = match config.cores_in_use_min() {
+        let (in_use_min, reason) = match config.placement.cores_in_use_min {
             _ if count == 1 => (1, "the node has one core".to_owned()),
-            _ if config.placement_interval.is_none() => {
+            _ if config.placement.interval.is_none() => {
                 (count, "ringmain.placement.interval.ms is 0".to_owned())
             }
             min if min >= count => (count, format!("{CORES_MIN} asks for all")),
@@ -144,8 +144,8 @@ impl Balancer {
             Limits {
                 classes: classes.collect(),
                 in_use_min,
-                window_min: config.duration("ringmain.placement.window.ms"),
-                first_host: match config.unpinned_shards() {
+                window_min: config.placement.window,
+                first_host: match config.unpinned_shards {
                     Some(_) => 0,
                     None => (config.node_id.0 as usize + count - 1) % count,
                 },
@@ -155,7 +155,7 @@ impl Balancer {
         if limits != *packer.policy.limits() {
             packer.policy = Packing::new(limits, monotonic_now());
             packer.last_round.clear();
-            packer.cpu_use = config.unpinned_shards().is_none().then(CpuUse::default);
+            packer.cpu_use = config.unpinned_shards.is_none().then(CpuUse::default);
             self.follow_policy(reason, packer);
         }
     }

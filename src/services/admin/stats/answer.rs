@@ -199,7 +199,7 @@ fn symptoms(
             .collect(),
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),
-        ignores_zookeeper: config.as_ref().is_some_and(|it| it.ignores_zookeeper()),
+        ignores_zookeeper: config.as_ref().is_some_and(|it| it.ignores_zookeeper),
         is_flush_relaxed: config
             .and_then(|it| it.settings.value(flush::BROKER_KEY)?.as_integer())
             .is_some_and(|it| it > 1),

@@ -70,7 +70,7 @@ impl Hardware {
 
 /// Reads the limits at startup, and again while somebody looks at them.
 pub(super) async fn follow(state: &AdminState, config: &BrokerConfig) {
-    let listeners = config.client_listeners();
+    let listeners = config.client_listeners.clone();
     let Ok(addresses) = spawn_blocking(move || ClientAddresses::resolve(&listeners)).await else {
         return;
     };
