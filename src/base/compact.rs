@@ -30,7 +30,7 @@ impl<T> SortCompact<T> for [T] {
     }
 }
 
-/// Swapping each index in turn with its entry in the result sorts the elements.
+/// Returns a swap target for each index. Swapping each index with its target, in order, sorts the elements.
 fn sorting_swaps(len: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut sources: Vec<usize> = (0..len).collect();
     sources.sort_by(|a, b| compare(*a, *b));

@@ -9,7 +9,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc32c_append(0, bytes)
 }
 
-/// Continues the checksum of what precedes `bytes`.
+/// Extends `crc`, the checksum of the preceding data, with `bytes`.
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     if bytes.len() < VECTORISED_BYTES_MIN {
         return crc32c::crc32c_append(crc, bytes);

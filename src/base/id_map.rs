@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// Without a random seed, so that a simulation repeats.
+/// Has no random seed, so that simulations are deterministic.
 pub type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// A few multiplications are enough, since topic ids are random and clients do not choose them.

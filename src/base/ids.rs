@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A record's place in its partition: 0, 1, 2, … without unit.
+/// A record's offset in its partition.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -21,7 +21,7 @@ impl Offset {
     /// Kafka's "unknown offset" on the wire.
     pub const UNKNOWN: Self = Self(-1);
 
-    /// The offset `count` records further; saturates, since offsets come from the wire too.
+    /// Adds `count` records. Saturates, because offsets also come from clients.
     pub fn plus(self, count: i64) -> Self {
         Self(self.0.saturating_add(count))
     }
@@ -37,7 +37,7 @@ impl fmt::Display for Offset {
     }
 }
 
-/// A byte's place in a segment file, in bytes from its start.
+/// A byte position in a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct FilePosition(pub u64);
 
@@ -71,7 +71,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// The place of a shard among the shards of this process: 0, 1, … (not the core's number).
+/// A shard's index in this process, from 0. It is not the CPU number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardId(pub u16);
 
@@ -98,7 +98,7 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// The fencing number of a producer id; -1 is "none".
+/// The epoch that fences older instances of a producer id; -1 is "none".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProducerEpoch(pub i16);
 
@@ -106,7 +106,7 @@ impl ProducerEpoch {
     pub const NONE: Self = Self(-1);
 }
 
-/// Who writes: a producer id in one of its epochs.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProducerSession {
     pub id: ProducerId,
@@ -114,15 +114,15 @@ pub struct ProducerSession {
 }
 
 impl ProducerSession {
-    /// The session with which an id begins.
+    /// Returns the initial session of a new producer id.
     pub const fn first(id: ProducerId) -> Self {
         let epoch = ProducerEpoch(0);
         Self { id, epoch }
     }
 }
 
-/// A topic's identity, which outlives neither deletion nor re-creation under the same name
-/// (KIP-516). Prints as Kafka prints it: 22 characters of URL-safe base64 without padding.
+/// A topic's id (KIP-516). A topic that is deleted and recreated under the same name gets a new one. Prints as in
+/// Kafka: 22 characters of URL-safe base64 without padding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TopicId(pub Uuid);
 
@@ -130,8 +130,8 @@ impl TopicId {
     /// "No topic id" on the wire.
     pub const ZERO: Self = Self(Uuid::nil());
 
-    /// A new random id. Kafka's own rules hold: never zero, and never one that prints with a
-    /// leading `-`, which a command line would take for an option.
+    /// Returns a random id. As in Kafka, it is never zero and never prints with a leading `-`, which a command line
+    /// would parse as an option.
     pub fn random() -> Self {
         loop {
             let id = Self(Uuid::new_v4());
@@ -154,7 +154,7 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// As it prints in text formats, as 16 bytes in binary ones.
+/// Serializes as base64 in text formats, and as 16 bytes in binary formats.
 impl Serialize for TopicId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -179,7 +179,6 @@ impl<'de> Deserialize<'de> for TopicId {
     }
 }
 
-/// The text was not a Kafka UUID (22 characters of URL-safe base64).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a Kafka UUID (22 characters of URL-safe base64)")]
 pub struct InvalidTopicId(pub String);
@@ -194,7 +193,7 @@ impl FromStr for TopicId {
     }
 }
 
-/// A partition by its topic's name and its number; prints as Kafka names the folder.
+/// A topic name and partition number. Prints as Kafka's partition directory name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     pub topic: Arc<str>,
@@ -207,7 +206,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A partition, by what never changes its meaning.
+/// A topic id and partition number. Unlike a name, it is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartitionKey {
     pub topic_id: TopicId,

@@ -45,7 +45,7 @@ impl IoClass {
     }
 }
 
-/// Classes that wait for a disk get its time in these proportions. In the order of [`IoClass::ALL`].
+/// The proportions in which competing classes get a disk's time, in the order of [`IoClass::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shares(pub [u32; IoClass::ALL.len()]);
 
@@ -55,17 +55,17 @@ impl Default for Shares {
     }
 }
 
-/// What a class has used of a disk.
+/// One class's cumulative use of a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClassUsage {
     pub bytes: u64,
-    /// The time in which it had I/O in flight.
+    /// Time with I/O in flight.
     pub busy: Duration,
-    /// The time in which it had a piece waiting.
+    /// Time with I/O queued in the scheduler.
     pub waited: Duration,
 }
 
-/// What a volume limits, per second.
+/// A rate that a cloud volume limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     Bytes,
@@ -86,12 +86,12 @@ impl Resource {
 /// A disk's writes per second, in the order of [`Resource::ALL`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct VolumeUse {
-    /// In about the last second.
+    /// Measured over about the last second.
     pub rates: [u64; 2],
-    /// Learnt from stalls, or stated by a setting.
+    /// Learnt from stalls, or configured.
     pub limits: [Option<u64>; 2],
     /// The rate that is at or near its limit.
     pub bottleneck: Option<Resource>,
-    /// Each core writes at most one small commit group in this time. Zero while the disk has enough to spare.
+    /// Each core writes at most one small commit group per interval. Zero while the disk has spare capacity.
     pub group_interval: Duration,
 }

@@ -1,10 +1,8 @@
-//! Every limit of the broker that is not a setting, in one place. Each states its unit, its
-//! reason, and what a caller gets beyond it.
+//! The broker's limits that are not settings. Each states its unit, its reason, and what happens beyond it.
 
 use std::time::Duration;
 
-/// Alignment of every direct read and write, in bytes: the block of the file systems that we
-/// support. Not a choice of the caller's.
+/// Alignment of every direct read and write, in bytes: the block size of the supported file systems. Not configurable.
 pub const DISK_BLOCK_BYTES: usize = 4096;
 
 /// Buffers of one vectored system call (`IOV_MAX`). A write with more is split.
@@ -21,13 +19,13 @@ pub const FILE_NAME_BYTES_MAX: usize = 255;
 /// INVALID_TOPIC_EXCEPTION.
 pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 
-/// Links of a cluster; each takes four threads on every node. Beyond it: INVALID_REQUEST.
+/// Cluster links per cluster; each uses four threads on every node. Beyond it: INVALID_REQUEST.
 pub const LINKS_MAX: usize = 32;
 
 /// A request of `ringmain link`, with its key and trust stores, in bytes. Beyond it: INVALID_REQUEST.
 pub const LINK_REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// Offsets that a mirror skips at once; each 2^31 of them take a segment. Beyond it, the partition stops.
+/// The largest offset gap that a mirror skips; every 2^31 offsets need a segment. Beyond it, the partition stops.
 pub const MIRROR_GAP_OFFSETS_MAX: i64 = 1 << 42;
 
 /// Transactions that are open in one mirror partition. Beyond it, the partition stops.
@@ -36,15 +34,15 @@ pub const MIRROR_OPEN_TRANSACTIONS_MAX: usize = 100_000;
 /// The fixed part of a record batch of magic 2, in bytes (Kafka protocol, record batch).
 pub const BATCH_HEADER_BYTES: usize = 61;
 
-/// What the records of a produced batch may expand to, in bytes, unless `max.message.bytes` is larger. Compaction
-/// and consumers hold them in memory at once; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
+/// The decompressed size of a produced batch's records, in bytes, unless `max.message.bytes` is larger. Compaction and
+/// consumers hold them all in memory; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
 pub const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
 
-/// Different schema ids among the keys, or among the values, of a batch whose topic validates them. It bounds a question to
+/// Distinct schema ids among the keys, or the values, of a batch whose topic validates them. It bounds the request to
 /// the schema registry. Beyond it: INVALID_RECORD.
 pub const SCHEMA_IDS_PER_BATCH_MAX: usize = 1000;
 
-/// Schema ids that a core remembers as allowed, counted once for each topic. Beyond it, the core forgets all and asks again.
+/// Allowed schema ids that a core caches, counted per topic. Beyond it, the core clears the cache.
 pub const ALLOWED_SCHEMA_IDS_PER_CORE_MAX: usize = 16_384;
 const _: () = assert!(ALLOWED_SCHEMA_IDS_PER_CORE_MAX >= 2 * SCHEMA_IDS_PER_BATCH_MAX);
 
@@ -54,63 +52,64 @@ pub const SCHEMA_ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Threads of one core for each lane of CPU-heavy work. Further jobs wait.
 pub const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 
-/// On epoll, the threads for one class of a disk's calls. The executors divide them, within the two bounds: the least lets a
-/// commit log keep all its groups in flight. Further calls wait.
+/// On epoll, the threads for one class of a disk's calls. They are divided among the executors, within the two bounds;
+/// the minimum lets a commit log keep all its commit groups in flight. Further calls wait.
 pub const DISK_THREADS_PER_PROCESS: usize = 64;
 pub const DISK_THREADS_PER_EXECUTOR_MIN: usize = 4;
 pub const DISK_THREADS_PER_EXECUTOR_MAX: usize = 32;
 
-/// Packing counts at most so many partitions of a commit. Otherwise one wide commit among many of a single partition would
-/// suggest that they all span cores.
+/// Core packing counts at most this many partitions per commit group. Otherwise one wide group among many
+/// single-partition groups would suggest that they all span cores.
 pub const COMMIT_WIDTH_MAX: usize = 8;
 
-/// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones
-/// count against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.
+/// Bytes of small batches on one core that wait for a worker thread, or behind a batch that does. Large batches count
+/// against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.
 pub const QUEUED_BATCH_BYTES_PER_CORE_MAX: usize = 256 << 20;
 
-/// A piece of a reply up to this size, in bytes, is copied into one buffer with its neighbours
-/// instead of being referenced: below it a copy costs less than the bookkeeping.
+/// A response piece up to this size, in bytes, is copied into one buffer with its neighbours instead of being
+/// referenced, because the copy costs less than the bookkeeping.
 pub const COPIED_PIECE_BYTES_MAX: usize = 16 * 1024;
 
-/// The same for responses to followers, whose batches are sent from the tail cache.
+/// The copy threshold for responses to followers, whose batches are sent from the tail cache.
 pub const COPIED_PEER_PIECE_BYTES_MAX: usize = 2 * 1024;
 
-/// One direct read of a segment on its way to a socket, in bytes: large enough for the device's
-/// full rate with one read ahead, small enough to bound what a connection holds.
+/// The size of one direct segment read for a response, in bytes: large enough to reach the device's full rate with one
+/// read ahead, and small enough to bound a connection's memory.
 pub const FILE_READ_BYTES: usize = 512 * 1024;
 
-/// The same where replies of the core have too much memory already.
+/// The read size from which [`READ_AHEAD_BYTES_SPARING`] is derived.
 pub const FILE_READ_BYTES_SPARING: usize = 64 * 1024;
 
 /// Direct reads that one response has started and not sent: reads of 20 KiB need this depth for the device's rate.
 pub const READS_PER_REPLY_MAX: usize = 96;
 
-/// Their memory, in bytes, until it is written to the socket; and the same where replies of the core have too
-/// much memory already.
+/// Memory for one response's read-ahead, in bytes, held until it is written to the socket. The second limit applies
+/// while the core is short of response memory.
 pub const READ_AHEAD_BYTES_MAX: usize = 8 * FILE_READ_BYTES;
 pub const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
 
-/// What a core reads ahead for responses that were not asked for yet, in bytes.
+/// Bytes that a core prefetches for fetch requests that have not arrived yet.
 pub const PREFETCH_BYTES_PER_CORE_MAX: usize = 32 << 20;
 
-/// Direct reads in flight for all clients of a core, so that writes find room in its ring. Further ones wait.
+/// Direct reads in flight for all clients of a core, which leaves ring slots for writes. Further reads wait.
 pub const REPLY_READS_PER_CORE_MAX: usize = 112;
 
-/// A stretch of a segment of at least so many bytes is spliced to the socket; below it a direct read
-/// and a copy cost less than the pipe's system calls.
+/// A segment range of at least this many bytes is spliced to the socket. Below it, a direct read and a copy cost less
+/// than the pipe's system calls.
 pub const SPLICED_BYTES_MIN: u64 = 64 << 10;
 
-/// The same for one of several scattered ranges, where the kernel's readahead would be wasted.
+/// The splice threshold for one of several scattered ranges, where the kernel's readahead would be wasted.
 pub const SPLICED_SCATTERED_BYTES_MIN: u64 = 256 << 10;
 
-/// What a pipe between file and socket holds, in bytes: the most that an ordinary user may ask for
-/// (`fs.pipe-max-size`), since each filling costs a round through the ring.
+/// The capacity of a splice pipe, in bytes. It is the maximum for an unprivileged user (`fs.pipe-max-size`), because
+/// each fill costs a round trip through the ring.
 pub const PIPE_BYTES: usize = 1 << 20;
 
 /// Pipes of one reply: one is filled while the other drains.
 pub const PIPES_PER_REPLY_MAX: usize = 2;
 
-/// The same for a reply with several ranges or a long one, while pipes are plenty: the disk needs this depth for its rate.
+/// Pipes of a reply with several ranges or a long one, while enough pipes are free. The disk needs this queue depth for
+/// its full rate.
 pub const PIPES_PER_WIDE_REPLY_MAX: usize = 8;
 
 /// Pipes of an executor and of the process. `fs.pipe-user-pages-soft` gives a user 64 MiB for all
@@ -121,66 +120,66 @@ pub const PIPES_PER_PROCESS_MAX: usize = 32;
 /// Empty pipes that an executor keeps open; more are closed.
 pub const IDLE_PIPES_PER_EXECUTOR_MAX: usize = 4;
 
-/// What one call moves from a pipe to a socket, in bytes: over loopback it does the receiver's work
-/// too, and other tasks wait meanwhile.
+/// Bytes that one call splices from a pipe to a socket. Over loopback the call also does the receiver's work, which
+/// blocks other tasks.
 pub const SPLICED_AT_ONCE_BYTES_MAX: usize = 256 << 10;
 
-/// The page cache keeps so many bytes behind a reader of spliced data, which the socket may still
-/// hold; what lies before is dropped unless another reader needs it.
+/// Bytes that stay in the page cache behind a reader of spliced data, because its socket may still reference them.
+/// Earlier pages are dropped unless another reader needs them.
 pub const CACHED_BEHIND_READER_BYTES: u64 = 4 << 20;
 
-/// Pages kept for other readers take at most the process's memory divided by this. Beyond it, they read from the
-/// device again.
+/// Pages cached for other readers use at most the process's memory divided by this. Beyond it, those readers read from
+/// the device again.
 pub const SHARED_PAGES_MEMORY_DIVISOR: u64 = 4;
 
 /// Frames up to this size, in bytes, are cut out of a connection's shared read buffer; larger ones
 /// get a buffer of their own, which becomes the log's memory without a copy.
 pub const SMALL_FRAME_BYTES_MAX: usize = 32 * 1024;
 
-/// The smallest and largest size, in bytes, of one read from a socket while no large frame is on
-/// its way. It follows how much a connection sends, so that an idle one costs the smallest.
+/// Bounds on the size of one socket read, in bytes, outside a large frame. The size adapts to the connection's traffic,
+/// so an idle connection costs the minimum.
 pub const SOCKET_READ_BYTES_MIN: usize = 4 * 1024;
 pub const SOCKET_READ_BYTES_MAX: usize = 64 * 1024;
 
-/// How much of a large frame is charged to the network-in budget at a time, in bytes: a peer that
-/// announces much and sends little holds one step only.
+/// A large frame is charged to the network-in budget in steps of this many bytes, so a peer that announces a large
+/// frame and sends little holds only one step.
 pub const FRAME_CHARGE_BYTES: usize = 256 * 1024;
 
-/// How long, in milliseconds, a frame that is being received may wait for the network-in budget.
-/// Beyond it the connection is closed, since what it holds already may be what others wait for.
+/// How long a partly received frame may wait for the network-in budget, in milliseconds. Beyond it the connection is
+/// closed, because other connections may be waiting for the memory that it holds.
 pub const FRAME_BUDGET_WAIT_MS_MAX: u64 = 10_000;
 
-/// Requests of one connection that may be unanswered; beyond it the broker stops reading from it.
+/// In-flight requests per connection. Beyond it the broker stops reading from the connection.
 pub const IN_FLIGHT_REQUESTS_MAX: usize = 64;
 
 /// How long a request counts against `queued.max.requests`, in milliseconds. Beyond it the request
 /// continues uncounted: writes that wait for disk space must not block the request that frees it.
 pub const QUEUED_REQUEST_MS_MAX: u64 = 5_000;
 
-/// Bytes in memory of unsent replies of one connection, and those that its unanswered fetches ask
-/// for; beyond it the broker starts no further request of it. A single reply may be larger.
+/// Memory of one connection's unsent replies, plus the bytes that its pending fetches request. Beyond it the broker
+/// starts no further request of that connection. A single reply may be larger.
 pub const UNSENT_REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes in memory of unsent replies of one core: tail cache and pending memory that slow readers
-/// keep alive are among them. Beyond it a connection's next request waits until its own replies are
-/// sent, and a fetch brings at most [`FETCH_BYTES_OVER_LIMIT`] beside its first batch.
+/// Memory of one core's unsent replies, including tail cache and pending memory that slow readers pin. Beyond it a
+/// connection's next request waits until its own replies are sent, and a fetch returns at most
+/// [`FETCH_BYTES_OVER_LIMIT`] in addition to its first batch.
 pub const UNSENT_REPLY_BYTES_PER_CORE_MAX: usize = 256 << 20;
 
-/// What a fetch brings at most, in bytes, while the core holds too many unsent replies.
+/// The most bytes that a fetch returns while the core is over its limit for unsent replies.
 pub const FETCH_BYTES_OVER_LIMIT: usize = 256 << 10;
 
-/// It shrinks to this as the memory for records runs out. Then fetches wait.
+/// [`FETCH_BYTES_OVER_LIMIT`] shrinks to this as the memory for records runs out. After that, fetches wait.
 pub const FETCH_BYTES_SCARCE: usize = 16 << 10;
 
-/// The bounds of what the kernel, and again TLS, may hold of one connection's responses before it can send them.
+/// Bounds on the unsent bytes that the kernel, and separately TLS, may buffer for one connection.
 pub const SEND_QUEUE_BYTES_MIN: usize = 32 << 10;
 pub const SEND_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// With so many bytes of unsent replies no large request of the core starts, except Produce, and connections that have
-/// stopped reading are closed. The records of fetches take at most three quarters of it.
+/// The hard limit on a core's unsent replies, in bytes. At it, no large request starts except Produce, and connections
+/// that have stopped reading are closed. Fetched records use at most three quarters of it.
 pub const UNSENT_REPLY_BYTES_PER_CORE_END: usize = 2 * UNSENT_REPLY_BYTES_PER_CORE_MAX;
 
-/// Replies of one connection that are ready are sent together until they are so many bytes.
+/// A connection's ready replies are coalesced into one write up to this many bytes.
 pub const GATHERED_REPLY_BYTES_MAX: u64 = 64 << 10;
 
 const _: () = assert!(PIPES_PER_PROCESS_MAX * PIPE_BYTES <= (16_384 / 2) * DISK_BLOCK_BYTES);
@@ -191,8 +190,8 @@ const _: () = assert!(UNSENT_REPLY_BYTES_MAX <= UNSENT_REPLY_BYTES_PER_CORE_MAX)
 const _: () = assert!(SOCKET_READ_BYTES_MIN <= SOCKET_READ_BYTES_MAX);
 const _: () = assert!(SMALL_FRAME_BYTES_MAX <= SOCKET_READ_BYTES_MAX);
 
-/// Calls of one shard to one other that may be unanswered in each lane. Beyond it callers wait, and with them
-/// their connections. Enough for 64 connections with 16 requests each.
+/// In-flight calls from one shard to another, per lane. Beyond it callers wait, and so do their connections. Enough for
+/// 64 connections with 16 requests each.
 pub const CALLS_IN_FLIGHT_MAX: usize = 1024;
 
 /// Elements of all arrays of one request together. A count costs few bytes on the wire but about a
@@ -208,17 +207,16 @@ pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 /// size. Beyond it the connection is closed, as for any malformed request.
 pub const MALFORMED_STRINGS_BYTES_MAX: usize = 4 << 20;
 
-/// How often a request may name a thing whose description is long: a group, a resource, a partition's
-/// producers. Clients name each once; ten bytes that are repeated would cost 100 KB each time. Beyond it
-/// the connection is closed, as for any malformed request.
+/// How often a request may repeat an entity with a large description: a group, a resource, a partition's producers.
+/// Clients name each once, and ten repeated bytes could cost 100 KB each time. Beyond it the connection is closed, as
+/// for any malformed request.
 pub const NAMED_TIMES_MAX: usize = 4;
 
-/// Batches remembered per producer and partition, to answer a retry with the offset that it got
-/// the first time. Clients keep at most five in flight (KIP-98). An older retry:
-/// OUT_OF_ORDER_SEQUENCE_NUMBER.
+/// Batches remembered per producer and partition, so that a retry gets its original offset. Clients keep at most five
+/// in flight (KIP-98). An older retry gets OUT_OF_ORDER_SEQUENCE_NUMBER.
 pub const PRODUCER_BATCHES_REMEMBERED: usize = 5;
 
-/// Producers of one partition whose transactions are being verified. Beyond it their coordinators are asked again.
+/// Producers per partition with a transaction verification in progress. Beyond it, verifications are repeated.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
 /// What one producer on one partition counts against `ringmain.producer.state.bytes`: its slot in a half-full tree
@@ -233,14 +231,13 @@ pub const PRODUCER_EVICTION_IDLE_MS_MIN: i64 = 60 * 60 * 1000;
 /// Beyond it, new producers are accepted only at sequence 0 for a minute; others get KAFKA_STORAGE_ERROR and retry.
 pub const REFUSED_PRODUCERS_PER_CORE_MAX: usize = 65_536;
 
-/// Connections, per core and listener, that a node without a quorum tracks in order to send their clients elsewhere.
-/// Beyond it the tracking starts over, and they are sent a moment later.
+/// Connections, per core and listener, that a node without a quorum tracks to redirect their clients. Beyond it the
+/// table is cleared, which delays the redirection slightly.
 pub const REDIRECTED_CONNECTIONS_MAX: usize = 65_536;
 
-/// Partitions remembered by all fetch sessions of a shard, about 300 bytes each. Beyond it a full
-/// fetch gets no session, and a session that grows is closed (FETCH_SESSION_ID_NOT_FOUND): both
-/// kinds of clients go on with full fetches. Connections remember up to as many for those; beyond
-/// that, each fetch asks all its owners.
+/// Partitions in all fetch sessions of a shard, about 300 bytes each. Beyond it a full fetch gets no session, and a
+/// session that grows is closed (FETCH_SESSION_ID_NOT_FOUND); either client continues with full fetches. Connections
+/// cache up to as many partitions for sessionless clients; beyond that, each fetch queries all its owner shards.
 pub const FETCH_SESSION_PARTITIONS_PER_SHARD_MAX: usize = 100_000;
 
 /// Partitions that a shard opens or closes at the same time: enough to keep the disk busy with
@@ -261,25 +258,25 @@ pub const SMALL_FLUSHES_AT_A_TIME_MAX: usize = 64;
 pub const INDEX_SAVES_AT_A_TIME: usize = 32;
 pub const TIME_SEARCHES_AT_A_TIME: usize = 32;
 
-/// Partitions of one fetch that a core looks up in their segments at the same time. The others follow.
+/// Partitions of one fetch that a core looks up in their segments concurrently. The rest wait.
 pub const FETCH_LOOKUPS_AT_A_TIME: usize = 64;
 
 /// Index files that a core has open on each disk, to read a page. Further reads wait.
 pub const INDEX_READS_AT_A_TIME: usize = 16;
 
-/// Memory for index pages and for entries that are in no file yet, in bytes a core. Beyond it, pages are read again and
-/// entries are saved early.
+/// Memory per core, in bytes, for index pages and unsaved index entries. Beyond it, pages are evicted and entries are
+/// saved early.
 pub const INDEX_CACHE_BYTES: usize = 32 << 20;
 
-/// Memory for the keys of what was appended to compacted topics, in bytes a core. What does not fit is read when it is
-/// compacted.
+/// Memory per core, in bytes, for the keys appended to compacted topics. Compaction reads from the log whatever does
+/// not fit.
 pub const NOTED_KEYS_BYTES_MAX: usize = 32 << 20;
 
-/// Segments that the process keeps open, with at most a third of the files that it may open; the least used are
-/// closed and opened again on demand.
+/// Segments that the process keeps open, using at most a third of its descriptor limit. The least used are closed and
+/// reopened on demand.
 pub const OPEN_SEGMENTS_PER_PROCESS_MAX: usize = 16_384;
 
-/// Large files that are removed and wait for their space to be given back, each with a descriptor.
+/// Large unlinked files whose space is waiting to be freed. Each holds a descriptor.
 pub const REMOVED_FILES_MAX: usize = 32;
 
 /// Files that are neither segments nor connections: pipes, removed files, the admin server and the metadata; and a
@@ -287,7 +284,7 @@ pub const REMOVED_FILES_MAX: usize = 32;
 pub const OTHER_FILES_PER_PROCESS: usize = 128;
 pub const OTHER_FILES_PER_CORE: usize = 96;
 
-/// So many connections are tried for however few files the process may open.
+/// The connection limit is at least this, however low the descriptor limit is.
 pub const OPEN_CONNECTIONS_MIN: usize = 64;
 
 /// Records in one Fetch response, in bytes, whatever `fetch.max.bytes` says: a frame's length is 31
@@ -298,15 +295,15 @@ pub const FETCH_RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// for its length. Beyond it: INVALID_GROUP_ID or INVALID_REQUEST.
 pub const GROUP_TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
-/// What a member id has of the client's id, in bytes; the rest is cut off. A UUID follows.
+/// Bytes of the client id that prefix a member id; the rest is truncated. A UUID follows.
 pub const MEMBER_ID_PREFIX_BYTES_MAX: usize = 255;
 
-/// Members and assignments of one group, in bytes: they are stored as one record. Beyond it the group
-/// is told UNKNOWN_SERVER_ERROR, as by Kafka, and rebalances.
+/// Members and assignments of one group, in bytes: they are stored as one record. Beyond it the members get
+/// UNKNOWN_SERVER_ERROR, as in Kafka, and the group rebalances.
 pub const GROUP_RECORD_BYTES_MAX: usize = 32 << 20;
 
-/// Members of one group and ids that it gave out, whatever `group.max.size` says: a group's record is
-/// read with as many elements at most as a request. Beyond it: GROUP_MAX_SIZE_REACHED.
+/// Members and pending member ids of one group, regardless of `group.max.size`: a group's record is decoded under the
+/// same element limit as a request. Beyond it: GROUP_MAX_SIZE_REACHED.
 pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 
 /// Changes of topics that a core remembers for its groups. A group that has missed more between two heartbeats checks all
@@ -317,7 +314,7 @@ pub const TOPIC_CHANGES_KEPT_MAX: usize = 4096;
 /// SHARE_SESSION_LIMIT_REACHED.
 pub const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;
 
-/// Partitions in one share session, with the same error.
+/// Partitions in one share session. Beyond it: SHARE_SESSION_LIMIT_REACHED.
 pub const SHARE_SESSION_SIZE_MAX: usize = 20_000;
 
 /// Memory for the configs of all groups, in bytes: they stay until they are deleted, with or without
@@ -342,8 +339,8 @@ pub const QUOTAS_BYTES_MAX: usize = 32 << 20;
 /// POLICY_VIOLATION.
 pub const SECURITY_CHANGES_PER_REQUEST_MAX: usize = 10_000;
 
-/// A compiled pattern of a client, and again its cache of DFA states, in bytes. Compiling does not
-/// yield, and takes time in proportion. Beyond it: INVALID_REGULAR_EXPRESSION, as for the next four.
+/// The size of a client's compiled regex, and separately of its DFA cache, in bytes. Compiling does not yield, and
+/// takes time in proportion to the size. Beyond it: INVALID_REGULAR_EXPRESSION, as for the next four.
 pub const PATTERN_BYTES_MAX: usize = 4 << 20;
 
 /// Syntax nodes, character ranges and case-folded characters that parsing one pattern may handle.
@@ -362,24 +359,23 @@ pub const PATTERN_MATCH_MS_MAX: u64 = 2_000;
 /// Patterns that a core matches at a time, which bounds their memory. More wait.
 pub const PATTERNS_MATCHED_AT_A_TIME: usize = 4;
 
-/// Transactions of one partition of `__consumer_offsets` whose coordinator is being asked. Beyond it the
-/// oldest is asked once more when it comes back.
+/// Transaction verifications in progress per partition of `__consumer_offsets`. Beyond it the oldest is dropped, and is
+/// repeated when its response arrives.
 pub const TRANSACTIONS_VERIFYING_MAX: usize = 1024;
 
-/// Up to so many bytes the log of a partition of `__consumer_offsets` stays as it is; a start replays
-/// them in well under a second. Beyond it the log is rewritten when it has four times the length that
-/// it had after the last time.
+/// A partition of `__consumer_offsets` is not rewritten below this many bytes, which startup replays in well under a
+/// second. Above it, the log is rewritten when it reaches four times its size after the last rewrite.
 pub const OFFSETS_LOG_BYTES_MIN: u64 = 32 << 20;
 
 const _: () = assert!(MEMBERS_PER_GROUP_MAX < REQUEST_ELEMENTS_MAX);
 const _: () = assert!(2 * PIPES_PER_PROCESS_MAX + REMOVED_FILES_MAX < OTHER_FILES_PER_PROCESS);
 const _: () = assert!(2 * PARTITIONS_OPENED_AT_A_TIME < OTHER_FILES_PER_CORE);
 
-/// A request waits for followers no longer, whatever its timeout: it holds memory and a permit meanwhile.
+/// The longest that a request waits for followers, regardless of its timeout, because it holds memory and a permit.
 pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// `real`, except on a test's thread with a simulated disk, where little data should reach the limit. The feature alone
-/// cannot decide that: the broker that integration tests start has it too.
+/// Returns `real`, except on a test thread with a simulated disk, where little data should reach the limit. The
+/// `testing` feature alone cannot decide this, because the broker that integration tests start has it too.
 #[inline]
 pub fn small_in_tests<T>(small: T, real: T) -> T {
     #[cfg(any(test, feature = "testing"))]

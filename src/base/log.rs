@@ -6,7 +6,7 @@ pub use tracing;
 
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
-/// Prefixes of module paths, and what replaces them. The first match counts.
+/// Prefixes of module paths and their replacements. The first match wins.
 const PREFIXES: [(&str, &str); 8] = [
     ("ringmain_cluster::tier", "ringmain::tier"),
     ("ringmain_engine", "ringmain"),
@@ -42,7 +42,7 @@ impl LoggerName {
     }
 }
 
-/// The released prefix of a module's or a function's path, and the rest of the path.
+/// Splits a module or function path into its logger prefix and the remainder.
 pub const fn replace_prefix(path: &str) -> (&'static str, &str) {
     let mut row = 0;
     while row < PREFIXES.len() {

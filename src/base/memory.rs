@@ -1,8 +1,8 @@
-//! How work whose size shows only while it runs asks for memory.
+//! Memory reservations for work whose size is known only while it runs.
 
-/// Memory that is set aside for one request.
+/// Memory reserved for one request.
 pub trait Reservation: Send + Sync {
-    /// Raises it to so many bytes, unless it has them. It may block for a few seconds.
+    /// Grows the reservation to at least `bytes`. May block for a few seconds.
     fn ensure(&self, bytes: usize) -> Result<(), Shortage>;
 }
 

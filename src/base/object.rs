@@ -1,4 +1,5 @@
-//! For JSON that people write. A derived `Deserialize` also takes an array for a struct, and fills the fields by position.
+//! Requires a JSON object in hand-written input. A derived `Deserialize` also accepts an array for a struct, and fills
+//! the fields by position.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,7 +8,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// A `T` that was written as an object.
+/// A `T` that deserializes only from an object.
 #[derive(Debug)]
 pub struct Object<T>(pub T);
 
@@ -19,7 +20,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// For a list of them, as a field's `deserialize_with`.
+/// Deserializes a list of objects, as a field's `deserialize_with`.
 pub fn objects<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Vec<T>, D::Error> {

@@ -2,11 +2,11 @@
 
 use crate::{PartitionIndex, ShardId, TopicId};
 
-/// The owner of a partition among `shard_count` shards.
+/// Returns a partition's owner among `shard_count` shards.
 ///
-/// The topic's id picks where its partition 0 lives; consecutive partitions go to consecutive
-/// shards, so that a topic's partitions differ by at most one between any two shards, and topics
-/// of one partition spread evenly too. `shard_count` of 0 counts as 1.
+/// The topic id selects the shard of partition 0, and consecutive partitions go to consecutive shards. So a topic's
+/// partition counts differ by at most one between shards, and single-partition topics spread evenly too. A
+/// `shard_count` of 0 counts as 1.
 pub fn shard_of(topic_id: TopicId, partition: PartitionIndex, shard_count: u16) -> ShardId {
     let shard_count = u64::from(shard_count.max(1));
     let start = mix(topic_id.0.as_u64_pair()) % shard_count;
@@ -43,7 +43,7 @@ mod tests {
         for shard_count in [1_u16, 2, 3, 8, 64] {
             let mut owned = vec![0_u32; usize::from(shard_count)];
             for topic in 0..(u128::from(shard_count) * 1000) {
-                // Small, consecutive numbers are the least random ids there can be.
+                // Small consecutive numbers are the least random ids possible.
                 let shard = shard_of(TopicId(Uuid::from_u128(topic)), 0, shard_count);
                 owned[usize::from(shard.0)] += 1;
             }

@@ -1,6 +1,6 @@
-//! How records name their schemas, and where a schema registry keeps those.
+//! How records refer to their schemas, and where the schema registry stores schemas.
 
-/// The registry's only store.
+/// The topic that holds all of the registry's state.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,7 +20,7 @@ pub enum SubjectStrategy {
     TopicRecordName,
 }
 
-/// By which strategy a topic checks the ids of its keys and of its values; `None` where it does not.
+/// The subject strategies with which a topic validates key and value schema ids. `None` disables the validation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SchemaValidation {
     pub key: Option<SubjectStrategy>,

@@ -10,7 +10,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const SEARCHED_SEEDS: Range<u64> = 0..1_000;
 
-/// `{prefix}_SEED` alone, or `{prefix}_SEEDS` seeds from `{prefix}_FIRST_SEED` on. The default is `0..count`.
+/// Returns the seed `{prefix}_SEED`, or `{prefix}_SEEDS` seeds from `{prefix}_FIRST_SEED` on. The default is
+/// `0..count`.
 pub fn seed_range(prefix: &str, count: u64) -> Range<u64> {
     let number = |name: &str| {
         let text = std::env::var(format!("{prefix}_{name}")).ok()?;
@@ -24,7 +25,7 @@ pub fn seed_range(prefix: &str, count: u64) -> Range<u64> {
 }
 
 /// # Errors
-/// The message of a panic.
+/// Returns the panic message if `run` panics.
 pub fn outcome_of<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| match panic.downcast::<String>() {
         Ok(message) => *message,

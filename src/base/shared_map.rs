@@ -14,7 +14,7 @@ type Chunk<K, V> = Arc<Vec<(K, V)>>;
 /// Keys and values should be cheap to clone.
 #[derive(Clone)]
 pub struct SharedMap<K, V> {
-    /// In order; none is empty.
+    /// Sorted, and each is non-empty.
     chunks: Arc<Vec<Chunk<K, V>>>,
 }
 
@@ -39,12 +39,12 @@ impl<K, V> SharedMap<K, V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// Whether neither has changed since they were one map.
+    /// Whether both are unmodified clones of the same map.
     pub fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.chunks, &other.chunks)
     }
 
-    /// Skips the keys for which `is_before` holds, which must be the first ones.
+    /// Skips the keys for which `is_before` holds, which must be a prefix of the map.
     pub fn iter_from<F: Fn(&K) -> bool>(&self, is_before: F) -> impl Iterator<Item = &(K, V)> {
         let (chunk, at) = self.boundary(is_before);
         let first = self.chunks.get(chunk).map_or(&[][..], |it| &it[at..]);
@@ -68,7 +68,7 @@ impl<K, V> SharedMap<K, V> {
         Some(&self.chunks[chunk][at].1)
     }
 
-    /// The place behind the last key for which `is_before` holds, in that key's chunk.
+    /// Returns the position after the last key for which `is_before` holds, in that key's chunk.
     fn boundary(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
         let Some((_, later)) = self.chunks.split_first() else {
             return (0, 0);
@@ -80,7 +80,7 @@ impl<K, V> SharedMap<K, V> {
         )
     }
 
-    /// Where the key is, or else where it belongs.
+    /// Returns the key's position, or else its insertion point.
     fn position<Q: Ord + ?Sized>(&self, key: &Q) -> Result<(usize, usize), (usize, usize)>
     where
         K: Borrow<Q>,
@@ -93,7 +93,7 @@ impl<K, V> SharedMap<K, V> {
     }
 }
 
-/// A key with its former and its present value.
+/// A key with its old and new values.
 pub(crate) type Difference<'a, 'b, K, V> = (K, Option<&'b V>, Option<&'a V>);
 
 impl<K: Ord + Clone, V> SharedMap<K, V> {
@@ -134,7 +134,7 @@ impl<K: Ord + Clone, V> SharedMap<K, V> {
     }
 }
 
-/// The rest of a map, from a place in the first of these chunks.
+/// The remaining entries of a map, starting at index `at` of the first chunk.
 struct Cursor<'a, K, V> {
     chunks: &'a [Chunk<K, V>],
     at: usize,
@@ -223,7 +223,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 }
 
-/// Chunk boundaries depend on the order of changes, so they do not count.
+/// Ignores chunk boundaries, which depend on the order of changes.
 impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.is_clone_of(other) || self.iter().eq(other.iter())

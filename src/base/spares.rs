@@ -1,11 +1,11 @@
-//! Values whose memory is used again, so that a hot path need not allocate.
+//! Free lists that reuse allocations on hot paths.
 
 use std::cell::{Cell, RefCell};
 
-/// What one list keeps. A burst or a huge request leaves no more behind.
+/// Bounds the memory that one list retains after a burst or a huge request.
 const BYTES_MAX: usize = 512 << 10;
 
-/// A free list of one thread.
+/// A single-threaded free list.
 #[derive(Default)]
 pub struct Spares<T> {
     values: RefCell<Vec<(T, usize)>>,
@@ -13,7 +13,7 @@ pub struct Spares<T> {
 }
 
 impl<T: Default> Spares<T> {
-    /// As it was put back, or new.
+    /// Returns a recycled value, which is not cleared, or a new one.
     pub fn take(&self) -> T {
         let (value, bytes) = self.values.borrow_mut().pop().unwrap_or_default();
         self.bytes.update(|it| it - bytes);

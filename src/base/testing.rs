@@ -1,4 +1,4 @@
-//! What the tests of all crates share.
+//! Test helpers for all crates.
 
 use std::cell::Cell;
 
@@ -6,7 +6,7 @@ thread_local! {
     static HAS_SMALL_LIMITS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// `full` with `RINGMAIN_LONG=1`, as in `.ci/long`.
+/// Returns `full` if `RINGMAIN_LONG=1`, as in `.ci/long`, and otherwise `small`.
 pub fn sized<T>(small: T, full: T) -> T {
     match std::env::var_os("RINGMAIN_LONG").is_some_and(|it| it == "1") {
         true => full,

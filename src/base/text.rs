@@ -15,12 +15,12 @@ pub fn needs_escape(character: char) -> bool {
         )
 }
 
-/// The name that `unknown` was probably meant to be. Near enough is a third of the letters: typing errors, not other words.
+/// Returns the name that `unknown` is probably a typo of, within an edit distance of a third of its length.
 pub fn nearest_name<'a>(unknown: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let chars = unknown.chars().count();
     let distance_max = (chars / 3).max(2);
     names
-        // A lower bound of the distance, which is expensive for a client's long name.
+        // The length difference is a lower bound on the edit distance, which is expensive to compute for a long name.
         .filter(|name| name.len().abs_diff(chars) <= distance_max)
         .map(|name| (strsim::damerau_levenshtein(unknown, name), name))
         .filter(|(distance, _)| *distance <= distance_max)
@@ -28,7 +28,7 @@ pub fn nearest_name<'a>(unknown: &str, names: impl Iterator<Item = &'a str>) -> 
         .map(|(_, name)| name)
 }
 
-/// The text on one line, with escapes such as `\n` and `\u{1b}`. Applying it again changes nothing.
+/// Returns the text on one line, with escapes such as `\n` and `\u{1b}`. Idempotent.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -41,7 +41,7 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
-/// A client's name for something, short enough for a log line.
+/// Truncates a client-supplied name for a log line.
 pub fn shortened(name: &str) -> Cow<'_, str> {
     shortened_to(name, NAME_BYTES_MAX)
 }
@@ -66,7 +66,7 @@ pub fn upper_snake_case(camel_case: &str) -> String {
     name
 }
 
-/// A number with its thousands apart, `12,345`.
+/// Formats a number with thousands separators: `12,345`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut shown = String::new();
@@ -85,7 +85,7 @@ pub fn counted(number: u64, what: &str) -> String {
     format!("{} {what}{plural}", grouped(number))
 }
 
-/// "a, b and 3 more", for the first names of `count`.
+/// Formats the first of `count` names as "a, b and 3 more".
 pub fn listed(named: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
     let names: Vec<String> = named.into_iter().map(|it| it.to_string()).collect();
     match count - names.len() {

@@ -11,7 +11,7 @@ pub struct TimestampMs(pub i64);
 impl TimestampMs {
     pub const NONE: Self = Self(-1);
 
-    /// The clock's reading now. Logic takes it as an argument; only hosts call this.
+    /// Reads the wall clock. Decision logic must take the time as an argument instead.
     pub fn now() -> Self {
         let since_epoch = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -19,8 +19,8 @@ impl TimestampMs {
         Self(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
     }
 
-    /// The milliseconds since this time, for a timeout that is checked regularly. A time in the future is moved to
-    /// `now`, so a clock that was set back restarts the timeout instead of suspending it.
+    /// Returns the milliseconds since this time, for a timeout that is checked periodically. A time in the future is
+    /// clamped to `now`, so a clock that was set back restarts the timeout instead of suspending it.
     pub fn clamp_and_age_ms(&mut self, now: Self) -> i64 {
         *self = now.min(*self);
         now.0.saturating_sub(self.0)
@@ -33,7 +33,7 @@ impl fmt::Display for TimestampMs {
     }
 }
 
-/// A clock that never jumps, the same on all threads. Only hosts call this.
+/// Reads a monotonic clock that all threads share. Decision logic must take the time as an argument instead.
 pub fn monotonic_now() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed()

@@ -1,22 +1,22 @@
-//! Many timers for one sleeping task. Pure: instants come in.
+//! Many timers for one sleeping task. Pure: the time is an argument.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::hash::Hash;
 use std::time::Instant;
 
-/// What is due when. Setting a timer anew, as each heartbeat of a member does, costs one look-up.
+/// Deadlines by key. Resetting a timer, as each member heartbeat does, costs one lookup.
 #[derive(Debug)]
 pub struct Timers<K> {
     running: HashMap<K, Running>,
-    /// Earliest first. What was cancelled or moved to an earlier place stays until its time.
+    /// Earliest first. The entry of a cancelled or advanced timer stays until it expires.
     queue: BinaryHeap<Reverse<(Instant, K)>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Running {
     due: Instant,
-    /// Where it stands in the queue: at its due time, or earlier if it was put off since.
+    /// The time of its queue entry: the deadline, or earlier if the timer was postponed since.
     queued: Instant,
 }
 
@@ -33,10 +33,10 @@ where
 }
 
 impl<K: Clone + Eq + Hash + Ord> Timers<K> {
-    /// Below so many entries the queue is not worth being cleaned.
+    /// Stale entries are not purged from a queue smaller than this.
     const UNCLEAN_MAX: usize = 1024;
 
-    /// Starts a timer, or moves it if it runs.
+    /// Starts a timer, or resets it if it is running.
     pub fn set(&mut self, key: K, due: Instant) {
         if let Some(running) = self.running.get_mut(&key)
             && running.queued <= due
@@ -66,12 +66,12 @@ impl<K: Clone + Eq + Hash + Ord> Timers<K> {
         self.running.retain(|key, _| keep(key));
     }
 
-    /// When to look again.
+    /// Returns when to call [`Self::pop_due`] next.
     pub fn next(&self) -> Option<Instant> {
         self.queue.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// A timer that has run out by now; it runs no more.
+    /// Removes and returns a timer that has expired by `now`.
     pub fn pop_due(&mut self, now: Instant) -> Option<K> {
         while self.next().is_some_and(|at| at <= now) {
             let Reverse((at, key)) = self.queue.pop()?;
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Against a plain map of due times.
+        /// Compares with a plain map of deadlines.
         #[test]
         fn timers_run_out_at_their_last_time_and_once(
             steps in proptest::collection::vec((0_u8..6, 0_u64..50, any::<bool>()), 0..200)

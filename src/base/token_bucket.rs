@@ -1,11 +1,11 @@
-//! The throttle for bytes: a token bucket that goes into debt, so that a transfer of any size passes.
+//! A token bucket for byte rates. It can go into debt, so a transfer of any size passes.
 
 use std::time::Duration;
 
-/// By default it saves nothing.
+/// The default allows no burst.
 #[derive(Debug, Default)]
 pub struct TokenBucket {
-    /// An unused rate is saved for so long.
+    /// Unused tokens accumulate for at most this long.
     burst: Duration,
     debt_bytes: f64,
     settled_at: Duration,
@@ -24,7 +24,7 @@ impl TokenBucket {
         }
     }
 
-    /// For a transfer whose size was a guess. Negative bytes are a refund.
+    /// Corrects the charge for a transfer whose size was estimated. Negative bytes are a refund.
     pub fn adjust(&mut self, bytes: f64) {
         self.debt_bytes += bytes;
     }

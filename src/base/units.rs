@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-/// Reads `1024`, `64KiB`, `1.5GiB` or `1GB`. For clap: the error is shown behind the option's name.
+/// Parses `1024`, `64KiB`, `1.5GiB` or `1GB`. clap shows the error after the option's name.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let number_end = text
@@ -59,7 +59,7 @@ pub fn parse_seconds(text: &str) -> Result<f64, String> {
         .map_err(|_| "give a number of seconds, or a duration such as 500ms or 2m".to_owned())
 }
 
-/// Bytes in the unit of the same size or just below, for a table.
+/// Formats bytes for a table, in the largest unit that does not exceed them.
 pub fn show_bytes(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut size = bytes as f64;

@@ -1,4 +1,4 @@
-//! What lets nodes of different releases run together.
+//! Version negotiation, which lets nodes of different releases run together.
 //!
 //! A release that changes a message between nodes raises the maximum of [`PEER_PROTOCOL`], and encodes by each
 //! connection's version. One that adds a kind or a field of metadata entries raises the maximum of
@@ -9,22 +9,25 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Of both controller connections and inter-broker connections. Version 2 adds the request for high watermarks.
-/// In version 3, a controller listener says which node it is, quorum messages carry their sender's history, and a follower
-/// that returns compares its log with the leader's. Heartbeats name the replicas that are on a full or forgotten disk.
-/// A core names its pool. Dedicated controllers register, and hear the brokers' defaults.
-/// A link commits and lists offsets at their coordinator.
-/// Leaders store the state of share groups, and append dead letters.
-/// In version 4, a follower whose disk fills asks for an upload.
-/// In version 5, a controller also sends on connections that a broker has opened.
-/// In version 6, a replica asks its peers for the records of a missing segment, and a coordinator a leader where its log ended.
+/// The protocol versions of controller and inter-broker connections.
+///
+/// - Version 2 adds the request for high watermarks.
+/// - In version 3, a controller listener identifies its node, quorum messages carry their sender's history, and a
+///   returning follower compares its log with the leader's. Heartbeats name the replicas that are on a full or
+///   forgotten disk. A core names its pool. Dedicated controllers register, and receive the brokers' defaults. A
+///   cluster link commits and lists offsets at their coordinator. Leaders store the state of share groups, and append
+///   dead letters.
+/// - In version 4, a follower whose disk fills requests an upload.
+/// - In version 5, a controller also sends on connections that a broker has opened.
+/// - In version 6, a replica requests the records of a missing segment from its peers, and a coordinator asks a leader
+///   where its log ended.
 pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 6 };
-/// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
-/// Level 2 adds links, tiered storage and share groups. Level 3 adds delegation tokens and subscriptions to client metrics.
+/// A cluster stays at its level until a change needs a higher one, so that its nodes can be downgraded. Level 2 adds
+/// cluster links, tiered storage and share groups. Level 3 adds delegation tokens and client metrics subscriptions.
 pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 3 };
 /// A release below this level would drop the records of share groups when it rewrites `__consumer_offsets`.
 pub const SHARE_LEVEL: u16 = 2;
-/// The level of metadata that names none.
+/// The level of metadata that records no level.
 pub const FIRST_METADATA_LEVEL: u16 = 1;
 
 /// Inclusive.
