@@ -1,4 +1,4 @@
-//! `ringmain acl`: who may do what.
+//! `ringmain acl`: lists, adds and removes ACLs.
 
 use clap::{Args, Subcommand};
 
@@ -145,7 +145,7 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     report(common, "removed", &removed, outcome)
 }
 
-/// In order.
+/// Returns the matching ACLs, sorted.
 fn find(cluster: &mut Cluster, args: &FilterArgs, is_broad: bool) -> Result<Vec<Acl>, Failure> {
     let mut acls = cluster.patiently(|it| it.home().acls())?;
     acls.retain(|acl| {
@@ -157,7 +157,7 @@ fn find(cluster: &mut Cluster, args: &FilterArgs, is_broad: bool) -> Result<Vec<
     Ok(acls)
 }
 
-/// Shows what was changed even if the rest failed.
+/// Prints the changes that succeeded, even if others failed.
 fn report(
     args: &CommonArgs,
     verb: &str,

@@ -117,7 +117,7 @@ fn print(report: &Report, output: &OutputArgs) -> Result<(), String> {
         true => serde_json::to_string(report.json()).map_err(|error| error.to_string())?,
         false => report.table(),
     };
-    // A reader such as `head` may be gone: that is not our failure.
+    // A reader such as `head` may have closed the pipe, which is not an error.
     match writeln!(io::stdout(), "{text}") {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             return Err(format!("cannot write the report: {error}"));

@@ -49,7 +49,7 @@ mod status_text;
 mod volumes;
 mod voters;
 
-/// How long the cores are watched to tell what they do in a second.
+/// The interval over which the cores' per-second rates are sampled.
 const WATCHED: Duration = Duration::from_secs(1);
 
 /// Inspect, balance or shrink a cluster, or run one on this machine.
@@ -146,12 +146,12 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     }
 }
 
-/// The whole report, as JSON has it.
+/// The whole report, in the shape of the JSON output.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     cluster_id: Option<String>,
-    /// Every partition is served and has all its replicas, and no disk, cluster link or object store has a problem.
-    /// None where only the admin HTTP would tell.
+    /// Whether every partition is served and fully replicated, and no disk, cluster link or object store has a problem.
+    /// `None` if only the admin HTTP server could confirm this, and none was found.
     is_healthy: Option<bool>,
     controller: Option<i32>,
     brokers: Vec<BrokerRow>,
@@ -162,30 +162,30 @@ struct Report {
     /// One sentence for each range of offsets in missing segments.
     missing_records: Vec<String>,
     relaxed_flush: RelaxedFlush,
-    /// The ids of the brokers on each.
+    /// The ids of the brokers on each backend.
     io_backends: BTreeMap<String, Vec<i32>>,
-    /// About settings that do not do what they seem to, and about the schema registry.
+    /// Warnings about settings without their apparent effect, and about the schema registry.
     warnings: Vec<String>,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
     /// None if the broker cannot list them.
     reassignments: Option<Vec<Move>>,
-    /// None where no admin HTTP was found.
+    /// `None` if no admin HTTP server was found.
     node: Option<Node>,
-    /// With `--cores`.
+    /// Set only with `--cores`.
     #[serde(skip_serializing_if = "Option::is_none")]
     nodes: Option<Vec<Node>>,
     #[serde(flatten)]
     replication: Option<Replication>,
-    /// The rest is only for the text.
+    /// The remaining fields are used only for the text output.
     #[serde(skip)]
     availability: Availability,
-    /// The console's problems. None where its overview is unavailable.
+    /// The problems that the console reports. `None` if its overview is unavailable.
     #[serde(skip)]
     reported: Option<Vec<remote::Reported>>,
 }
 
-/// A partition with what is wrong.
+/// An unhealthy partition and the reason.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Trouble {
     partition: String,
@@ -202,7 +202,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let info = cluster.info()?;
     let home = cluster.home().address().to_owned();
-    // The rest of the report matters most when this fails.
+    // If this request fails, the rest of the report is needed all the more, so continue.
     let running = match args.json {
         // `is_healthy` depends on the list, so it gets the whole of `--timeout`.
         true => cluster.home().reassignments(),
@@ -249,7 +249,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
                 )),
                 None => {}
             }
-            // Apart from the two samples, because the checks can take seconds.
+            // A separate request from the two samples, because the stop checks can take seconds.
             let checked = admin
                 .status_with_stop_checks(args.connect.timeout)
                 .or_else(|_| admin.status(args.connect.timeout))?;
@@ -315,7 +315,7 @@ fn report(
             .iter()
             .flat_map(move |topic| topic.partitions.iter().map(move |it| (of_topic(topic), it)))
     };
-    // The broker's own reason says which file and what to do.
+    // The broker's own reason takes precedence, since it names the file and the remedy.
     let mut offline: BTreeMap<String, String> = partitions()
         .filter(|(_, partition)| partition.leader.is_none())
         .map(|(topic, partition)| {
@@ -333,7 +333,7 @@ fn report(
             offline.insert(partition, reason);
         }
     }
-    // As many of those without a name may be listed already.
+    // Partitions with hidden names may already be listed from Metadata, so skip as many as are listed.
     let unnamed = unnamed.into_iter().skip(offline.len());
     let offline: Vec<Trouble> = offline
         .into_iter()
@@ -370,7 +370,7 @@ fn report(
     let has_trouble = !offline.is_empty() || !under_replicated.is_empty();
     Report {
         cluster_id: info.cluster_id.clone(),
-        // On a node that runs alone, a damaged partition has a leader all the same.
+        // On a standalone node, even a damaged partition has a leader, so Metadata alone cannot prove health.
         is_healthy: (has_trouble || node.is_some()).then_some(!has_trouble),
         controller: info.controller,
         brokers: brokers.collect(),
@@ -399,7 +399,7 @@ impl Report {
             all: args.all,
             cores: args.cores,
         };
-        // Also the nodes suggest commands. With only an address, those would lack the profile's credentials.
+        // Commands suggested by the nodes name only an address, so add the profile for its credentials.
         let options = format!("{} --bootstrap ", args.connect.config.profile_option());
         print_result(args.json, self, || {
             status_text::text(self, detail).replace(" --bootstrap ", &options)

@@ -132,8 +132,8 @@ fn plain_group_values(settings: &[(String, String)]) -> Result<Vec<(String, Stri
     settings.iter().map(plain).collect()
 }
 
-/// The live brokers, or the one with this id. With `--bootstrap-controller`, the same of the voters.
-/// Also returns those that were asked for and are down.
+/// Returns the live brokers, or only the one with the given id. With `--bootstrap-controller`, returns voters instead.
+/// Also returns the selected nodes that are down.
 fn select_brokers(
     cluster: &mut Cluster,
     id: Option<i32>,
@@ -172,7 +172,7 @@ fn select_brokers(
     }
 }
 
-/// Ends a command that has done its work on the other nodes.
+/// Fails if any node was down. Called after the command has done its work on the other nodes.
 fn require_none_down(down: &[i32]) -> Result<(), Failure> {
     match down {
         [] => Ok(()),
@@ -185,7 +185,7 @@ fn require_none_down(down: &[i32]) -> Result<(), Failure> {
 
 fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<(), Failure> {
     let mut cluster = args.controllers.connect(&args.connect)?;
-    // The active controller takes changes for any node, whether or not it runs.
+    // The active controller accepts changes for any node, whether or not the node is running.
     let brokers = match cluster.uses_controllers() {
         true => Vec::new(),
         false => select_brokers(&mut cluster, args.broker)?.0,
@@ -281,7 +281,7 @@ fn warn_of_overrides(
         let id = broker.id;
         let configs = match cluster.broker_configs(Scope::Broker(broker)) {
             Ok(configs) => configs,
-            // The change itself has succeeded.
+            // The change itself has succeeded, so only warn.
             Err(error) => {
                 return tell(&format!(
                     "cannot check broker {id} for its own values: {error}"

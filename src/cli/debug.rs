@@ -131,7 +131,7 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
     print_result(args.json, &result, || summary(&path, bytes.len(), &index))
 }
 
-/// The local node's, if this user may read it.
+/// Reads the local node's admin token, if the user has permission.
 fn read_token(data_dirs: &[PathBuf]) -> Option<AdminToken> {
     /// A hung disk must not hold up the other parts.
     const TOKEN_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -145,7 +145,7 @@ fn read_token(data_dirs: &[PathBuf]) -> Option<AdminToken> {
 }
 
 fn summary(path: &str, bytes: usize, index: &Index) -> String {
-    /// With many nodes, the index has the rest.
+    /// With many nodes, further lines appear only in the index.
     const LINES_MAX: usize = 12;
     let mut text = format!(
         "Wrote {} ({}, {}).\n",

@@ -1,4 +1,4 @@
-//! `ringmain disk`: the data directories of the brokers. This file finds them, and each subcommand has its own.
+//! `ringmain disk`: the brokers' data directories. This file looks them up; each subcommand has its own file.
 
 mod drain;
 mod forget;
@@ -65,13 +65,12 @@ impl Disk {
         self.dir.error_code == 0
     }
 
-    /// With those that are offline.
+    /// Includes offline replicas.
     fn replica_count(&self) -> usize {
         let mapped = self.dir.details.as_ref().map(|it| it.replica_count);
         mapped.unwrap_or(self.dir.replicas.len())
     }
 
-    /// `name` is an id or a path. A relative path starts at the current directory.
     fn has_id(&self, id: &str) -> bool {
         self.dir.details.as_ref().is_some_and(|it| it.id == id)
     }
@@ -105,7 +104,8 @@ impl Node {
     }
 }
 
-/// The brokers, or the one with the id `only`, and whether all have answered. Tells of those that have not.
+/// Describes all brokers, or the one with the id `only`, and returns whether all responded. Prints a warning for the
+/// others.
 fn describe_nodes(cluster: &mut Cluster, only: Option<i32>) -> Result<(Vec<Node>, bool), Failure> {
     let mut brokers = cluster.with_failover(Cluster::live_brokers)?;
     brokers.retain(|it| only.is_none_or(|id| it.id == id));
@@ -147,7 +147,7 @@ struct DiskSelection {
 }
 
 impl DiskSelection {
-    /// Returns the disk's node, and its position there.
+    /// Returns the disk's node, and its index among the node's disks.
     fn find(&self, cluster: &mut Cluster) -> Result<(Node, usize), Failure> {
         let name = &self.disk;
         let (nodes, is_complete) = describe_nodes(cluster, self.node)?;

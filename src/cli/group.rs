@@ -1,4 +1,4 @@
-//! `ringmain group`: who reads which topics, how far, and how to set that back.
+//! `ringmain group`: lists, describes and deletes groups, and resets their offsets.
 
 mod delete_offsets;
 mod describe;
@@ -118,7 +118,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
     }
 }
 
-/// A group with its offsets. One that only ever committed has no members, but is there.
+/// Returns a group and its offsets. A group that has only committed offsets, and no members, also exists.
 fn find(cluster: &mut Cluster, group: &str) -> Result<(DescribedGroup, Positions), Failure> {
     let info = cluster.ask_coordinator(group, |coordinator| coordinator.describe_group(group))?;
     let positions =
@@ -202,7 +202,8 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     }
 }
 
-/// Those that have an offset. Where the group would begin in the others depends on its consumers' settings.
+/// Returns the partitions that have a committed offset. In the others, the start position depends on the consumers'
+/// settings.
 fn shiftable(
     args: &ResetArgs,
     topic: &str,
@@ -264,7 +265,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     args.connect
         .target(&mut cluster)
         .confirm(args.yes, question, "nothing was deleted")?;
-    // All are deleted, whether or not somebody still reads.
+    // Delete all groups even if stdout has been closed.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());
     let result: Result<(), Failure> = groups.into_iter().try_for_each(|group| {
         cluster.ask_coordinator(group, |coordinator| coordinator.delete_group(group))?;

@@ -1,4 +1,4 @@
-//! The command line: one file a command.
+//! The command line, with one file per command.
 //!
 //! Reading order: the commands ([`serve`], `profile`, [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
 //! [`config`], [`user`], `token`, [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], `debug`, [`generate`]),
@@ -103,13 +103,13 @@ pub fn main_at_commit(commit: &str) -> ExitCode {
 
 static VERSION: OnceLock<String> = OnceLock::new();
 
-/// As `--version` prints it.
+/// Returns the version as `--version` prints it.
 fn version() -> &'static str {
     VERSION.get().map_or(env!("CARGO_PKG_VERSION"), |it| it)
 }
 
 fn run(definition: clap::Command) -> ExitCode {
-    // First, while there is one thread.
+    // This must happen first, while the process has only one thread.
     if let Some(options) = std::env::var_os("KAFKA_OPTS")
         && let Some(path) = ringmain_config::kerberos::config_file(&options)
     {

@@ -1,4 +1,4 @@
-//! `ringmain link`: copies another cluster into this one, with every offset kept.
+//! `ringmain link`: copies another cluster into this one, preserving offsets.
 
 mod cutover;
 mod report;
@@ -376,7 +376,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
 }
 
 impl Selection {
-    /// With the selected topics only, and whether all nodes have answered.
+    /// Returns the link's status for the selected topics, and whether all nodes responded.
     fn status(&self, cluster: &mut Cluster) -> Result<(LinkStatus, bool), Failure> {
         let name = &self.name;
         let (mut links, is_complete) = api::status(cluster, Some(name))?;
@@ -399,7 +399,7 @@ impl Selection {
 }
 
 impl FilterArgs {
-    /// For topics and for groups; `None` where no option is given.
+    /// Returns the topic filter and the group filter; each is `None` if no option sets it.
     fn filters(&self) -> (Option<NameFilter>, Option<NameFilter>) {
         let filter = |include: &[String], exclude: &[String]| {
             (!include.is_empty() || !exclude.is_empty()).then(|| NameFilter {
@@ -433,7 +433,7 @@ impl BothArgs {
             cluster.discover()?;
             Ok(cluster)
         };
-        // The client's advice names the option as the other commands have it.
+        // The client's advice names the option as the other commands spell it, so rename the option.
         connect().map_err(|failure| match failure {
             Failure::Told { message, code } => Failure::Told {
                 message: message.replace("--command-config", "--target-config"),

@@ -1,4 +1,4 @@
-//! `ringmain profile`: saved clusters. No subcommand connects to one.
+//! `ringmain profile`: saved cluster connection settings. No subcommand connects to a cluster.
 
 mod settings;
 mod show;
@@ -184,7 +184,7 @@ fn change(
     })
 }
 
-/// The file, if it has the syntax of properties, whatever else is wrong with it.
+/// Reads the profile's file. It must have valid properties syntax, but is not otherwise validated.
 fn read(profiles: &Profiles, name: &str) -> Result<ClientFile, Failure> {
     profiles.require(name).map_err(Failure::usage)?;
     let file = profiles.read(name).and_then(|it| it.entries().map(|_| it));
@@ -222,7 +222,7 @@ fn make_current(profiles: &Profiles, args: &UseArgs) -> Result<(), Failure> {
     })
 }
 
-/// Says if commands in this shell will use something else than the `current` profile.
+/// Warns if commands in this shell will not use the `current` profile.
 fn warn_if_overridden(current: Option<&str>) {
     let named = std::env::var_os(PROFILE_VARIABLE);
     let names_other = named.is_some_and(|it| it != current.unwrap_or_default());

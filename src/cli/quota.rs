@@ -226,9 +226,9 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     apply(&mut cluster, &args.common, row, false)
 }
 
-/// The entities that have all parts of `wanted`.
+/// Returns the entities that have all components of `wanted`.
 fn find(cluster: &mut Cluster, wanted: &Entity) -> Result<Vec<Row>, Failure> {
-    // Kafka keeps an address as it was written.
+    // Kafka stores an address as it was written, so compare canonical forms.
     let address =
         |name: &Option<String>| Some(name.as_ref()?.parse::<IpAddr>().ok()?.to_canonical());
     let has = |entity: &Entity, kind: &str, name: &Option<String>| {

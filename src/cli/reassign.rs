@@ -1,4 +1,5 @@
-//! What the commands that move replicas share. The cluster gets the whole plan at once, and finishes it without them.
+//! Shared code of the commands that move replicas. The whole plan is submitted at once, and the cluster finishes it
+//! even if the command exits.
 //!
 //! Reading order: [`snapshot`], [`planner`], this file, [`throttle`], [`watch`], [`report`].
 
@@ -35,7 +36,8 @@ pub(super) struct MoveArgs {
     pub json: bool,
 }
 
-/// Carries out a plan. For the partitions `in_scope` it also waits for earlier moves, and elects the preferred leaders.
+/// Executes a plan. For the partitions `in_scope`, also waits for earlier reassignments, and elects the preferred
+/// leaders.
 pub(super) fn execute(
     cluster: &mut Cluster,
     snapshot: &Snapshot,
@@ -81,7 +83,7 @@ pub(super) fn execute(
         submit(cluster, &targets)
             .and_then(|()| watch::wait(cluster, &awaited))
             .inspect_err(|_| tell(watch::DETACHED))?;
-        // The moves of other commands keep their throttle.
+        // Keep the throttle while reassignments of other commands are running.
         if args.throttle.is_some()
             && cluster
                 .with_failover(|it| it.home().reassignments())?
@@ -102,7 +104,7 @@ pub(super) fn execute(
     Ok(report)
 }
 
-/// A target of `None` cancels.
+/// A target of `None` cancels the partition's reassignment.
 pub(super) fn submit(
     cluster: &mut Cluster,
     targets: &[(&TopicPartition, Option<&[i32]>)],

@@ -66,7 +66,7 @@ fn subject_path(subject: &str) -> String {
     format!("/subjects/{}", escaped(subject))
 }
 
-/// `None` for "not found".
+/// Maps "not found" to `None`.
 fn if_found<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
     match result {
         Err(error) if error.status() == 404 => Ok(None),
@@ -74,7 +74,7 @@ fn if_found<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryEr
     }
 }
 
-/// With advice in terms of the commands, where the registry's is in terms of its API.
+/// Converts the error, with advice in terms of the commands instead of the registry's API.
 fn failure(error: RegistryError) -> Failure {
     let message = error.message.trim_end_matches('.');
     match error.error_code {

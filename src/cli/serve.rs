@@ -106,7 +106,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     }
     for listener in &config.client_listeners {
         match listener.forwarding_notice() {
-            // Containers publish their ports under other numbers as a matter of course.
+            // Containers routinely publish their ports under other numbers.
             Some(notice) if args.kafka_env && listener.bind.is_wildcard() => info!("{notice}"),
             Some(notice) => warn!("{notice}"),
             None => {}
@@ -133,7 +133,7 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
                 Err(Failure::Told { message, .. }) => problems.push(message),
                 _ => {}
             }
-            // Loading a key store logs its warnings, such as of a certificate that expires.
+            // Loading a key store logs warnings, such as for an expiring certificate.
             logging::init_with(config.observability.log_format);
             problems.extend(
                 Node::problems(config)
@@ -212,7 +212,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
     ended.map_err(node_failure)
 }
 
-/// It has no shards, so it needs neither io_uring nor their memory.
+/// A dedicated controller has no shards, so it needs neither io_uring nor memory for shards.
 fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
     features::confine_to(&host.cores).map_err(Failure::run)?;
     logging::start_thread().map_err(Failure::run)?;
@@ -266,7 +266,7 @@ fn ignore_hangup() -> Result<(), Failure> {
 
 fn stop_with_parent(parent: i32) -> Result<(), Failure> {
     set_parent_process_death_signal(Some(Signal::TERM)).map_err(Failure::run)?;
-    // It may have ended before the call above.
+    // The parent may have exited before the call above.
     if Pid::as_raw(getppid()) != parent {
         return Err(Failure::run(format!(
             "the parent process {parent} has ended"
@@ -275,11 +275,12 @@ fn stop_with_parent(parent: i32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Without one of its threads a broker would go on in part, and calls to that thread would never end.
+/// Ends the process on the first panic. A broker that has lost a thread would keep running in part, and calls to that
+/// thread would never return.
 fn end_with_first_panic() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // The writes below never return if nobody reads stderr.
+        // The writes below block forever if stderr is not being read.
         let _ = thread::Builder::new().spawn(|| {
             thread::sleep(PANIC_REPORT_WAIT_MAX);
             std::process::abort();

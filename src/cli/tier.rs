@@ -1,4 +1,4 @@
-//! `ringmain tier`: tiered storage. A node does the work, so the commands need no credentials of the store.
+//! `ringmain tier`: tiered storage. A node does the work, so the commands need no object store credentials.
 
 mod restore;
 
@@ -19,9 +19,9 @@ use ringmain_node::admin::tier::{
 use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{Consent, print_json, print_lines, print_result};
 
-/// The node first waits for its store.
+/// The node waits for its object store before it responds.
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-/// For a request that reads much of the store.
+/// The minimum timeout for a request that reads much of the object store.
 const LONG_TIMEOUT_MIN: Duration = Duration::from_secs(3600);
 const SILENCE: &str = "It may still run: one that cannot reach the object store looks stopped.";
 

@@ -164,7 +164,7 @@ pub(super) fn run(args: TokenArgs) -> Result<(), Failure> {
 fn create(args: &CreateArgs) -> Result<(), Failure> {
     let mut cluster = args.common.connect.connect()?;
     cluster.discover()?;
-    // Not retried, because a request whose response was lost may have made a token.
+    // Not retried, because a request whose response was lost may have created a token.
     let token =
         cluster
             .home()
@@ -221,7 +221,7 @@ fn expire(args: &ExpireArgs) -> Result<(), Failure> {
 
 fn find(cluster: &mut Cluster, id: &str) -> Result<Token, Failure> {
     let tokens = cluster.patiently(|it| it.home().tokens())?;
-    // The argument is not repeated, because it may be an HMAC.
+    // The error omits the argument, because it may be an HMAC.
     tokens.into_iter().find(|it| it.id == id).ok_or_else(|| {
         Failure::run(
             "there is no token with that ID, or this user may not see it; `ringmain token list` shows the IDs",
@@ -229,7 +229,7 @@ fn find(cluster: &mut Cluster, id: &str) -> Result<Token, Failure> {
     })
 }
 
-/// Gives the brokers a moment to show this expiry time, or with `None` to drop the token.
+/// Waits briefly until the brokers show this expiry time or, for `None`, have dropped the token.
 fn await_expiry(cluster: &Cluster, id: &str, expiry_ms: Option<i64>) {
     cluster.await_brokers(|client| {
         let token = client.tokens()?.into_iter().find(|it| it.id == id);

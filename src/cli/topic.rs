@@ -1,4 +1,4 @@
-//! `ringmain topic`: make, look at, change and delete topics.
+//! `ringmain topic`: creates, inspects, alters and deletes topics.
 
 use std::collections::BTreeMap;
 
@@ -192,7 +192,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
     }
 }
 
-/// What is said of a topic as a whole.
+/// The topic-level part of the output.
 #[derive(Debug, Serialize)]
 struct Summary<'a> {
     name: &'a str,
@@ -227,7 +227,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
         };
         let timeout_ms = args.connect.timeout_ms();
         match cluster.controller()?.create_topic(&topic, timeout_ms) {
-            // Somebody else was faster.
+            // Another client created the topic first.
             Err(ClientError::Refused { code, .. })
                 if args.if_not_exists && code == TOPIC_ALREADY_EXISTS =>
             {
@@ -236,7 +236,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
             created => created?,
         }
     }
-    // Whoever goes on to produce shall find leaders.
+    // Wait for leaders, so that a producer can start right after the command.
     let topic = cluster.new_topic(name)?;
     if !exists {
         warn_of_topic(&mut cluster, &topic, &args.config);
@@ -282,7 +282,7 @@ fn description(
 ) -> Result<Description, Failure> {
     let partitions = describe_partitions(cluster, topic)?;
     let mut configs = cluster.home().topic_configs(&topic.name, None)?;
-    // Other brokers, and earlier releases, do not tell their cores.
+    // Other broker implementations, and earlier releases, do not report their cores.
     let cores = match args.admin.is_some() || configs.iter().any(|it| it.name == TOPIC_POOL) {
         true => TopicCores::ask(cluster, args.admin.as_deref(), &args.connect, &topic.name)?,
         false => TopicCores::default(),
@@ -459,7 +459,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         match cluster.find_topic(name)? {
             Some(topic) => topics.push(topic),
             None if args.if_exists => missing.push(name),
-            // The same error, with the name that was probably meant.
+            // This lookup fails too, with an error that suggests a similar name.
             None => topics.push(cluster.topic(name)?),
         }
     }
@@ -471,7 +471,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         let question = || question(&mut cluster, &topics);
         target.confirm(args.yes, question, "nothing was deleted")?;
     }
-    // All are deleted, whether or not somebody still reads.
+    // Delete all topics even if stdout has been closed.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());
     let result: Result<(), Failure> = topics.iter().try_for_each(|topic| {
         let timeout_ms = args.connect.timeout_ms();
@@ -491,7 +491,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     result.and(printed)
 }
 
-/// Says what would be lost, as far as the cluster tells.
+/// Builds the confirmation prompt, with what would be lost as far as the cluster reports it.
 fn question(cluster: &mut Cluster, topics: &[TopicInfo]) -> String {
     let losses = topics.iter().map(|topic| {
         let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();

@@ -143,7 +143,7 @@ fn apply(machine: &Machine, args: ApplyArgs) -> Result<(), Failure> {
         true => apply::former(machine)?,
         false => apply::advised(machine, check::check(machine, &args.broker.plan()?))?,
     };
-    // All changes are made, whether or not somebody still reads.
+    // Apply all changes even if stdout has been closed.
     let (mut printed, mut made) = (Ok(()), Vec::new());
     let told = |change: &apply::Change| {
         if args.json {

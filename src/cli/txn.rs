@@ -1,4 +1,4 @@
-//! `ringmain txn`: which transactions there are, and how to end those that nobody ends.
+//! `ringmain txn`: lists and describes transactions, and aborts hanging ones.
 
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;

@@ -252,7 +252,7 @@ fn require(cluster: &mut Cluster, name: &str) -> Result<Credentials, Failure> {
     })
 }
 
-/// Each mechanism takes a request of its own, so a failure may follow a success.
+/// Each mechanism needs a separate request, so a deletion can fail partway.
 fn partly_deleted(error: impl std::fmt::Display, done: &Credentials) -> Failure {
     match done.is_empty() {
         true => Failure::run(error),

@@ -1,4 +1,4 @@
-//! The options that describe ACLs: those to add, or those to look for.
+//! The options that describe the ACLs to add or to match.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Every combination of the options.
+    /// Returns an ACL for every combination of the options.
     pub fn to_add(&self) -> Result<BTreeSet<Acl>, String> {
         let (principals, resources) = (self.principals(), self.resources());
         if principals.is_empty() {
@@ -111,8 +111,8 @@ impl Selection {
         !self.principals().is_empty() || !self.resources().is_empty()
     }
 
-    /// Options that are absent match everything. `principals` match both permissions. With `is_broad`, a
-    /// resource also matches the wildcards and prefixes that cover it.
+    /// An absent option matches everything. `principals` match both allow and deny ACLs. With `is_broad`, a resource
+    /// also matches the wildcards and prefixes that cover it.
     pub fn matches(&self, acl: &Acl, principals: &[String], is_broad: bool) -> bool {
         let (permitted, resources) = (self.principals(), self.resources());
         let is_principal = (permitted.is_empty() && principals.is_empty())
@@ -193,7 +193,7 @@ impl Selection {
     }
 }
 
-/// Takes `describe-configs`, `DescribeConfigs` and `DESCRIBE_CONFIGS`.
+/// Accepts `describe-configs`, `DescribeConfigs` and `DESCRIBE_CONFIGS`.
 fn parse_operation(text: &str) -> Result<Operation, String> {
     let letters = text.trim().replace(['-', '_'], "");
     let mut all = Operation::ALL.into_iter();

@@ -1,8 +1,8 @@
-//! `bench all`: raises each kind of load until throughput stops rising, and names what was full.
+//! `bench all`: raises each kind of load until throughput stops rising, and names the bottleneck.
 //!
-//! Reading order: [`survey`] and [`hardware`] find the set-up and its limits. [`loads`] climbs the ramps of
-//! [`search`] on a [`scratch_topic`], one [`step`] at a time, while [`probes`] and [`scrape`] collect the
-//! [`evidence`]. [`shares`] and [`verdict`] judge it, and [`summary`] shows the result.
+//! Reading order: [`survey`] and [`hardware`] discover the setup and its limits. [`loads`] runs the ramps of [`search`]
+//! on a [`scratch_topic`], one [`step`] at a time, while [`probes`] and [`scrape`] collect the [`evidence`]. [`shares`]
+//! and [`verdict`] evaluate the evidence, and [`summary`] shows the result.
 
 mod evidence;
 mod hardware;
@@ -115,7 +115,7 @@ pub struct AllArgs {
 }
 
 impl AllArgs {
-    /// Refuses at once what would fail after minutes, and returns `--seconds`.
+    /// Rejects options that would otherwise fail minutes into the run, and returns `--seconds`.
     fn check(&self) -> Result<Duration, Failure> {
         produce::seconds(self.target.retry_seconds, "retry-seconds")?;
         let (rate, seconds) = (self.rate, self.seconds);
@@ -175,7 +175,7 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     };
     let single_runs = measure(args, &mut bench, &mut progress)?;
     let mut results = bench.results;
-    // Last, so that the other loads keep the positions that they have in the JSON of earlier releases.
+    // The mixed load is listed last, so that the other loads keep their positions in the JSON of earlier releases.
     if let Some(at) = results.iter().position(|it| it.name == Kind::Mixed.name()) {
         results[at..].rotate_left(1);
     }
@@ -207,7 +207,8 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// `--topic` if that is missing; otherwise one beside it, of the same shape.
+/// Creates `--topic` if it does not exist. Otherwise creates a second topic, by default with the same partition count
+/// and replication factor.
 fn create_topic(
     args: &AllArgs,
     existing: Option<&TopicInfo>,
@@ -262,8 +263,8 @@ fn measure(
     let bytes = args.bytes.unwrap_or(u64::MAX).min(room - eviction_bytes);
     let time = args.bytes.is_none().then_some(step_time * 4);
     let (mut old, produced) = bench.fill(&args.target, bytes, time)?;
-    // The disk may have spent that time on freeing the topic's former files. Of too few records, a step's warm-up and its
-    // read-ahead leave nothing for the disk to do.
+    // The fill may be short, because the disk was still freeing the previous topic's files. With too few records, a
+    // step's warm-up and read-ahead would cover them all, and the step would not measure the disk.
     let bytes_min = bytes.min(eviction_bytes).min(CATCH_UP_BYTES_AMPLE);
     if old.bytes < bytes_min {
         let (more, _) = bench.fill(&args.target, bytes_min - old.bytes, None)?;
@@ -336,7 +337,7 @@ fn describe(survey: &Survey, topic: &TopicInfo, loads: Vec<LoadResult>) -> Run {
     }
 }
 
-/// The options of another command as if they had been typed: all others have their defaults.
+/// Parses `words` as the command line of another command, so that all other options get their defaults.
 fn typed<T: Args + FromArgMatches>(words: &[&str]) -> Result<T, Failure> {
     let command = T::augment_args(Command::new("bench").no_binary_name(true));
     let parse = |matches: ArgMatches| T::from_arg_matches(&matches);

@@ -6,7 +6,7 @@ use procfs_core::{FromRead, Meminfo};
 
 use super::results::Host;
 
-/// What cannot be read is empty or 0.
+/// Fields that cannot be read are empty or 0.
 pub fn this_host() -> Host {
     let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let values = |key: &'static str| {
@@ -15,7 +15,7 @@ pub fn this_host() -> Host {
         named.map(|(_, value)| value.trim())
     };
     let system = rustix::system::uname();
-    // An Arm CPU has no model name there.
+    // An Arm CPU has no model name in `/proc/cpuinfo`.
     let architecture = || system.machine().to_string_lossy().into_owned();
     let cpu_model = values("model name")
         .next()

@@ -11,12 +11,12 @@ pub(super) const RUN_KEY: &str = "run";
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Run {
-    /// Of the `ringmain` that generated the load.
+    /// The version of the `ringmain` that generated the load.
     pub version: String,
     pub started_at_ms: i64,
     pub seconds: f64,
     pub bootstrap: String,
-    /// `Ringmain 0.1.0`; none for a broker that does not say what it is.
+    /// For example `Ringmain 0.1.0`; `None` if the broker does not identify itself.
     pub broker: Option<String>,
     pub partitions: usize,
     pub replication_factor: usize,
@@ -24,10 +24,10 @@ pub(super) struct Run {
     pub nodes: Vec<Node>,
     /// Each disk once, even if several nodes or data directories share it.
     pub disks: Vec<Disk>,
-    /// Between the generator and the brokers.
+    /// The network between the generator and the brokers.
     pub link: Option<Link>,
     pub loads: Vec<LoadResult>,
-    /// Whole sentences: what is unknown or unsure in the whole run, and how to find it out.
+    /// Complete sentences about what is unknown or uncertain in the run, and how to find it out.
     pub warnings: Vec<String>,
 }
 
@@ -45,9 +45,9 @@ pub struct Host {
 #[serde(default)]
 pub(super) struct Generator {
     pub host: Host,
-    /// The cores that it may run on.
+    /// The cores that the generator may run on.
     pub cores: Vec<usize>,
-    /// Those of them that a broker runs on too.
+    /// The subset of `cores` that a broker also runs on.
     pub shared_cores: Vec<usize>,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Generator {
 pub(super) struct Node {
     pub id: i32,
     pub address: String,
-    /// Whether it runs on the generator's host. The hardware of other hosts is unknown.
+    /// Whether the node runs on the generator's host. The hardware of other hosts is unknown.
     pub is_local: bool,
     pub cores: Vec<usize>,
     pub data_dirs: Vec<String>,
@@ -66,23 +66,23 @@ pub(super) struct Node {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Disk {
-    /// A directory on it.
+    /// A directory on the disk.
     pub path: String,
     /// The kernel's name, such as `nvme0n1`.
     pub device: Option<String>,
     /// The nodes that store data on it.
     pub nodes: Vec<i32>,
     pub write_megabytes_per_second: Option<f64>,
-    /// Only of a disk whose write rate fell after a burst.
+    /// Set only if the disk's write rate fell after a burst.
     pub sustained_write_megabytes_per_second: Option<f64>,
     pub durable_write_megabytes_per_second: Option<f64>,
-    /// Of the write that filled the scratch file. The other rates are those of overwrites.
+    /// The rate of the write that filled the scratch file. The other write rates are for overwrites.
     pub new_block_write_megabytes_per_second: Option<f64>,
     pub read_megabytes_per_second: Option<f64>,
     /// Repeats the read limit, for programs that read the JSON of earlier releases.
     pub huge_page_read_megabytes_per_second: Option<f64>,
     pub fsyncs_per_second: Option<f64>,
-    /// Of small writes.
+    /// Measured with small writes.
     pub write_iops: Option<f64>,
     /// The median of a 4 KiB write and its fsync.
     pub fsync_ms: Option<f64>,
@@ -100,12 +100,12 @@ impl Disk {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Link {
-    /// Loopback is no network: its rate is what this host's CPUs can copy, and is never a limit.
+    /// Loopback is not a network: its rate is what this host's CPUs can copy, and never counts as a limit.
     pub is_loopback: bool,
     pub interface: Option<String>,
     /// Towards the brokers.
     pub megabytes_per_second: Option<f64>,
-    /// Where that figure is from, such as `link speed of eth0`.
+    /// The origin of the rate, such as `link speed of eth0`.
     pub source: String,
 }
 
@@ -115,7 +115,7 @@ pub(super) struct Link {
 pub(super) struct LoadResult {
     /// `produce_small`, `produce_default`, `produce_large`, `tail_read`, `catch_up_read` or `produce_and_consume`.
     pub name: String,
-    /// The same for people: `produce, 16 KiB batches`.
+    /// The human-readable name, such as `produce, 16 KiB batches`.
     pub title: String,
     pub record_bytes: u64,
     pub batch_bytes: u64,
@@ -123,14 +123,14 @@ pub(super) struct LoadResult {
     pub steps: Vec<Step>,
     /// Repeated measurements at the best step.
     pub samples: Vec<Step>,
-    /// The sample with the median throughput, which `shares` and `verdict` are about.
+    /// The sample with the median throughput, to which `shares` and `verdict` refer.
     pub best: Option<Step>,
     pub shares: Vec<Share>,
     pub verdict: Verdict,
     pub warnings: Vec<String>,
 }
 
-/// The offered load. Each connection keeps `in_flight` requests unanswered.
+/// The offered load. Each connection keeps `in_flight` requests outstanding.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Offered {
@@ -144,17 +144,18 @@ pub(super) struct Offered {
 pub(super) struct Step {
     pub offered: Offered,
     pub seconds: f64,
-    /// Of record batches, as clients send or receive them: without replication. With `delivery`, the lower of its rates.
+    /// The rate of record batches as clients send or receive them, excluding replication. With `delivery`, the lower of
+    /// its two rates.
     pub megabytes_per_second: f64,
     pub records_per_second: f64,
-    /// Of a produce or fetch request.
+    /// The latency of a produce or fetch request.
     pub latency_ms: Latency,
-    /// CPU seconds a second, of all nodes together.
+    /// CPU seconds per second, summed over all nodes.
     pub broker_cpu_cores: Option<f64>,
-    /// CPU seconds a second.
+    /// CPU seconds per second.
     pub generator_cpu_cores: f64,
     pub nodes: Vec<NodeLoad>,
-    /// Only of producers and consumers together. `offered` and `latency_ms` are then the producers'.
+    /// Set only for the mixed load. `offered` and `latency_ms` then describe the producers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery: Option<Delivery>,
 }
@@ -164,7 +165,7 @@ pub(super) struct Step {
 pub(super) struct Delivery {
     pub produced_megabytes_per_second: f64,
     pub consumed_megabytes_per_second: f64,
-    /// From the sending of a batch until its consumer has it.
+    /// The time from sending a batch until its consumer receives it.
     pub end_to_end_ms: Latency,
 }
 
@@ -189,9 +190,9 @@ pub(super) struct NodeLoad {
 #[serde(default)]
 pub(super) struct CoreLoad {
     pub core: usize,
-    /// The share of the time in which the broker worked on it, without polling.
+    /// The fraction of the time in which the broker worked on this core, excluding polling.
     pub busy: f64,
-    /// The share in which the broker had work and something else had the core.
+    /// The fraction in which the broker was runnable while another thread had the core.
     pub delayed: f64,
 }
 
@@ -202,12 +203,12 @@ pub(super) struct Share {
     pub resource: Bound,
     /// `disk writes (/data)`, `core 3 of node 1`.
     pub label: String,
-    /// Replication included.
+    /// Includes replication.
     pub used: f64,
     pub limit: f64,
-    /// Of both: `MB/s`, `fsyncs/s`, `IOPS` or `cores`.
+    /// The unit of `used` and `limit`: `MB/s`, `fsyncs/s`, `IOPS` or `cores`.
     pub unit: String,
-    /// Above 1.05 only with a warning of the load that the limit is unsure.
+    /// Exceeds 1.05 only if the load has a warning that the limit is uncertain.
     pub share: f64,
 }
 
@@ -221,7 +222,7 @@ pub enum Bound {
     /// A core of a broker, or its CPU quota.
     Core,
     Generator,
-    /// Cores that the generator and a broker fill together.
+    /// Cores that the generator and a broker saturate together.
     SharedCores,
     /// Other programs on the same cores.
     OtherPrograms,
@@ -241,6 +242,6 @@ pub struct Verdict {
     pub label: String,
     /// The evidence, in whole sentences.
     pub text: String,
-    /// What to do to get more, in whole sentences.
+    /// How to raise the throughput, in whole sentences.
     pub next_step: String,
 }

@@ -1,7 +1,8 @@
-//! Brokers that a command starts as child processes, above all the scratch brokers that benchmarks measure.
+//! Brokers that a command starts as child processes, mainly the scratch brokers that benchmarks measure.
 //!
-//! A scratch broker's processes and files go when it is dropped, and on Ctrl-C, SIGTERM or SIGHUP. After a SIGKILL the
-//! broker stops by itself, and the next scratch broker in the same directory removes its files.
+//! A scratch broker's processes and files are removed when it is dropped, and on Ctrl-C, SIGTERM or SIGHUP. If the
+//! command gets SIGKILL, the broker stops by itself, and the next scratch broker in the same directory removes its
+//! files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,11 +29,12 @@ use ringmain_tools::command::Failure;
 use ringmain_tools::command::interrupt::die_of;
 
 const DIR_PREFIX: &str = "ringmain-scratch.";
-/// That of a deleted partition: in a data directory, its broker's next start removes what a kill left behind.
+/// The suffix of a deleted partition's folder. Inside a data directory, that broker's next start then removes whatever
+/// a killed command left behind.
 const DIR_SUFFIX: &str = "-delete";
 const LOG_FILE: &str = "broker.log";
 
-/// What a scratch broker's caller cannot set.
+/// The settings that a scratch broker's caller cannot set.
 const RESERVED: [&str; 10] = [
     "log.dir",
     "log.dirs",
@@ -55,13 +57,14 @@ pub fn serve_command() -> io::Result<Command> {
 
 fn own_command(name: &str) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    // In a process group of its own, Ctrl-C reaches only this process, which then knows why the child ends.
+    // With the child in its own process group, Ctrl-C reaches only this process, which then knows why the child exits.
     command.arg(name).stdin(Stdio::null()).process_group(0);
     Ok(command)
 }
 
 /// A single node on free loopback ports, with its data in a new directory. It lives no longer than the thread that
-/// started it. From the first start on, a signal cleans up and ends the process, so the caller handles none.
+/// started it. The first start installs a signal handler that cleans up and exits, so the caller must not handle
+/// signals.
 #[derive(Debug)]
 pub struct ScratchBroker {
     // Dropped in this order.
@@ -119,7 +122,7 @@ impl ScratchBroker {
         })
     }
 
-    /// These metrics, each summed over its labels.
+    /// Returns the named metrics, each summed over its labels.
     pub fn metrics<const N: usize>(&self, names: [&str; N]) -> Result<[f64; N], Failure> {
         let request = ureq::get(format!("http://{}/metrics", self.admin))
             .config()
@@ -169,7 +172,7 @@ impl ScratchBroker {
     }
 }
 
-/// A child's last line is its reason, and its usage error is ours.
+/// Reports the last line of a child's stderr as the reason. The child's usage error becomes this command's usage error.
 fn failure_of(what: &str, status: Option<ExitStatus>, stderr: &str) -> Failure {
     let code = status.and_then(|it| it.code());
     let reason = match (stderr.lines().last(), status) {
@@ -183,8 +186,8 @@ fn failure_of(what: &str, status: Option<ExitStatus>, stderr: &str) -> Failure {
     }
 }
 
-/// What a signal has to clean up. Its handler keeps the lock until the process ends, so no other thread starts
-/// anything or reports the deaths as failures.
+/// The resources that the signal handler cleans up. The handler holds the lock until the process exits, so that no
+/// other thread starts a child or reports the killed children as failures.
 struct Live {
     handles_signals: bool,
     children: BTreeMap<u32, Child>,
@@ -204,7 +207,7 @@ fn clean_up_on_signal() -> Result<(), Failure> {
     if std::mem::replace(&mut live().handles_signals, true) {
         return Ok(());
     }
-    // Under nohup, the command goes on.
+    // Under nohup, SIGHUP stays ignored.
     let ignored = Status::from_file("/proc/self/status").map_or(0, |it| it.sigign);
     let hangup = (ignored & (1 << (SIGHUP - 1)) == 0).then_some(SIGHUP);
     let mut signals = Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup))
@@ -227,12 +230,12 @@ fn kill(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// A child by its id, killed when dropped.
+/// A child process, identified by its pid and killed when dropped.
 #[derive(Debug)]
 struct Process(u32);
 
 impl Process {
-    /// Also returns its standard output.
+    /// Also returns the child's standard output.
     fn spawn(mut command: Command, cores: &[usize]) -> Result<(Self, io::PipeReader), Failure> {
         let mut spawn = || {
             let (reader, writer) = io::pipe()?;
@@ -253,7 +256,7 @@ impl Process {
         })
     }
 
-    /// For a child that has closed its output, and so is about to end.
+    /// Call only after the child has closed its output, and so is about to exit.
     fn wait(&self) -> Option<ExitStatus> {
         live().children.get_mut(&self.0)?.wait().ok()
     }
@@ -276,7 +279,7 @@ impl Drop for Process {
 #[derive(Debug)]
 struct ScratchDir {
     path: PathBuf,
-    /// Tells a directory in use from an abandoned one.
+    /// Distinguishes a directory in use from an abandoned one.
     _lock: File,
 }
 

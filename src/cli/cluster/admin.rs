@@ -11,17 +11,17 @@ use ringmain_client::connection::host_of;
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 
-/// Where a broker of ours has its admin HTTP unless told otherwise.
+/// The default port of a Ringmain broker's admin HTTP server.
 const ADMIN_PORT: u16 = 9644;
-/// How long a guessed admin address may take to answer.
+/// The timeout for a guessed admin address.
 const GUESS_PATIENCE: Duration = Duration::from_millis(500);
-/// The same with a TLS handshake and a log-in.
+/// The timeout for a guessed address that needs a TLS handshake and authentication.
 const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
-/// The same for the address in a profile, whose node may be down.
+/// The timeout for a profile's admin address, whose node may be down.
 const SAVED_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The admin address that was given, or one that answers for this very cluster: the profile's, or else at the port
-/// that the broker is configured with, or at the default one.
+/// Returns a client for the given admin address. Without one, tries the profile's address, the broker's configured port
+/// and the default port, and takes the first that belongs to this cluster.
 pub(crate) fn locate(
     given: Option<&str>,
     connect: &ConnectArgs,
@@ -85,7 +85,7 @@ pub(crate) fn locate(
     Ok(None)
 }
 
-/// Where a node's `ringmain.admin.listener` can be reached from here, if it can.
+/// Returns the address at which a node's `ringmain.admin.listener` is reachable from here, if any.
 pub(crate) fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> Option<String> {
     let (host, port) = listener.rsplit_once(':').filter(|it| it.1 != "0")?;
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
@@ -101,7 +101,7 @@ pub(crate) trait StatusPages {
 
     fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure>;
 
-    /// Of all nodes, with the partitions of all topics or of one.
+    /// Returns the cores of all nodes, with the partitions of all topics or only of `topic`.
     fn cores(&self, topic: Option<&str>, timeout: Duration) -> Result<CoresPage, String>;
 }
 

@@ -1,7 +1,7 @@
 //! Which nodes are down, and whether there is a controller, for the text of `ringmain cluster status`.
 //!
-//! Metadata leaves out a fenced broker, and goes on listing a dead one until the controller has fenced it, which never
-//! happens without a quorum. What admin HTTP does not tell is asked in Kafka's protocol, where any request may be refused.
+//! Metadata omits a fenced broker, and keeps listing a dead one until the controller has fenced it, which never happens
+//! without a quorum. Without admin HTTP, the command uses the Kafka protocol, where any request may be denied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,13 +21,13 @@ const TOPICS_PER_REQUEST: usize = 500;
 
 #[derive(Debug, Default)]
 pub(super) struct Availability {
-    /// The brokers that the cluster takes to be down. Kafka before 4.0 does not tell their addresses.
+    /// The fenced brokers and their addresses. Kafka before 4.0 does not report the addresses.
     pub fenced: BTreeMap<i32, Option<String>>,
-    /// The other brokers that do not respond, with the reason.
+    /// The unfenced brokers that do not respond, with the reason.
     pub unreachable: BTreeMap<i32, String>,
     /// The brokers that respond to other nodes, but not to this host, with the reason.
     pub unreachable_from_here: BTreeMap<i32, String>,
-    /// The nodes that have responded or, of those that this command does not contact, that a controller has as active.
+    /// The nodes that have responded, plus the uncontacted nodes that the controller lists as active.
     pub running: BTreeSet<i32>,
     pub lacks_controller: bool,
     pub under_min_isr_partitions: Vec<String>,
@@ -65,7 +65,7 @@ impl Availability {
     ) -> Self {
         let mut found = match (&report.replication, &report.node) {
             (Some(replication), _) => Self::of(replication, &[]),
-            // It runs alone.
+            // A standalone node.
             (None, Some(_)) => Self::default(),
             (None, None) => connect_apart(cluster, home)
                 .map_or_else(|_| Self::default(), |mut it| Self::ask(&mut it, info)),
@@ -128,13 +128,14 @@ impl Availability {
     }
 }
 
-/// For what a broker forwards to the controller. Without a quorum, Kafka responds to nothing else on that connection meanwhile.
+/// Opens a separate connection for requests that a broker forwards to the controller. Without a quorum, such a request
+/// blocks all later ones on its connection to Kafka.
 pub(super) fn connect_apart(cluster: &Cluster, home: &str) -> Result<Client, ClientError> {
     let timeout = TIMEOUT.min(cluster.options().timeout);
     cluster.connector().with_timeout(timeout).connect(home)
 }
 
-/// Without the client's advice, which is about `--bootstrap`.
+/// Formats the error without the client's advice, which is about `--bootstrap`.
 fn reason(error: &ClientError) -> String {
     match error {
         ClientError::Connect { source, .. } | ClientError::Lost { source, .. } => {

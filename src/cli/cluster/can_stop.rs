@@ -9,7 +9,7 @@ use ringmain_services::admin::can_stop::{PERMIT_SECONDS, Reservation, StopCheck}
 use ringmain_tools::command::{AdminClient, Failure};
 use ringmain_tools::output::{print_json, print_line};
 
-/// `--can-stop NODE`. It succeeds only on a yes, also when nobody reads the output.
+/// `--can-stop NODE`. Succeeds only if the node can stop, even if stdout is closed.
 pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
     let admin = match &args.admin {
         Some(admin) => AdminClient::new(admin, &args.connect)?,

@@ -1,4 +1,4 @@
-//! What the cores of the brokers have, and what they do within a second, from an admin HTTP server.
+//! The state and per-second activity of the brokers' cores, from an admin HTTP server.
 
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
@@ -23,35 +23,35 @@ use ringmain_services::admin::stats::query::CoreStats;
 use ringmain_tools::command::{Column, Listing, tell};
 use ringmain_tools::when::show_time;
 
-/// What a broker says of itself over HTTP.
+/// A broker's status, as reported over admin HTTP.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Node {
-    /// Of the node that was asked.
+    /// The admin address; set only for the node that was queried.
     #[serde(skip_serializing_if = "Option::is_none")]
     admin: Option<String>,
     pub(super) node_id: i32,
-    /// Why the rest is empty.
+    /// Why the other fields are empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     version: String,
     uptime_s: u64,
     cores: Vec<CoreRow>,
-    /// The last partitions that changed their core, newest first.
+    /// The most recent core moves, newest first.
     moves: Vec<MovedPartition>,
     pools: Vec<PoolStatus>,
     cores_in_use: Option<CoresInUse>,
-    /// Of pools and pins.
+    /// Warnings about pools and pins.
     warnings: Vec<String>,
     disks: Vec<DiskVolume>,
 }
 
-/// One core, as it is now or as it did within a second.
+/// One core's current state and per-second rates.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct CoreRow {
     core: usize,
     pool: Option<String>,
     partitions: usize,
-    /// These two are known only with `--cores`.
+    /// `topics` and `settings` are known only with `--cores`.
     #[serde(skip_serializing_if = "Option::is_none")]
     topics: Option<Vec<TopicOnCore>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,25 +63,25 @@ struct CoreRow {
     sent_bytes_per_s: u64,
     /// How long a ready task waited on average, in microseconds.
     lateness_us: u64,
-    /// Of the executor's time, in percent: tasks ran; it looked for something to do; it could have gone on,
-    /// and others had its core; it slept.
+    /// Percentages of the executor's time: running tasks; polling for work; runnable while another thread had its core;
+    /// asleep.
     busy_percent: f64,
     polling_percent: f64,
     delayed_percent: f64,
     parked_percent: f64,
-    /// Since the start: tasks that kept all others waiting, and what is known of the last one.
+    /// The number of tasks that have stalled the executor since startup, and a description of the last one.
     stalls: u64,
     last_stall: Option<String>,
-    /// Messages of other cores that waited, on average.
+    /// The average number of queued messages from other cores.
     mailbox_depth: f64,
-    /// Operations that the kernel has now, and those that wait for a place.
+    /// I/O operations submitted to the kernel, and operations waiting for a free slot.
     operations_in_flight: u64,
     operations_waiting: u64,
-    /// Operations that one system call hands over, on average.
+    /// The average number of operations submitted per system call.
     operations_per_submission: f64,
     flushes_per_s: u64,
     batches_per_flush: f64,
-    /// Records for consumers, by where they came from.
+    /// Bytes fetched by consumers, by source.
     memory_bytes_per_s: u64,
     spliced_bytes_per_s: u64,
     direct_bytes_per_s: u64,
@@ -156,7 +156,7 @@ impl AdminStatus {
     }
 }
 
-/// Counts are since the start.
+/// Counters are cumulative since startup.
 #[derive(Debug, Clone, Default, Deserialize)]
 struct AdminShard {
     core: usize,
@@ -193,7 +193,7 @@ pub struct AdminOffline {
 }
 
 impl Node {
-    /// From two answers of the broker, a second apart.
+    /// Computes the rates from two status responses, taken a second apart.
     pub fn new(admin: String, before: &AdminStatus, now: AdminStatus) -> Self {
         let cores = before.shards.iter().zip(&now.shards);
         let row = |(before, shard): (_, &AdminShard)| CoreRow {
@@ -215,7 +215,7 @@ impl Node {
         }
     }
 
-    /// All nodes, from two pages that this one has collected.
+    /// Returns all nodes, from two `/v1/cores` pages that this node has collected.
     pub(super) fn with_others(&self, before: &CoresPage, now: CoresPage) -> Vec<Self> {
         let of_page = |now: PageNode| {
             let is_this = now.id == self.node_id;
@@ -266,7 +266,7 @@ impl Node {
         }
     }
 
-    /// `with_times` adds what each core has, where its time goes, its queues, and where records came from.
+    /// `with_times` adds each core's partitions, time breakdown, queues and fetch sources.
     pub fn text(&self, with_times: bool) -> String {
         if let Some(error) = &self.error {
             return format!(
@@ -456,7 +456,7 @@ impl Node {
 }
 
 fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
-    // A broker that was started anew in between counts from zero.
+    // The counters reset if the broker restarted between the samples.
     let grown = |of: fn(&AdminShard) -> u64| of(now).saturating_sub(of(before));
     let per = |count: u64, of: u64| match of {
         0 => 0.0,
@@ -469,7 +469,8 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
         grown(|it| it.delayed_ns),
         grown(|it| it.parked_ns),
     ];
-    // A dormant core reports only once a second. A stalled one is silent too, and its stall may predate the sample.
+    // A dormant core reports only once a second. A stalled core reports nothing either, and its stall may predate the
+    // sample.
     let parked =
         parked.max((heartbeats == 0 && now.stalls == 0 && grown(|it| it.requests) == 0).into());
     let percent = |time| 100.0 * per(time, busy + polling + delayed + parked);
@@ -501,7 +502,7 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
     }
 }
 
-/// [`core_row`] of answers that may be more than a second apart, because they waited for a node that hangs.
+/// Like [`core_row`], for responses that may be more than a second apart because they waited for a hung node.
 fn per_second(before: &AdminShard, now: &AdminShard) -> CoreRow {
     let time_ns = |it: &AdminShard| {
         [it.busy_ns, it.polling_ns, it.delayed_ns, it.parked_ns]
@@ -525,7 +526,7 @@ fn per_second(before: &AdminShard, now: &AdminShard) -> CoreRow {
     row
 }
 
-/// `3 d 4 h`, `5 min 6 s`: the two greatest units.
+/// Formats the two largest units: `3 d 4 h`, `5 min 6 s`.
 pub(super) fn show_duration(seconds: u64) -> String {
     let units = [(86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")];
     let mut rest = seconds;
@@ -587,7 +588,7 @@ mod tests {
             ..CoreRow::default()
         };
         assert_eq!(core_row(&before, &now), expected);
-        // Nothing happened: no division by zero.
+        // Identical samples must not cause a division by zero.
         let idle = core_row(&now, &now);
         assert_eq!((idle.busy_percent, idle.batches_per_flush), (0.0, 0.0));
         assert_eq!(idle.parked_percent.round() as u32, 0, "it may be stalled");

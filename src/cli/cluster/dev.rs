@@ -61,7 +61,7 @@ enum Event {
 
 pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
     let files = files::prepare(args)?;
-    // Two events for each node and one signal, so that no sender waits.
+    // Capacity for two events per node and one signal, so that no sender blocks.
     let (sender, events) = flume::bounded(2 * files.len() + 1);
     let signals = sender.clone();
     on_signal(move |_| {

@@ -9,8 +9,8 @@ use ringmain_services::admin::disk_problems::{DiskProblem, DiskState};
 /// A broker that is slow to respond is skipped.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds what the brokers tell any client. `known` is from one node's admin HTTP, which tells more.
-/// Returns the brokers that could not be reached.
+/// Adds the failed disks that brokers report over the Kafka protocol. `known` comes from one node's admin HTTP server,
+/// which has more detail. Returns the brokers that could not be reached.
 pub(super) fn add_failed(
     cluster: &Cluster,
     brokers: &[BrokerInfo],

@@ -14,7 +14,7 @@ use ringmain_tools::command::options::{PartitionList, parse_partitions, select_p
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{Consent, print_result};
 
-/// Partitions that the confirmation prompt names.
+/// The most partitions that the confirmation prompt names.
 const NAMED_MAX: usize = 10;
 
 /// Return leadership to the preferred replicas, or give offline partitions a leader.
@@ -58,7 +58,7 @@ struct Row {
     partition: i32,
     replicas: Vec<i32>,
     old_leader: Option<i32>,
-    /// After the election. In a dry run, the same as `old_leader`.
+    /// The leader after the election. In a dry run, the same as `old_leader`.
     leader: Option<i32>,
     is_elected: bool,
     error: Option<&'static str>,
@@ -146,7 +146,7 @@ fn question(rows: &Rows) -> String {
     )
 }
 
-/// Enters each row's new leader or error.
+/// Runs the election, and records each row's new leader or error.
 fn elect(cluster: &mut Cluster, rows: &mut Rows, election: Election) -> Result<(), Failure> {
     let names = Vec::from_iter(rows.keys().cloned());
     for (name, code) in cluster.elect_leaders(&names, election)? {

@@ -42,7 +42,7 @@ pub(super) struct FeaturesArgs {
 pub(super) fn run(args: &FeaturesArgs) -> Result<(), Failure> {
     let mut cluster = args.controllers.connect(&args.connect)?;
     let mut features = cluster.patiently(|it| it.home().features())?;
-    // The last level for a name counts.
+    // If a name is repeated, its last level wins.
     let wanted = BTreeMap::from_iter(args.levels.iter().map(|(name, it)| (name.as_str(), *it)));
     let changes = changes(&features, &wanted)?;
     if !changes.is_empty() {

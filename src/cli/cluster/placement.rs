@@ -20,10 +20,10 @@ use ringmain_services::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
 use ringmain_services::admin::stats::query::CoreStats;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 
-/// Of a core's topics, so many are named in text.
+/// The most topics that the text names for one core.
 const TOPICS_SHOWN_MAX: usize = 8;
 
-/// `topic describe` does without the cores rather than wait for a node that hangs.
+/// `topic describe` omits the cores rather than wait for a hung node.
 const DESCRIBE_PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Deserialize)]
@@ -47,7 +47,7 @@ pub struct PageNode {
 }
 
 impl PageNode {
-    /// Why there is nothing to show.
+    /// Returns the reason why the node has no data to show.
     pub fn problem(&self) -> Option<String> {
         const OLDER: &str = "it, or the node that was asked, runs an earlier release, which has no pools and does not report this";
         (self.error.clone()).or_else(|| self.version.is_none().then(|| OLDER.to_owned()))
@@ -123,7 +123,7 @@ pub(crate) struct TopicCore {
 }
 
 impl TopicCores {
-    /// What cannot be found out becomes a warning.
+    /// Failed lookups become warnings.
     pub fn ask(
         cluster: &mut Cluster,
         admin: Option<&str>,
@@ -166,7 +166,7 @@ impl TopicCores {
         Ok(found)
     }
 
-    /// Paragraphs, each ended by an empty line. `all` includes the settings that have their default.
+    /// Returns paragraphs, each followed by an empty line. `all` includes the settings that have their default value.
     pub fn text(&self, all: bool) -> String {
         let mut text = String::new();
         if !self.cores.is_empty() {

@@ -1,4 +1,4 @@
-//! The problems with which `ringmain cluster status` opens, in the console's words and order.
+//! The problems at the top of `ringmain cluster status`, with the console's wording and order.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,14 +20,14 @@ pub(super) struct Entry<'a> {
     pub summary: String,
     /// The most common first.
     pub causes: Vec<Cause<'a>>,
-    /// Empty if the summary or the causes say it.
+    /// Empty if the summary or the causes already state the action.
     pub action: String,
 }
 
 #[derive(Debug)]
 pub(super) struct Cause<'a> {
     pub reason: &'a str,
-    /// Those of internal topics last.
+    /// Partitions of internal topics come last.
     pub partitions: Vec<&'a str>,
 }
 
@@ -42,7 +42,7 @@ impl Entry<'_> {
     }
 }
 
-/// The critical ones first, then causes before effects.
+/// Returns critical problems first, and within a severity, causes before effects.
 pub(super) fn find(report: &Report) -> Vec<Entry<'_>> {
     let of_nodes = of_nodes(report).into_iter();
     let mut found: Vec<_> = of_nodes
@@ -128,7 +128,7 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
     found
 }
 
-/// A partition is listed once, under the worst that is true of it.
+/// A partition is listed once, under its most severe problem.
 fn of_partitions(report: &Report) -> Vec<Entry<'_>> {
     let (below, behind) = split_at_min_isr(report);
     let offline = report.offline_partitions.iter().collect();
@@ -170,7 +170,7 @@ fn causes(mut troubles: Vec<&Trouble>) -> Vec<Cause<'_>> {
     causes
 }
 
-/// Whether only the console has found it. The command finds the others without admin HTTP, or in more detail.
+/// Whether only the console detects this problem. The command detects the others without admin HTTP, or in more detail.
 fn is_new(report: &Report, problem: &Reported) -> bool {
     let node = problem.node_id;
     let is_of_other_node = node != report.node.as_ref().map(|it| it.node_id);

@@ -1,4 +1,4 @@
-//! `ringmain cluster reassignments`: the moves that are running, whoever started them.
+//! `ringmain cluster reassignments`: the reassignments in progress, whichever client started them.
 
 use clap::Args;
 use serde_json::json;

@@ -52,7 +52,7 @@ struct Report {
     cluster_id: String,
     node: NodeId,
     files: Vec<String>,
-    /// `None` if `quorum.log` stays.
+    /// `None` if `quorum.log` is not rebuilt.
     topics: Option<Vec<TopicRow>>,
     is_rebuilt: bool,
 }

@@ -17,7 +17,7 @@ use ringmain_cluster::store::{RealFiles, has_records};
 use ringmain_tools::command::{Column, Failure, Listing, require_owner, tell};
 use ringmain_tools::output::{confirm, print_json, print_lines};
 
-/// The text names so many partitions of each kind. The JSON has all.
+/// The most partitions of each kind that the text names. The JSON has all.
 const ROWS_MAX: usize = 20;
 
 /// Start a new quorum from one stopped node, after most voters have lost their disks.
@@ -56,7 +56,7 @@ pub(super) struct RecoverArgs {
 struct Report {
     cluster_id: String,
     node: NodeId,
-    /// Of the last metadata entry.
+    /// The term and index of the last metadata entry.
     term: u64,
     index: u64,
     voters: BTreeSet<NodeId>,

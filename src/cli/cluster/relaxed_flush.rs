@@ -5,7 +5,7 @@ use ringmain_client::broker_settings::BrokerSetting;
 use ringmain_client::{Cluster, ClusterInfo};
 use ringmain_config::flush::{self, RelaxedFlush};
 
-/// What the user may not describe is left out.
+/// Omits the brokers and topics that the user may not describe.
 pub(super) fn find(
     cluster: &mut Cluster,
     info: &ClusterInfo,

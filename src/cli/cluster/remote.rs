@@ -13,7 +13,7 @@ use ringmain_tools::command::AdminClient;
 #[derive(Default)]
 pub(super) struct Problems {
     pub remote: Vec<RemoteProblem>,
-    /// Their summaries.
+    /// The summary of each problem with missing records.
     pub missing_records: Vec<String>,
     pub all: Option<Vec<Reported>>,
 }
@@ -28,7 +28,7 @@ pub(super) struct Reported {
     pub node_id: Option<i32>,
 }
 
-/// `None` if the caller may not see the console's overview, or it does not come in time.
+/// Returns `None` if the user may not see the console's overview, or the request times out.
 pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Problems> {
     let body = admin.get("/v1/overview?window_seconds=1", timeout).ok()?;
     let overview: Value = serde_json::from_slice(&body).ok()?;

@@ -40,7 +40,7 @@ impl Replication {
         }
     }
 
-    /// Fills in the names that admin HTTP has hidden, as far as Kafka's protocol shows them.
+    /// Fills in the names that admin HTTP has hidden, where the Kafka protocol reveals them.
     pub fn name_topics(&mut self, info: &ClusterInfo, under_min_isr: impl FnOnce() -> Vec<String>) {
         fill_hidden(&mut self.single_copy_topics, || {
             (info.topics.iter())

@@ -76,7 +76,7 @@ pub(super) fn decommission(
     if !moves.dry_run {
         target.connect.target(&mut cluster).announce();
         cluster.with_failover(|it| it.home().set_cordoned(id, true))?;
-        // Until now the node could get replicas of new topics.
+        // Plan again: until now, the node could still get replicas of new topics.
         snapshot = Snapshot::take(&mut cluster)?;
         plan = plan_for(&snapshot)?;
     }
@@ -126,7 +126,8 @@ pub(super) fn unregister(args: &MembershipArgs) -> Result<(), Failure> {
             counted(held as u64, "replica")
         )));
     }
-    // A dedicated controller is a member of the quorum and no broker. The cluster refuses one that runs.
+    // A dedicated controller is a quorum member but not a broker. The cluster refuses to unregister one that is
+    // running.
     let is_controller = !snapshot.layout.nodes.contains_key(&id) && {
         let quorum = cluster.with_failover(|it| it.home().describe_quorum())?;
         quorum.voters.contains(&id) || quorum.learners.contains(&id)

@@ -1,4 +1,4 @@
-//! The text of `ringmain cluster status`. It opens with the problems, and is then kept short enough that they stay on
+//! The text of `ringmain cluster status`. The problems come first, and the rest is kept short enough that they stay on
 //! the screen.
 
 use std::collections::BTreeMap;
@@ -14,9 +14,9 @@ use ringmain_services::admin::problems::Severity;
 use ringmain_tools::command::{Column, Listing};
 
 const PROBLEMS_MAX: usize = 6;
-/// The items of a list: names in a line, or the causes of a problem.
+/// The most items in a list: names in a line, or the causes of a problem.
 const ITEMS_MAX: usize = 3;
-/// The rows of a table below a problem.
+/// The most rows in a table below a problem.
 const ROWS_MAX: usize = 8;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -50,7 +50,7 @@ pub(super) fn text(report: &Report, detail: Detail) -> String {
 struct Page<'a> {
     report: &'a Report,
     detail: Detail,
-    /// Tables give way to problems.
+    /// Whether tables are shortened, to keep the problems on the screen.
     is_brief: bool,
     /// Whether `--all` would show more.
     is_shortened: bool,
@@ -144,7 +144,7 @@ impl Page<'_> {
 
     fn brokers(&mut self) -> String {
         let (report, availability) = (self.report, &self.report.availability);
-        // Among several brokers, Metadata names an arbitrary one.
+        // With several brokers, Metadata names an arbitrary one as the controller.
         let knows_controller = report.replication.is_some()
             || (report.brokers.len() == 1 && availability.fenced.is_empty());
         let none = || "-".to_owned();
@@ -248,14 +248,15 @@ impl Page<'_> {
         paragraph(&lines)
     }
 
-    /// A dead node passes the check, since stopping it changes nothing. So a yes is shown only for one that is known to run.
+    /// A dead node passes the check, since stopping it changes nothing. So a node is shown as safe to stop only if it
+    /// is known to be running.
     fn stop_checks(&mut self, replication: &Replication) -> Vec<String> {
         let availability = &self.report.availability;
         let is_fenced = |id| {
             let mut controllers = replication.dedicated_controllers.iter();
             controllers.any(|it| it.id == id && it.state == BrokerState::Fenced)
         };
-        // By their reasons, of which a yes has none.
+        // Group the nodes by their reasons. A node that can stop has none.
         let mut nodes: BTreeMap<&[String], Vec<i32>> = BTreeMap::new();
         for check in &replication.stop_checks {
             let is_shown = match check.can_stop {
@@ -263,7 +264,7 @@ impl Page<'_> {
                 false => !availability.is_down(check.node) && !is_fenced(check.node),
             };
             if is_shown {
-                // During an outage each node has many reasons, which the problems have told already.
+                // During an outage each node has many reasons, which the problem list already shows.
                 let max = if self.is_served() { usize::MAX } else { 1 };
                 let reasons = &check.reasons[..self.shown(check.reasons.len(), max)];
                 nodes.entry(reasons).or_default().push(check.node);

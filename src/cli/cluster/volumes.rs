@@ -1,4 +1,4 @@
-//! The part of `ringmain cluster status` about each data directory's writes and backlog. None of it is a problem.
+//! The part of `ringmain cluster status` about each data directory's writes and backlog. It is informational only.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub struct DiskVolume {
 }
 
 impl DiskVolume {
-    /// None for a directory without a known limit or a backlog, unless `with_all`.
+    /// Returns no lines for a directory without a known limit or a backlog, unless `with_all` is set.
     pub(super) fn lines(&self, with_all: bool) -> Vec<String> {
         let Some(volume) = &self.volume else {
             return Vec::new();

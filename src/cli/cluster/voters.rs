@@ -42,7 +42,7 @@ pub(super) fn set_voter(args: &VoterArgs, is_voter: bool) -> Result<(), Failure>
         it.home()
             .set_voter(args.node, is_voter, args.connect.timeout_ms())
     }) {
-        // An attempt whose response was lost has succeeded.
+        // An earlier attempt succeeded, but its response was lost.
         Err(ClientError::Refused { code, .. }) if is_change && code == unchanged.code() => {}
         result => result?,
     }

@@ -69,7 +69,7 @@ pub(super) fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
         }
         if !changes.is_empty() {
             cluster.with_failover(|it| it.home().alter_client_subscription(name, &changes))?;
-            // So that a client that starts next is offered the APIs by every broker.
+            // Wait for all brokers, so that each offers the telemetry APIs to a client that starts next.
             cluster
                 .await_brokers(|it| Ok(it.client_subscriptions()?.contains(name) != args.delete));
             if is_first {

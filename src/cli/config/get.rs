@@ -184,8 +184,8 @@ fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {
     format!("there is no {kind} setting `{name}`; {advice}")
 }
 
-/// With a dynamic `log.retention.ms`, Ringmain reports its source for `log.retention.hours` too, beside
-/// the value that is no longer in effect.
+/// If `log.retention.ms` is set dynamically, Ringmain also reports the dynamic source for `log.retention.hours`,
+/// together with a value that is no longer in effect.
 fn is_overridden(config: &DescribedConfig) -> bool {
     matches!(
         config.source,

@@ -1,5 +1,5 @@
-//! Warns of pools and pins that a change leaves without effect. The Kafka protocol cannot carry a broker's warnings, so
-//! the command works them out from what the brokers describe. What it may not read is not checked.
+//! Warns about pools and pins that a change leaves without effect. The Kafka protocol cannot carry a broker's warnings,
+//! so the command derives them from what the brokers describe. It skips whatever the user may not read.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ringmain_config::PinnedPartition;
 use ringmain_config::pools::{self, PINNED, PoolKey, PoolSettings, TOPIC_POOL};
 use ringmain_tools::command::tell;
 
-/// After these settings of the brokers were changed.
+/// Call after the broker settings `names` have changed.
 pub(super) fn warn_of_brokers(cluster: &mut Cluster, brokers: &[BrokerInfo], names: &[&str]) {
     let changed: Vec<&str> = (names.iter().filter_map(|it| Some(PoolKey::parse(it)?.0))).collect();
     if changed.is_empty() && !names.contains(&PINNED) {
@@ -35,7 +35,7 @@ pub(super) fn warn_of_brokers(cluster: &mut Cluster, brokers: &[BrokerInfo], nam
     });
 }
 
-/// After a topic was given these settings.
+/// Call after these settings have been applied to a topic.
 pub(crate) fn warn_of_topic(
     cluster: &mut Cluster,
     topic: &TopicInfo,
@@ -122,7 +122,7 @@ impl Described {
 
 struct Topics {
     all: Vec<TopicInfo>,
-    /// The settings `ringmain.pool` that were asked for; `None` if one cannot be read.
+    /// The `ringmain.pool` setting of each topic queried so far; `None` if it cannot be read.
     pools: BTreeMap<String, Option<String>>,
 }
 

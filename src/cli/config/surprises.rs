@@ -1,5 +1,5 @@
-//! Says where a setting does less than it seems to. The Kafka protocol cannot carry a broker's warnings, so the command
-//! takes them from its own settings table.
+//! Warns about settings that have less effect than their names suggest. The Kafka protocol cannot carry a broker's
+//! warnings, so the command takes them from its own settings table.
 
 use ringmain_client::configs::Resource;
 use ringmain_client::{ClientError, Cluster};
@@ -10,7 +10,7 @@ use ringmain_tools::command::tell;
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_OPT_IN: &str = "errors.deadletterqueue.group.enable";
 
-/// Given to brokers. `is_stored` is false if they have refused the change.
+/// `is_stored` is false if the brokers have rejected the change.
 pub(super) fn warn_of_broker_settings(
     cluster: &mut Cluster,
     settings: &[(String, String)],
@@ -42,7 +42,7 @@ pub(super) fn warn_of_group_settings(
     }
 }
 
-/// What it takes for brokers to write dead letters to the topic.
+/// Returns the steps still needed for brokers to write dead letters to the topic.
 fn dead_letter_advice(
     cluster: &mut Cluster,
     topic: &str,
@@ -79,7 +79,7 @@ fn warn_of_inert(
         .iter()
         .filter_map(|(key, _)| setting_of(key)?.warning());
     let warnings: Vec<String> = warnings.collect();
-    // Apache Kafka lacks this setting, and gives effect to the others.
+    // Only Ringmain has this setting. On Apache Kafka the given settings do take effect, so do not warn.
     if warnings.is_empty() || matches!(cluster.broker_setting("ringmain.cores"), Ok(None)) {
         return;
     }

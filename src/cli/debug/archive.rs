@@ -15,7 +15,7 @@ use ringmain_base::units::show_bytes;
 use ringmain_io::device::within;
 use ringmain_tools::command::Failure;
 
-/// The rest of a part is cut off.
+/// Longer parts are truncated.
 const PART_BYTES_MAX: usize = 16 << 20;
 /// The disk of a data directory may hang.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -25,9 +25,9 @@ const NOTICE: &str = "The archive has no records, and secrets are removed. It do
 
 pub struct Part {
     pub path: String,
-    /// Or why it is missing.
+    /// The content, or the reason why it is missing.
     pub content: Result<Content, String>,
-    /// What was left out while collecting it.
+    /// Describes what was omitted during collection.
     pub cut: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl Part {
 /// `index.json`
 #[derive(Serialize)]
 pub struct Index {
-    /// Of the command.
+    /// The version of the command.
     version: &'static str,
     created: String,
     pub notice: &'static str,
@@ -109,7 +109,7 @@ pub fn pack(
                 continue;
             }
         };
-        // After the redaction, which would not recognize half a secret.
+        // Truncate after redaction, which would not recognize half a secret.
         let cut = shorten(&mut text, PART_BYTES_MAX).or(cut);
         append(&path, &text)?;
         let bytes = text.len();
@@ -121,7 +121,7 @@ pub fn pack(
     Ok((index, bytes.map_err(Failure::run)?))
 }
 
-/// Keeps whole lines, and says what it has cut.
+/// Truncates at a line boundary, and returns a description of what was cut.
 fn shorten(text: &mut String, bytes_max: usize) -> Option<String> {
     let bytes = text.len();
     if bytes <= bytes_max {
@@ -142,7 +142,7 @@ pub struct Destination<'a> {
 }
 
 impl<'a> Destination<'a> {
-    /// Refuses what it can before anything is collected.
+    /// Rejects an unusable destination before anything is collected.
     pub fn check(path: &'a Path, data_dirs: &[PathBuf]) -> Result<Self, Failure> {
         if path.symlink_metadata().is_ok() {
             return Err(Failure::usage(format!(
@@ -167,7 +167,7 @@ impl<'a> Destination<'a> {
         Ok(Self { path, directory })
     }
 
-    /// The file has mode 0600, and appears whole or not at all.
+    /// Creates the file atomically, with mode 0600.
     pub fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
         let write = || {
             let mut file = tempfile::Builder::new()

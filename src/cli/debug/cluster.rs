@@ -1,7 +1,8 @@
-//! The parts that running nodes give.
+//! The parts of a bundle that are collected from running nodes.
 //!
-//! Metadata, `--admin` and `--config` name the first nodes, and their status names the others: fenced brokers and
-//! dedicated controllers. Each of these two rounds asks its nodes at once, and together they take one timeout.
+//! The first round queries the nodes named by Metadata, `--admin` and `--config`. The second queries the further nodes
+//! named in their status: fenced brokers and dedicated controllers. Each round runs in parallel, and both share one
+//! timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
@@ -22,13 +23,13 @@ use ringmain_security::admin_token::AdminToken;
 use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 
-/// Files and their routes, beside the status.
+/// The file names and routes collected from each node, besides its status.
 const NODE_PAGES: [(&str, &str); 3] = [
     ("metrics.txt", "/metrics"),
     ("events.json", "/v1/events"),
     ("host.json", "/v1/host"),
 ];
-/// One broker gives these for all.
+/// Cluster-wide pages, which are collected from one broker.
 const CLUSTER_PAGES: [(&str, &str); 5] = [
     ("overview.json", "/v1/overview"),
     ("cores.json", "/v1/cores"),
@@ -40,9 +41,9 @@ const TOPICS_PER_REQUEST: usize = 200;
 
 #[derive(Default)]
 struct Node {
-    /// Of its client listener or, on a dedicated controller, its controller listener.
+    /// The address of the node's client listener or, on a dedicated controller, its controller listener.
     address: Option<String>,
-    /// `None` until it is asked.
+    /// `None` until the node has been queried.
     settings: Option<Result<Vec<DescribedConfig>, String>>,
     admin: Option<Result<Admin, String>>,
 }
@@ -147,7 +148,7 @@ pub fn collect(
     parts
 }
 
-/// With the address of the broker that gave it.
+/// Also returns the address of the broker that responded.
 fn metadata(connect: &ConnectArgs) -> Result<(ClusterInfo, String), String> {
     let mut cluster = connect.connect().map_err(reason)?;
     let info = cluster.info().map_err(|it| it.to_string())?;
@@ -178,7 +179,8 @@ fn add_absent_nodes(nodes: &mut BTreeMap<i64, Node>, info: Option<&ClusterInfo>)
     }
 }
 
-/// The broker that is asked about the cluster. A named one gets the credentials in any case.
+/// Returns the broker to query for the cluster-wide pages. Prefers a ready one, then one named by `--admin`, which
+/// always gets the credentials.
 fn spokesman(nodes: &BTreeMap<i64, Node>) -> Result<&Admin, String> {
     let admins = nodes.values().filter_map(Node::admin);
     admins
@@ -222,7 +224,7 @@ impl LocalAdmin {
             listener,
             is_secured,
         } = &self.settings;
-        // Only a certificate needs the name.
+        // The host name is needed only to match a certificate.
         let node = self.advertised.as_deref().filter(|_| *is_secured);
         let node = node.unwrap_or("127.0.0.1:0");
         let address = admin_address(listener, node, true).ok_or_else(|| {
@@ -232,7 +234,7 @@ impl LocalAdmin {
     }
 }
 
-/// `address` with the host of `node`, if that is another name for it.
+/// Returns `address` with the host of `node`, if that is another name for the same host.
 fn by_name_of(node: &str, address: &str) -> Option<String> {
     let named = format!(
         "{}:{}",
@@ -248,7 +250,8 @@ fn by_name_of(node: &str, address: &str) -> Option<String> {
 }
 
 impl Admin {
-    /// Asks at an address from the settings. `node` is the advertised one, which a certificate is likely to name.
+    /// Queries an address derived from the settings. `node` is the advertised address, which a certificate is likely to
+    /// name.
     fn guess(
         address: &str,
         node: &str,
@@ -314,9 +317,9 @@ struct Round<'a> {
     token: Option<&'a AdminToken>,
     cluster_id: Option<&'a str>,
     start: Instant,
-    /// From the start.
+    /// The time limit, measured from `start`.
     time: Duration,
-    /// Another node's. Its port is tried on a node that does not give its own settings.
+    /// Another node's admin settings. Their port is tried on a node whose own settings cannot be read.
     usual_admin: Option<AdminSettings>,
 }
 
@@ -328,13 +331,13 @@ impl Round<'_> {
         Duration::from_millis(u64::try_from(tenths * 100).unwrap_or(u64::MAX))
     }
 
-    /// Asks for the settings and the status, unless that was tried.
+    /// Requests the node's settings and status, unless already attempted.
     fn reach(&self, id: i64, node: &mut Node) {
         let Some(address) = node.address.clone() else {
             return;
         };
         node.settings.get_or_insert_with(|| {
-            // Admin HTTP may respond while the cores hang, so it gets time too.
+            // Admin HTTP may respond while the cores hang, so leave half of the time for it.
             let connector = self.connect.connector().with_timeout(self.time_left() / 2);
             let resource = Resource::Broker(id.try_into().unwrap_or(-1));
             let settings = connector.connect(&address);
@@ -412,7 +415,7 @@ impl Round<'_> {
         })
     }
 
-    /// Brokers, and topics with their partitions and own settings.
+    /// Describes the brokers, and the topics with their partitions and config overrides.
     fn topics(&self, (info, home): &(ClusterInfo, String)) -> Result<Content, String> {
         let names: Vec<&str> = info.topics.iter().map(|it| it.name.as_str()).collect();
         let mut own = BTreeMap::new();
@@ -472,7 +475,7 @@ fn own_settings(configs: &[DescribedConfig]) -> Value {
     }))
 }
 
-/// By source.
+/// Groups the settings by source.
 fn settings_json(configs: &[DescribedConfig], secrets: &mut Secrets) -> Value {
     let mut json = json!({});
     for config in configs {

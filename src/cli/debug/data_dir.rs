@@ -1,4 +1,4 @@
-//! What a data directory holds: its files' names, its identity, and whether its metadata can be read. It takes no lock.
+//! Describes a data directory without locking it: its file names, its identity, and whether its metadata is readable.
 
 use std::collections::VecDeque;
 use std::fs::{self, Metadata};
@@ -18,7 +18,7 @@ use ringmain_cluster::identity::{IDENTITY_FILE_NAME, is_one_of_several, read_ide
 use ringmain_cluster::store::{has_records, read_image};
 use ringmain_io::device::within;
 
-/// For each directory. The deepest files are left out.
+/// The limit for each data directory. The deepest files are omitted.
 const FILES_MAX: usize = 50_000;
 
 pub fn collect(dirs: &[PathBuf], timeout: Duration) -> Vec<Part> {
@@ -45,7 +45,7 @@ pub fn collect(dirs: &[PathBuf], timeout: Duration) -> Vec<Part> {
     parts.into_iter().flatten().collect()
 }
 
-/// Returns the listing, and whether it is cut. Links below `dir` are not followed.
+/// Returns the listing, and whether it is truncated. Symbolic links below `dir` are not followed.
 fn list(dir: &Path, files_max: usize) -> io::Result<(String, bool)> {
     let mut rows = vec![(PathBuf::new(), columns(&dir.metadata()?))];
     let mut folders = VecDeque::from([PathBuf::new()]);
@@ -131,7 +131,7 @@ fn with_error(mut state: Value, error: impl ToString) -> Value {
     state
 }
 
-/// Also one that this version does not know.
+/// Returns the directory's format version, even if this release does not know it.
 fn format_of(dir: &Path) -> Option<u64> {
     let file = fs::File::open(dir.join(IDENTITY_FILE_NAME)).ok()?;
     let identity: Value = serde_json::from_reader(io::BufReader::new(file.take(4096))).ok()?;

@@ -51,17 +51,17 @@ pub struct LocalArgs {
 }
 
 pub struct LocalNode {
-    /// For `serve`.
+    /// The options to pass to `serve`.
     options: Vec<OsString>,
     /// Redacted.
     settings: String,
-    /// `None` if it does not load.
+    /// `None` if the configuration does not load.
     config: Option<BrokerConfig>,
     pub data_dirs: Vec<PathBuf>,
     pub admin: Option<LocalAdmin>,
 }
 
-/// A pipe would be empty after the first of several reads, or never end.
+/// The files are read several times, so a pipe would be empty after the first read, or never end.
 fn check_files(overrides: &Overrides) -> Result<(), String> {
     for (option, path) in [
         ("--config", &overrides.config),
@@ -102,7 +102,7 @@ impl LocalArgs {
 }
 
 impl LocalNode {
-    /// `None` if no option describes one.
+    /// Returns `None` if no option describes a local node.
     pub fn read(
         args: &LocalArgs,
         timeout: Duration,
@@ -130,7 +130,7 @@ impl LocalNode {
             let entries = written::settings(&overrides, &extra);
             let loaded = BrokerConfig::load_with(overrides, &extra, |_| false);
             let config = loaded.ok().map(|(config, _)| config);
-            // These include what placeholders and a JAAS file stand for.
+            // These entries include the values behind placeholders and in a JAAS file.
             let resolved = match &config {
                 Some(config) => Vec::from_iter(config.settings.static_entries.clone()),
                 None => {
@@ -139,7 +139,7 @@ impl LocalNode {
             };
             Ok::<_, String>((entries, config, resolved))
         });
-        // Without its secrets, the log could not be redacted.
+        // Fail, because the log cannot be redacted without knowing the configuration's secrets.
         let read = read.map_err(|error| {
             Failure::run(format!(
                 "cannot read the configuration, or a file that it names: {error}; give a copy on another disk as --config, or leave that out"
@@ -185,7 +185,7 @@ impl LocalNode {
         parts
     }
 
-    /// In a process of its own, because it also logs, and may hang on a disk.
+    /// Runs the configuration check in a separate process, because it also logs, and may hang on a disk.
     fn check(&self, timeout: Duration) -> Result<Content, String> {
         let program = std::env::current_exe().map_err(|it| it.to_string())?;
         let mut command = Command::new(program);
@@ -195,7 +195,7 @@ impl LocalNode {
         Ok(Content::Messages(format!("{output}{status}\n")))
     }
 
-    /// With the default settings if the node's do not load or fit.
+    /// Checks the host. Uses the default settings if the node's do not load or do not fit the host.
     fn host(&self, timeout: Duration) -> Result<Content, String> {
         let (config, dirs) = (self.config.clone(), self.data_dirs.clone());
         let report = within(timeout, move || {
@@ -218,7 +218,8 @@ impl LocalNode {
     }
 }
 
-/// Only if the settings name one: the default port may be another node's. `written` is used if they do not load.
+/// Returns the admin server only if the settings name one, since the default port may be another node's. `written` is
+/// used if the configuration does not load.
 fn admin(config: Option<&BrokerConfig>, written: &Entries) -> Option<LocalAdmin> {
     let entries = config.map_or(written, |it| &it.settings.static_entries);
     let listener = entries

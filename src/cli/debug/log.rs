@@ -33,7 +33,7 @@ pub fn collect(file: Option<&Path>, timeout: Duration) -> Part {
     }
 }
 
-/// The text, and what was cut.
+/// Returns the text, and a description of what was cut.
 fn end_of(path: &Path) -> io::Result<(String, Option<String>)> {
     let mut file = File::open(path)?;
     let metadata = file.metadata()?;
@@ -93,7 +93,7 @@ pub fn run(mut command: Command, timeout: Duration) -> io::Result<(ExitStatus, S
     let (reader, writer) = io::pipe()?;
     command.stdin(Stdio::null());
     let mut child = command.stdout(writer.try_clone()?).stderr(writer).spawn()?;
-    // It holds the pipe open.
+    // The command holds the pipe's write end open.
     drop(command);
     let read = within(timeout, move || {
         let mut bytes = Vec::new();
@@ -103,7 +103,7 @@ pub fn run(mut command: Command, timeout: Duration) -> io::Result<(ExitStatus, S
     match read.flatten() {
         Ok(output) => Ok((child.wait()?, output)),
         Err(error) => {
-            // Not waited for: on a hung disk it would not end.
+            // Do not wait for the child: on a hung disk it would never exit.
             let _ = child.kill();
             Err(error)
         }

@@ -1,8 +1,8 @@
 //! Keeps secrets out of a bundle, in three ways.
 //!
 //! 1. A setting's value is shown only if it is known to be public ([`public_value`]).
-//! 2. What was hidden is also removed wherever a message quotes it ([`Secrets`]).
-//! 3. So is any text that has the shape of a secret ([`SHAPES`]), for those that the command cannot know.
+//! 2. A hidden value is also removed wherever a message quotes it ([`Secrets`]).
+//! 3. Text that matches the pattern of a secret is removed ([`SHAPES`]), to catch secrets unknown to the command.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -31,27 +31,27 @@ const SECRET_VARIABLES: [&str; 6] = [
     "TOKEN",
 ];
 
-/// Anything shorter occurs by chance.
+/// Shorter strings occur by chance.
 const WORD_BYTES_MIN: usize = 4;
-/// A secret of this length is removed from all parts, and also inside a word.
+/// A secret of at least this length is removed from all parts, even inside a word.
 const DISTINCT_BYTES_MIN: usize = 8;
 
-/// The first group of each is removed.
+/// The first capture group of each pattern is removed.
 const SHAPES: [&str; 8] = [
-    // A private key, also if its end or, in a log that is cut, its start is missing.
+    // A private key, even if its end is missing or, in a truncated log, its start.
     r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z))",
     r"(?m)^([A-Za-z0-9+/]{64})\r?$",
-    // The credentials and the query of a URL. A password may have any character that it should not.
+    // The credentials and the query of a URL. A password may contain characters that should have been escaped.
     r"://([^\s,]*|[^\s/]*)@",
     r#"://[^\s?]*\?([^\s`"]+)"#,
     r"LoginModule (.+)",
-    // Up to release 0.4.0, the log has any name that was tried, which may be a password.
+    // Up to release 0.4.0, the log contains the user name of each failed login, which may be a password.
     r#"log-in failed.*?user"?[=:]"((?:\\.|[^"\\])*)"#,
     r"(?i:authorization[^a-z]{1,4}(?:basic|bearer|negotiate)) (\S+)",
     r#"(?i:password|passphrase|secret|secret.key|access.key|access.key.id|session.token|access.token|jaas.config|user\.info|initial\.users|keystore\.key)\\?["']? ?(?:=|:\s?\\?["'])(.+)"#,
 ];
 
-/// The value, if it is a valid one of a setting that is no secret.
+/// Returns the value if the setting is not secret and the value is valid.
 pub fn public_value<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let setting = families::setting_of(key).or_else(|| table::topic_setting(key))?;
     let is_number = matches!(
@@ -73,7 +73,7 @@ fn credentials(value: &str) -> impl Iterator<Item = &str> {
     user_info.chain(value.split_once('?').map(|it| it.1))
 }
 
-/// In a properties file, it becomes part of the value.
+/// In a properties file, a trailing comment becomes part of the value.
 fn has_comment(value: &str) -> bool {
     value.contains(" #") || value.contains("\t#")
 }
@@ -85,12 +85,12 @@ fn is_url_with_credentials(value: &str) -> bool {
         && !value.contains(char::is_whitespace)
 }
 
-/// The texts that a bundle must not have.
+/// The strings that must not appear in a bundle.
 pub struct Secrets {
     /// The words of the settings reference. Removing these would garble each message.
     common_words: BTreeSet<String>,
     certain: BTreeSet<String>,
-    /// Such as the value of an unknown key. Only the local node's messages can quote them.
+    /// Possible secrets, such as the value of an unknown key. Only the local node's messages can quote them.
     possible: BTreeSet<String>,
 }
 
@@ -118,7 +118,7 @@ impl Secrets {
     pub fn shown_line(&mut self, written: &Written) -> String {
         let Written { key, value, .. } = written;
         if !written.has_public_key() {
-            // However short it is.
+            // Redact the quoted key however short it is.
             self.possible.insert(format!("`{}`", written.quoted_key()));
             self.hide("", key);
             return self.hide("", value).to_owned();
@@ -157,7 +157,7 @@ impl Secrets {
         } else if has_comment(value) {
             self.add_malformed(value);
         } else if is_address {
-            // The host and the port are no secrets, and other parts need them.
+            // The host and the port are not secret, and other parts need them.
             for text in credentials(value) {
                 self.add_certain(text);
                 if text.contains(':') && text.len() >= WORD_BYTES_MIN {
@@ -167,7 +167,7 @@ impl Secrets {
         } else {
             self.possible.extend(self.quotable(value));
         }
-        // That a password is empty can be the bug.
+        // An empty password is shown as empty, since that can be the bug.
         if value.is_empty() && !key.is_empty() {
             ""
         } else {
@@ -175,7 +175,7 @@ impl Secrets {
         }
     }
 
-    /// A running node shows such a value in any part.
+    /// A running node may show a malformed value in any part of the bundle.
     fn add_malformed(&mut self, value: &str) {
         self.add_certain(value);
         if has_comment(value) {
@@ -190,7 +190,7 @@ impl Secrets {
         self.possible.extend(texts);
     }
 
-    /// The value and its words: a message may quote one item of a list, or escape some characters.
+    /// Returns the value and its words, since a message may quote one item of a list, or escape some characters.
     fn quotable(&self, value: &str) -> Vec<String> {
         let is_separator = |it: char| it.is_whitespace() || "\"'`=,;:@?&[]{}\\".contains(it);
         let words = value.split(is_separator).map(|it| it.trim_matches('/'));

@@ -1,6 +1,6 @@
-//! What the placeholders and the JAAS file of an invalid configuration stand for.
+//! Resolves the placeholders and the JAAS file of an invalid configuration.
 //!
-//! Each is loaded in a minimal configuration of its own, so that no other mistake keeps it from the redactor.
+//! Each is loaded in its own minimal configuration, so that no other error hides its value from the redactor.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -9,10 +9,10 @@ use ringmain_config::load::ExtraSources;
 use ringmain_config::load::written::Written;
 use ringmain_config::{BrokerConfig, Entries, Overrides, jaas};
 
-/// Takes any text.
+/// A setting that accepts any text.
 const CARRIER: &str = "ssl.key.password";
 
-/// Keys and values. Blocks to read files.
+/// Returns keys and their resolved values. Blocks to read files.
 pub fn values(written: &[&Written], extra: &ExtraSources) -> Vec<(String, String)> {
     let mut values = of_placeholders(written, &extra.environment);
     if extra.reads_environment {

@@ -1,4 +1,4 @@
-//! `ringmain disk drain`. The broker gets all moves at once, and finishes them without the command.
+//! `ringmain disk drain`. All moves are submitted at once, and the broker finishes them even if the command exits.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -92,8 +92,8 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     }
 }
 
-/// Each replica goes to the disk with the fewest of its topic, and then with the most free space; the largest first.
-/// One that is moving to a suitable disk keeps it.
+/// Assigns each replica, largest first, to the disk with the fewest replicas of its topic, and on a tie the most free
+/// space. A replica that is already moving to a suitable disk keeps its target.
 fn plan(disks: &[Disk], source: usize, allowed: &[String]) -> Result<Plan, String> {
     let path = &disks[source].dir.path;
     if !disks[source].is_online() {
@@ -156,7 +156,7 @@ struct Drain<'a> {
 }
 
 impl Drain<'_> {
-    /// Adds to the plan the replicas that reached the disk before its cordon did.
+    /// Also adds to the plan any replicas placed on the disk before the cordon took effect.
     fn execute(&mut self, plan: &mut Plan) -> Result<(), Failure> {
         self.set_cordoned(true)?;
         let former_rate = self.mover.begin(plan, self.args.json)?;
@@ -189,7 +189,7 @@ impl Drain<'_> {
         self.mover.mention_throttle()
     }
 
-    /// Returns the disk when nothing moves off it or to it any more.
+    /// Waits until no replica is moving to or from the disk, and returns the disk.
     fn watch(&mut self, planned: &mut Plan) -> Result<Disk, Failure> {
         let mut progress = Progress::new();
         watch(DETACHED, |bar| {
@@ -198,7 +198,7 @@ impl Drain<'_> {
             let source = disks.iter().position(|it| it.dir.path == self.path);
             let source = source.ok_or_else(|| Failure::run("the disk has left log.dirs"))?;
             let running = running(&disks, source);
-            // A cordon stops no move that has begun. Such a replica is moved off again when it has arrived.
+            // A cordon does not stop a move in progress. Such a replica is moved off again after it has arrived.
             let arriving = match disks[source].is_cordoned {
                 true => disks[source].dir.futures.len(),
                 false => 0,
@@ -229,7 +229,7 @@ impl Drain<'_> {
             false => it.is_cordoned,
         });
         let paths: Vec<&str> = cordoned.map(|it| it.dir.path.as_str()).collect();
-        // An empty list, not none: that would bring back the value of the broker's file.
+        // Set an empty list, because removing the setting would restore the value from the broker's file.
         self.mover.set(CORDONED_DIRS, Some(&paths.join(",")))
     }
 }

@@ -18,12 +18,12 @@ use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 use ringmain_tools::output::{print_json, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The least and the most time between two lines of progress.
+/// The minimum and maximum interval between progress lines.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The node waits for the controller, and then prepares the new disk.
 const CHANGE_TIMEOUT_MIN: Duration = Duration::from_secs(75);
-/// Per list in the text; JSON has all.
+/// The most names per list in the text; the JSON has all.
 const NAMED_MAX: usize = 20;
 
 /// Give up a failed disk, and rebuild its replicas from the other nodes.
@@ -191,7 +191,7 @@ fn wait_in_sync(admin: &AdminClient, plan: &ForgetPlan, timeout: Duration) -> Re
     poll_until_done(|| {
         let cluster = admin.status(timeout)?.cluster.unwrap_or_default();
         let behind = cluster.own_replicas_out_of_sync.iter();
-        // A replica whose name this user may not see could be one of them.
+        // A replica whose name is hidden from this user could be one of the rebuilt replicas.
         let behind = behind.filter(|it| rebuilt.contains(it) || it.as_str() == HIDDEN);
         let behind = behind.count();
         let is_due = told.is_none_or(|(count, at)| match count == behind {

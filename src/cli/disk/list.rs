@@ -38,7 +38,7 @@ struct Row {
     replica_bytes: u64,
     total_bytes: Option<u64>,
     usable_bytes: Option<u64>,
-    /// Of replicas that leave this disk.
+    /// The moves of replicas off this disk.
     moves: Vec<Move>,
     failed_moves: Vec<FailedMove>,
 }

@@ -1,4 +1,4 @@
-//! `ringmain disk move`. The broker gets all moves at once, and finishes them without the command.
+//! `ringmain disk move`. All moves are submitted at once, and the broker finishes them even if the command exits.
 
 use std::ops::ControlFlow::{Break, Continue};
 
@@ -57,7 +57,7 @@ struct Report<'a> {
     dry_run: bool,
     bytes: u64,
     moves: Vec<&'a Move>,
-    /// Moves off the disk, whose replicas stay on it.
+    /// Cancelled moves off the target disk, whose replicas stay on it.
     cancelled: Vec<&'a Move>,
 }
 
@@ -95,7 +95,7 @@ pub(super) fn run(args: &MoveArgs) -> Result<(), Failure> {
             throttle: args.throttle,
         };
         let former_rate = mover.begin(&plan, args.json)?;
-        // A move that ends before its cancellation arrives is copied back.
+        // If a move completes before its cancellation arrives, the replica is copied back.
         let mut all = plan.clone();
         all.extend(cancelled.clone());
         let submitted = mover.submit(all.keys().map(|it| (it, path)));
@@ -118,7 +118,7 @@ pub(super) fn run(args: &MoveArgs) -> Result<(), Failure> {
     }
 }
 
-/// The moves of those of `replicas` that are on other disks.
+/// Plans a move for each of `replicas` that is not on the target disk.
 fn plan(disks: &[Disk], target: usize, replicas: &[TopicPartition]) -> Result<Plan, String> {
     let target = &disks[target];
     let elsewhere = (replicas.iter()).filter(|it| !target.dir.replicas.contains_key(*it));
@@ -146,7 +146,7 @@ fn plan(disks: &[Disk], target: usize, replicas: &[TopicPartition]) -> Result<Pl
     }
 }
 
-/// Returns the node's disks when none of the plan's moves is running.
+/// Waits until none of the plan's moves is running, and returns the node's disks.
 fn wait(mover: &mut Mover<'_>, plan: &Plan, path: &str) -> Result<Vec<Disk>, Failure> {
     let mut progress = Progress::new();
     watch(DETACHED, |bar| {

@@ -20,7 +20,7 @@ use ringmain_tools::output::print_lines;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between the lines of progress where there is no terminal for a bar.
+/// The interval between progress lines if there is no terminal for a bar.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -31,7 +31,6 @@ pub(super) struct Move {
     pub to: String,
 }
 
-/// By replica.
 pub(super) type Plan = BTreeMap<TopicPartition, Move>;
 
 pub(super) fn total_bytes(plan: &Plan) -> u64 {
@@ -58,7 +57,7 @@ pub(super) fn move_of(name: &TopicPartition, bytes: u64, target: &Disk) -> Move 
     }
 }
 
-/// What is still to be copied to `disks`.
+/// Returns the bytes still to be copied to `disks`.
 pub(super) fn missing_bytes(disks: &[Disk], moves: &Plan) -> u64 {
     let copied = |name| disks.iter().find_map(|it| it.dir.futures.get(name));
     moves.iter().fold(0, |sum, (name, it)| {
@@ -82,14 +81,14 @@ pub(super) fn print_moves(moves: &[&Move]) -> Result<(), Failure> {
 
 pub(super) struct Mover<'a> {
     pub cluster: Cluster,
-    /// As it was at the beginning.
+    /// The node's state when the command started.
     pub node: &'a Node,
     pub connect: &'a ConnectArgs,
     pub throttle: Option<Rate>,
 }
 
 impl Mover<'_> {
-    /// Sets the throttle and announces the plan. The result is for [`Self::end`].
+    /// Sets the throttle and announces the plan. Pass the result to [`Self::end`].
     pub fn begin(&mut self, plan: &Plan, json: bool) -> Result<Option<Option<String>>, Failure> {
         let former_rate = self.set_throttle()?;
         if !json && !plan.is_empty() {
@@ -122,7 +121,7 @@ impl Mover<'_> {
         Ok(own.and_then(|it| it.value))
     }
 
-    /// Waits for a broker that restarts, up to the timeout.
+    /// Describes the broker's disks. If the broker is restarting, waits up to the timeout.
     pub fn describe(&mut self) -> Result<Vec<Disk>, Failure> {
         let started = Instant::now();
         loop {
@@ -151,7 +150,7 @@ impl Mover<'_> {
             by_target.entry(to).or_default().push(name);
         }
         let client = self.cluster.broker(&self.node.broker.address)?;
-        // It was deleted or reassigned meanwhile.
+        // The replica was deleted or reassigned meanwhile.
         let gone = [ReplicaNotAvailable.code(), UnknownTopicOrPartition.code()];
         for (to, replicas) in by_target {
             for chunk in replicas.chunks(PARTITIONS_PER_REQUEST_MAX) {
@@ -174,7 +173,8 @@ impl Mover<'_> {
         let former = self.own_throttle()?;
         let value = rate.bytes_per_second().map(|it| it.to_string());
         self.set(MOVE_RATE, value.as_deref())?;
-        // `off` is for good, and the same rate is that of an earlier, interrupted command.
+        // Restore nothing after `off`, which is permanent, or if the rate is unchanged, since an interrupted command
+        // left it.
         Ok(Some(
             former.filter(|it| value.as_ref().is_some_and(|new| new != it)),
         ))
@@ -187,7 +187,7 @@ impl Mover<'_> {
     }
 }
 
-/// A throttle that an interrupted command has left cannot be told from the operator's own.
+/// A throttle left by an interrupted command cannot be distinguished from one that the operator set.
 fn mention(rate: Option<String>) {
     if let Some(rate) = rate.and_then(|it| it.parse().ok()) {
         tell(&format!(
@@ -197,7 +197,7 @@ fn mention(rate: Option<String>) {
     }
 }
 
-/// Fills the progress bar, or prints a line from time to time where there is none.
+/// Updates the progress bar or, without one, prints a line periodically.
 pub(super) struct Progress {
     told_at: Instant,
     polled_at: Instant,
@@ -233,7 +233,7 @@ impl Progress {
         bar.set_length(total_bytes);
         bar.set_position(done);
         bar.set_message(left);
-        // A broker with many partitions is asked less often.
+        // A broker with many partitions is polled less often.
         (4 * self.polled_at.elapsed()).clamp(POLL_INTERVAL, LINE_INTERVAL)
     }
 }

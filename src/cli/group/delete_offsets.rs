@@ -81,7 +81,7 @@ pub(super) fn run(args: &DeleteOffsetsArgs) -> Result<(), Failure> {
             .chunk_by_mut(|a, b| a.topic == b.topic)
             .try_for_each(|rows| delete(&mut cluster, &args.group, rows));
     }
-    // After a partial failure, the output says what is gone.
+    // After a partial failure, still print which offsets were deleted.
     let printed = match args.json {
         true => print_json(&rows),
         false if result.is_err() && !rows.iter().any(|it| it.deleted) => Ok(()),
@@ -126,7 +126,7 @@ fn select<'a>(
     Ok(rows)
 }
 
-/// `rows` are of one topic.
+/// All `rows` must belong to one topic.
 fn delete(cluster: &mut Cluster, group: &str, rows: &mut [Row<'_>]) -> Result<(), ClientError> {
     let partitions: Vec<i32> = rows.iter().map(|it| it.partition).collect();
     let results = cluster.ask_coordinator(group, |it| {

@@ -40,12 +40,12 @@ struct DescribedGroup {
     kind: &'static str,
     state: String,
     assignor: String,
-    /// Of a group of KIP-848.
+    /// The group epoch; set only for a KIP-848 group.
     epoch: Option<i32>,
     coordinator: String,
     members: usize,
     member_list: Vec<DescribedMember>,
-    /// Offsets that the group has not read, in all.
+    /// The total lag over all partitions.
     lag: i64,
     /// The part of `lag` in partitions without a committed offset.
     uncommitted_lag: i64,
@@ -59,7 +59,7 @@ struct DescribedMember {
     id: String,
     client_id: String,
     host: String,
-    /// The epoch of the group that the member has come to, with KIP-848.
+    /// The member epoch; set only in a KIP-848 group.
     epoch: Option<i32>,
     partitions: usize,
 }
@@ -68,14 +68,13 @@ struct DescribedMember {
 struct DescribedPartition {
     topic: String,
     partition: i32,
-    /// Where the group goes on; none if it never committed there.
+    /// The committed offset; `None` if the group has never committed for this partition.
     offset: Option<i64>,
     end_offset: Option<i64>,
     lag: Option<i64>,
     client_id: Option<String>,
     host: Option<String>,
     member: Option<String>,
-    /// The epoch of the group that the member has come to.
     member_epoch: Option<i32>,
 }
 

@@ -93,7 +93,7 @@ fn print_table(args: &ListArgs, groups: Vec<ListedGroup>) -> Result<(), Failure>
     print_lines(&listing.text())
 }
 
-/// Goes on after a failure: the list is useful without lags.
+/// Continues after a failure, since the list is useful without lags.
 fn add_lags(cluster: &mut Cluster, groups: &mut [ListedGroup]) {
     let mut reader = LagReader::default();
     for group in groups {

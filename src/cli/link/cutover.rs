@@ -1,4 +1,4 @@
-//! `ringmain link promote` and `failover`. The cluster carries them out; the command only begins and watches them.
+//! `ringmain link promote` and `failover`. The cluster performs them; the command only starts and watches them.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -20,7 +20,7 @@ use ringmain_tools::command::{Column, Failure, Listing, tell};
 use ringmain_tools::output::{Consent, print_json, print_line, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The least time between two lines about what it waits for, and the most.
+/// The minimum and maximum interval between lines about what the command is waiting for.
 const NEWS_INTERVAL: Duration = Duration::from_secs(2);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -116,7 +116,8 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     print_notes(&notes)
 }
 
-/// A mirror may have been deleted since the promotion began. The source of a promoted link may be gone, and then its last survey counts.
+/// Fails if a source topic has no mirror, which may have been deleted after the promotion began. If the source can no
+/// longer be queried, uses the link's last recorded list.
 fn check_complete(selection: &Selection, after: &LinkStatus) -> Result<(), Failure> {
     if !selection.topics.is_empty() {
         return Ok(());
@@ -168,7 +169,8 @@ fn unpromoted(link: &LinkStatus) -> String {
     )
 }
 
-/// Returns the status once all nodes that answer have the topics as promoted. Without `promotion`, it is a failover.
+/// Waits until all responding nodes report the topics as promoted, and returns the status. Without `promotion`,
+/// performs a failover.
 fn carry_out(
     selection: &Selection,
     mut cluster: Cluster,
@@ -215,7 +217,7 @@ fn carry_out(
         if link.topics.iter().all(|it| it.state == Stage::Promoted) {
             return Ok(ControlFlow::Break(link));
         }
-        // A node that has yet to hear of the promotion has its topics as copying too.
+        // A node that has not yet seen the promotion also reports its topics as copying.
         for topic in &link.topics {
             if topic.state != Stage::Copying {
                 begun.insert(topic.name.clone());
@@ -288,7 +290,7 @@ fn carry_out(
     })
 }
 
-/// False if it is too late for that.
+/// Cancels the promotion. Returns false if it is too late.
 fn cancel(selection: &Selection, cluster: &mut Cluster) -> Result<bool, Failure> {
     let request = Request::Resume {
         name: selection.name.clone(),

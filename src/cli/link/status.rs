@@ -139,7 +139,7 @@ pub(super) fn ago(time_ms: Option<i64>) -> String {
     })
 }
 
-/// As JSON has it.
+/// Returns the state's name as it appears in JSON.
 fn word(state: impl std::fmt::Debug) -> String {
     format!("{state:?}").to_lowercase()
 }
@@ -202,7 +202,8 @@ pub(super) fn causes(link: &LinkStatus) -> Vec<String> {
     causes_in(link, |_| true)
 }
 
-/// Of the partitions in some states. Those with the same cause share a line. Stopped ones are all named.
+/// Lists the causes for the partitions in the wanted states. Partitions with the same cause share a line. Stopped
+/// partitions are all named.
 pub(super) fn causes_in(link: &LinkStatus, is_wanted: fn(PartitionState) -> bool) -> Vec<String> {
     let mut by_cause = BTreeMap::<_, Vec<String>>::new();
     for (topic, partition) in link.partitions().filter(|(_, it)| is_wanted(it.state)) {

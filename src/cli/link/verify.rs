@@ -1,4 +1,4 @@
-//! `ringmain link verify`: has each partition's leader compare it with the source.
+//! `ringmain link verify`: asks each partition's leader to compare the partition with the source.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) struct VerifyArgs {
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let selection = &args.selection;
     let mut cluster = selection.connect.connect()?;
-    // First, so that a mirror that is created meanwhile is either named or compared.
+    // Query this first, so that a mirror created meanwhile is either reported as unmirrored or compared.
     let mut unmirrored = api::unmirrored(&mut cluster, &selection.name)?;
     unmirrored.retain(|it| selection.topics.is_empty() || selection.topics.contains(&it.name));
     let (link, _) = selection.status(&mut cluster)?;

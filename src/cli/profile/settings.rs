@@ -32,7 +32,7 @@ const READ_KEYS: [&str; 7] = [
     "metadata.broker.list",
     "https.ca.location",
 ];
-/// These may also follow `schema.registry.`.
+/// These keys may also have the prefix `schema.registry.`.
 const REGISTRY_LOGIN_KEYS: [&str; 3] = [
     "basic.auth.user.info",
     "basic.auth.credentials.source",
@@ -99,7 +99,7 @@ impl SettingsArgs {
         check_in_effect(file, &changed).map_err(Failure::usage)
     }
 
-    /// Applies all but the secret that is asked for. Returns what the command line itself sets or imports.
+    /// Applies all settings except the prompted secret. Returns the entries that the command line sets or imports.
     fn apply_visible(&self, file: &mut ClientFile) -> Result<Entries, String> {
         let mut changes = Entries::new();
         if let Some(path) = &self.command_config {
@@ -192,10 +192,10 @@ fn check_key(key: &str) -> Result<(), String> {
     })
 }
 
-/// An application's other settings are left behind, since they may hold secrets of their own.
+/// Imports only the keys that commands read. An application's other settings may hold unrelated secrets.
 fn import(path: &Path) -> Result<Entries, String> {
     let source = ClientFile::read(path)?;
-    // A misspelled security key must not be left behind with them.
+    // Validate first, so that a misspelled security key is not silently dropped.
     source.properties()?;
     let mut entries = source.entries()?;
     entries.retain(|key, _| is_read(key));
@@ -208,7 +208,7 @@ fn absolute(path: &str) -> Result<String, String> {
     text.ok_or_else(|| format!("cannot make `{path}` absolute; give its full path"))
 }
 
-/// Where a file has Java's key and librdkafka's, only Java's counts. So a change of the other would do nothing.
+/// If a file has both Java's key and librdkafka's, only Java's applies, so changing the other would have no effect.
 fn check_in_effect(file: &ClientFile, changed: &Entries) -> Result<(), String> {
     let Ok(properties) = file.properties() else {
         return Ok(());

@@ -14,7 +14,7 @@ use ringmain_tools::command::profiles::{Profiles, parse_name};
 use ringmain_tools::command::{Column, Failure, Listing, tell};
 use ringmain_tools::output::print_result;
 
-/// The last words of keys whose values are known not to be secret. All other values are hidden.
+/// The last segments of keys whose values are known not to be secret. All other values are hidden.
 const PUBLIC_ENDINGS: [&str; 20] = [
     "address",
     "algorithm",
@@ -72,7 +72,7 @@ struct Row {
     security_protocol: Option<&'static str>,
     admin: Option<String>,
     registry: Option<String>,
-    /// Why it is unusable.
+    /// Why the profile is unusable.
     problem: Option<String>,
 }
 
@@ -190,7 +190,7 @@ fn text(shown: &Shown<'_>) -> String {
     )
 }
 
-/// A value that has swallowed the next line, or a URL with credentials, is one too.
+/// A value that has absorbed the next line, or a URL with credentials, also counts as secret.
 fn is_secret(key: &str, value: &str) -> bool {
     !PUBLIC_ENDINGS.contains(&key.rsplit('.').next().unwrap_or(key))
         || value.contains('=')
@@ -198,7 +198,7 @@ fn is_secret(key: &str, value: &str) -> bool {
         || (value.contains('@') && !key.ends_with("username") && !key.ends_with("principal"))
 }
 
-/// A stray line may be part of a password, so only what looks like a key is named.
+/// A stray line may be part of a password, so only text that looks like a key is printed.
 fn describe_ignored(ignored: &Entries) -> String {
     let is_key =
         |it: &str| it.contains('.') && it.chars().all(|it| it.is_ascii_lowercase() || it == '.');

@@ -1,4 +1,4 @@
-//! Decides where replicas go. Pure and deterministic; an error is the reason for a refusal.
+//! Decides where replicas go. Pure and deterministic; an error explains why no plan is possible.
 //!
 //! Rack spread comes first. Then large partitions are placed to even out bytes, and small ones to even out counts.
 
@@ -14,7 +14,7 @@ use placement::{Measure, Placement, Role};
 use ringmain_base::text::counted;
 use ringmain_client::reassignments::{Reassignments, TopicPartition};
 
-/// Only the partitions that change.
+/// Contains only the partitions that change.
 pub type Plan = Reassignments;
 
 #[derive(Debug, Clone, Default)]
@@ -29,14 +29,14 @@ pub struct Node {
     pub rack: Option<String>,
     pub is_up: bool,
     pub is_cordoned: bool,
-    /// All its disks are full or cordoned, so the controller would refuse a move to it.
+    /// All the node's disks are full or cordoned, so the controller would reject a move to it.
     pub is_full: bool,
 }
 
 #[derive(Debug, Clone)]
 pub struct Partition {
     pub name: TopicPartition,
-    /// The preferred leader first. During a move, its target.
+    /// The preferred leader comes first. During a reassignment, the target replicas.
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
     pub leader: Option<i32>,
@@ -76,7 +76,7 @@ pub fn rebalance(layout: &Layout) -> Result<Plan, String> {
     }
     let mut placement = Placement::new(layout);
     placement.repair_racks();
-    // No step changes what an earlier one measures, which is why a second run finds nothing to do.
+    // No step changes what an earlier step has balanced, so a second run finds nothing to do.
     for role in [Role::Replica, Role::Leader] {
         for measure in [Measure::Bytes, Measure::Count] {
             placement.balance(role, measure);
@@ -85,7 +85,7 @@ pub fn rebalance(layout: &Layout) -> Result<Plan, String> {
     Ok(placement.into_plan())
 }
 
-/// Replaces each replica on `node`, and moves no other.
+/// Replaces each replica on `node`, and moves no others.
 pub fn decommission(layout: &Layout, node: i32) -> Result<Plan, String> {
     let mut placement = Placement::new(layout);
     placement.exclude(node);
@@ -106,7 +106,7 @@ pub fn decommission(layout: &Layout, node: i32) -> Result<Plan, String> {
     Ok(placement.into_plan())
 }
 
-/// Only adds or only removes replicas of each partition. `factor` is at least 1.
+/// Each partition only gains or only loses replicas. `factor` must be at least 1.
 pub fn set_replication_factor(layout: &Layout, topic: &str, factor: usize) -> Result<Plan, String> {
     let mut placement = Placement::new(layout);
     for (index, partition) in placement.partitions() {

@@ -14,7 +14,7 @@ use ringmain_client::reassignment_progress::Move;
 use ringmain_tools::command::{Column, Failure, Listing};
 use ringmain_tools::output::{print_json, print_lines};
 
-/// Moves in the text; JSON has all.
+/// The most moves shown in the text; the JSON has all.
 const ROWS_MAX: usize = 40;
 
 pub fn moves_text(moves: &[Move]) -> String {
@@ -77,7 +77,7 @@ struct NodeChange {
 #[derive(Debug, Default, Serialize)]
 struct Load {
     replicas: usize,
-    /// Partitions whose preferred leader it is.
+    /// The number of partitions for which the node is the preferred leader.
     leaders: usize,
     size_bytes: u64,
 }

@@ -1,4 +1,4 @@
-//! Reads what a plan is made from.
+//! Reads the cluster state that the planner needs.
 
 use super::planner::{Layout, Node, Partition};
 use crate::Failure;
@@ -9,7 +9,7 @@ use ringmain_client::{ClientError, Cluster};
 use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
 
 pub struct Snapshot {
-    /// As it will be after the running moves.
+    /// The layout as it will be after the running reassignments.
     pub layout: Layout,
     pub running: Reassignments,
 }
@@ -41,7 +41,8 @@ impl Snapshot {
 
     fn read(cluster: &mut Cluster) -> Result<Self, ClientError> {
         cluster.home().sync_metadata()?;
-        // Listed on both sides of Metadata, whose replicas are the old and the new ones together during a move.
+        // List reassignments both before and after Metadata, which shows the old and new replicas together during a
+        // move.
         let mut running = cluster.home().reassignments()?;
         let info = cluster.info()?;
         running.extend(cluster.home().reassignments()?);

@@ -47,7 +47,7 @@ pub fn get(cluster: &mut Cluster) -> Result<Rate, Failure> {
 }
 
 pub fn set(cluster: &mut Cluster, rate: Rate) -> Result<(), Failure> {
-    // Kafka would store a setting that it does not know, and copy at full speed.
+    // Kafka would store the unknown setting, and copy at full speed.
     if cluster.broker_setting(SETTING)?.is_none() {
         return Err(Failure::run(format!(
             "these brokers have no `{SETTING}`; leave out --throttle"

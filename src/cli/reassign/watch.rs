@@ -1,4 +1,4 @@
-//! Follows running moves.
+//! Watches running reassignments.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{Break, Continue};
@@ -14,13 +14,13 @@ use ringmain_tools::command::{Failure, tell, watch};
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A broker that is cut off would list the same moves forever.
+/// A broker that is cut off from the controller would list the same moves forever.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// For so long nothing may be copied or finished before the user is told.
+/// The user is notified after this long without progress.
 const STALL_NOTICE_AFTER: Duration = Duration::from_secs(10);
 
-/// Returns when none of these partitions is moving.
+/// Waits until none of these partitions is moving.
 pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failure> {
     let (mut synced_at, mut reported_down) = (Instant::now(), BTreeSet::new());
     let (mut measured_at, mut stall) = (Instant::now(), Stall::default());
@@ -62,21 +62,21 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
             bar.set_length(moves.iter().map(|it| it.copy_bytes).sum());
             bar.set_position(copied_bytes);
             if is_first {
-                // What was copied earlier must not count towards the rate.
+                // Bytes copied before the watch began must not count towards the rate.
                 bar.reset_eta();
             }
             bar.set_message(counted(running.len() as u64, "partition"));
         }
-        // A large cluster is asked less often.
+        // A large cluster is polled less often.
         let pause = started.elapsed().clamp(POLL_INTERVAL, SYNC_INTERVAL);
         Ok(Continue(pause))
     })
 }
 
-/// Notices once that the moves stand still.
+/// Detects that the moves have stalled, once per stall.
 #[derive(Default)]
 struct Stall {
-    /// Running moves and copied bytes.
+    /// The number of running moves, and the copied bytes.
     progress: (usize, u64),
     notice_at: Option<Instant>,
 }
@@ -126,7 +126,7 @@ fn still_running(
     Ok(running)
 }
 
-/// Fails if a move has ended somewhere else than at its target.
+/// Fails if a reassignment ended with other replicas than its target.
 pub fn verify(cluster: &mut Cluster, ended: &Reassignments) -> Result<(), Failure> {
     let info = cluster.with_failover(|it| it.home().sync_metadata().and_then(|()| it.info()))?;
     let mut missed = Vec::new();

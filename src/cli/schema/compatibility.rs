@@ -59,7 +59,7 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Failure> {
     print_result(args.common.json, &shown, || level)
 }
 
-/// The level in force.
+/// Returns the effective compatibility level.
 pub(super) fn level_of(
     client: &RegistryClient,
     subject: Option<&str>,

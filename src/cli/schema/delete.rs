@@ -62,7 +62,7 @@ pub(super) fn run(args: &DeleteArgs) -> Result<(), Failure> {
         .confirm(args.yes, question, "nothing was deleted")?;
     let mut deleted = client.call("DELETE", &target, None);
     if args.permanent {
-        // "Not found" is also what a registry says of something that is soft-deleted.
+        // A registry also returns "not found" for something that is already soft-deleted.
         let is_changed = match deleted {
             Err(error) if error.status() != 404 => return Err(failure(error)),
             soft => soft.is_ok(),

@@ -15,7 +15,7 @@ use ringmain_tools::command::options::parse_pair;
 use ringmain_tools::command::registry::{SubjectVersion, parse_subject_version};
 use ringmain_tools::command::{Failure, is_watched, tell};
 
-/// Keeps a wrong path, such as a device, from filling the memory. The registry has its own limit.
+/// Keeps a wrong path, such as a device, from exhausting memory. The registry has its own limit.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ impl SchemaFile {
                 self.name()
             )));
         }
-        // Registries that know only Avro refuse the other members.
+        // Registries that support only Avro reject the other fields.
         let mut body = json!({"schema": text});
         if format != Format::Avro {
             body["schemaType"] = format.name().into();
@@ -114,7 +114,7 @@ impl SchemaFile {
                 "warning: {name} is not UTF-8 and is read as windows-1252; if that is wrong, save it as UTF-8"
             ));
         }
-        // A registry takes an empty schema for the latest version.
+        // A registry interprets an empty schema as the latest version.
         match decoded.text.trim_start_matches('\u{feff}') {
             text if text.trim().is_empty() => Err(wrong("is empty; give a schema")),
             text => Ok(text.to_owned()),
@@ -133,7 +133,7 @@ impl SchemaFile {
     }
 }
 
-/// Whether it has a type that JSON Schema lacks.
+/// Whether the text uses an Avro type that JSON Schema lacks.
 fn is_avro(text: &str) -> bool {
     Json::parse(text).is_ok_and(|json| {
         let name = json.get("type").and_then(Json::as_str);

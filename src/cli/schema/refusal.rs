@@ -16,13 +16,13 @@ pub(super) struct Refusal {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Problem {
-    /// Null for a message in another form.
+    /// Null for a message in an unrecognized format.
     rule: Option<String>,
     description: String,
 }
 
 impl Refusal {
-    /// Messages in another form are kept as they are.
+    /// Messages in an unrecognized format are kept verbatim.
     pub fn parse(messages: &[String]) -> Self {
         let text = messages.join(", ");
         let after = |name: &str| text.rsplit_once(name).map(|it| it.1);

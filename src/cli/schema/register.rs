@@ -142,7 +142,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
 fn refuse(subject: &str, messages: &[String], json: bool) -> Failure {
     let refusal = &Refusal::parse(messages);
     if json {
-        // The exit code must tell even if nobody reads this.
+        // The exit code must report the incompatibility even if stdout is closed.
         let _ = print_json(&Verdict {
             subject,
             is_compatible: false,
@@ -150,7 +150,7 @@ fn refuse(subject: &str, messages: &[String], json: bool) -> Failure {
         });
     }
     match messages {
-        // No level would help.
+        // No compatibility level would accept an invalid schema.
         [only] if only.starts_with("Invalid schema") => return Failure::run(only),
         _ if json => {}
         _ => refusal.lines().iter().for_each(|it| tell(it)),

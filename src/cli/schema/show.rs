@@ -50,7 +50,7 @@ pub(super) struct ShowArgs {
 #[derive(Serialize)]
 struct Row {
     subject: String,
-    /// These three are null for a soft-deleted subject.
+    /// The type, version and id are null for a soft-deleted subject.
     #[serde(rename = "type")]
     format: Option<Format>,
     version: Option<i32>,
@@ -106,7 +106,7 @@ fn table(rows: &[Row]) -> String {
 
 #[derive(Serialize)]
 struct Shown<'a> {
-    /// These two are null for `--id`.
+    /// `subject` and `version` are null with `--id`.
     subject: Option<&'a str>,
     version: Option<i32>,
     id: i32,

@@ -86,7 +86,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     }
 }
 
-/// Leaves alone an offset that its group has committed since.
+/// Does not overwrite an offset that its group has committed in the meantime.
 fn commit_offsets(cluster: &mut Cluster, report: &mut RestoreReport) {
     for topic in report
         .topics

@@ -105,7 +105,7 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<(), Failure> {
             shows_keys: args.show_keys,
         };
         let report = cluster.patiently(|it| analyze(it, topic, &options))?;
-        // A topic that exceeds its share with one large batch does not starve the others.
+        // A topic that exceeds its budget with one large batch must not starve the others.
         left_bytes -= report.sample.fetched_bytes.min(options.bytes_max);
         if !args.json {
             let gap = if index == 0 { "" } else { "\n" };
@@ -238,7 +238,7 @@ fn sizes(report: &Report) -> String {
     listing.text()
 }
 
-/// Codecs, partitions and keys.
+/// Formats the distribution over codecs, partitions and keys.
 fn spread(report: &Report) -> String {
     let about = if report.sample.is_complete { "" } else { "~" };
     let share = |it: f64| format!("{about}{}", percent(it));

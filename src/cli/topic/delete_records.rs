@@ -101,7 +101,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
             row.new_start_offset = starts.get(&row.partition).copied();
         }
     }
-    // After a partial failure, the output says what is gone.
+    // After a partial failure, still print which records were deleted.
     let printed = match args.json {
         true => print_json(&rows),
         false if result.is_err() && starts.is_empty() => Ok(()),
@@ -121,7 +121,7 @@ fn plan<'a>(
             "{error}; to delete from the others, name them with --partition"
         ))
     })?;
-    // An offset below a partition's start is no error: those records are gone already.
+    // An offset below a partition's log start is not an error: those records are already deleted.
     let mut affected = ranges.clone();
     affected
         .retain(|_, (start, _)| !matches!(args.before, When::Offset(offset) if offset < *start));

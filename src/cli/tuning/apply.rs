@@ -1,5 +1,5 @@
-//! Writes what [`check`](super::check) advises, as far as files below `/proc/sys` and `/sys` take it,
-//! and keeps what was there.
+//! Applies the recommendations of [`check`](super::check) that are writes to `/proc/sys` and `/sys`, and saves the
+//! previous values.
 
 use std::{fmt, io};
 
@@ -10,10 +10,10 @@ use super::machine::Machine;
 use super::system::chosen;
 use ringmain_tools::command::Failure;
 
-/// The values from before the first change, as JSON. A reboot takes this file, as it takes the changes.
+/// The values from before the first change, as JSON. A reboot clears this file, just as it reverts the changes.
 pub const FORMER: &str = "/run/ringmain/tune-former.json";
 
-/// A value that differs from the one that is to be there.
+/// A setting whose current value differs from the desired one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Change {
     #[serde(flatten)]
@@ -33,12 +33,12 @@ impl fmt::Display for Change {
     }
 }
 
-/// What is to be changed to follow the advice.
+/// Returns the changes needed to follow the recommendations.
 pub fn advised(machine: &Machine, findings: Vec<Finding>) -> Result<Vec<Change>, Failure> {
     changes(machine, findings.into_iter().flat_map(|it| it.settings))
 }
 
-/// What is to be changed to have the former values again, the last change first.
+/// Returns the changes that restore the saved values, in reverse order of application.
 pub fn former(machine: &Machine) -> Result<Vec<Change>, Failure> {
     changes(machine, read_former(machine)?.into_iter().rev())
 }
@@ -62,11 +62,11 @@ fn changes(
     Ok(changes)
 }
 
-/// Keeps the former values, then makes each change and has it `told`. A value that was kept before
-/// stays.
+/// Saves the current values, then makes each change and passes it to `told`. A value that was saved earlier is not
+/// overwritten.
 ///
 /// # Errors
-/// The first file that cannot be written; the changes before it are made.
+/// Fails at the first file that cannot be written; the changes before it stay applied.
 pub fn apply(
     machine: &Machine,
     changes: &[Change],
@@ -90,10 +90,10 @@ pub fn apply(
     write(machine, changes, told)
 }
 
-/// Makes each change and has it `told`, then forgets the former values.
+/// Makes each change and passes it to `told`, then deletes the saved values.
 ///
 /// # Errors
-/// As [`apply`]; nothing is forgotten then.
+/// As [`apply`]; the saved values are then kept.
 pub fn undo(
     machine: &Machine,
     changes: &[Change],

@@ -1,4 +1,4 @@
-//! Reads the machine, and has each point judged.
+//! Reads the machine's state, and runs each check on it.
 
 use std::path::PathBuf;
 
@@ -17,15 +17,15 @@ use ringmain_config::{BrokerConfig, Entries, memory};
 use ringmain_engine::replica_manager::OTHER_RESERVE_BYTES;
 use ringmain_io::probe::ProbeError;
 
-/// The broker that is to run here, and what only trying tells.
+/// The broker that would run on this machine, and the results of probing the machine.
 #[derive(Debug)]
 pub struct Plan {
     /// Fitted to the host.
     pub config: BrokerConfig,
-    /// What the file and the command line set.
+    /// The settings from the file and the command line.
     pub configured: Entries,
     pub host: Host,
-    /// What each shard calls its core.
+    /// Each shard's core number.
     pub shards: Vec<usize>,
     /// Never empty.
     pub directories: Vec<Directory>,
@@ -47,7 +47,7 @@ impl Directory {
     }
 }
 
-/// The points of the system, then those of each data directory, then those of the network.
+/// Checks the system, then each data directory, then the network.
 pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
     let seen = Seen { machine, plan };
     let disks: Vec<_> = plan.directories.iter().map(|it| seen.disks(it)).collect();
@@ -256,7 +256,7 @@ impl Seen<'_> {
         ))
     }
 
-    /// Where the file system of the data directory is mounted.
+    /// Returns the mount that holds the data directory.
     fn mount(&self, directory: &Directory) -> Result<MountInfo, Unseen> {
         let id = directory.seen.as_ref().map_err(Clone::clone)?.mount_id;
         let mount = self
@@ -277,7 +277,7 @@ impl Seen<'_> {
         disk::free_space(dir, core_count, log_bytes, OTHER_RESERVE_BYTES)
     }
 
-    /// `disks` are those of each directory.
+    /// `disks` has the disks of each data directory.
     fn separate_disks(&self, disks: &[Result<Vec<DiskQueue>, Unseen>]) -> Result<Verdict, Unseen> {
         let mut named = Vec::new();
         for (directory, disks) in self.plan.directories.iter().zip(disks) {
@@ -290,7 +290,7 @@ impl Seen<'_> {
         Ok(disk::separate_disks(&named))
     }
 
-    /// The disks that hold the data: those below a volume, not the volume.
+    /// Returns the disks that hold the data: for a logical volume, its underlying disks.
     fn disks(&self, directory: &Directory) -> Result<Vec<DiskQueue>, Unseen> {
         let mount = self.mount(directory)?;
         let link = self
@@ -321,9 +321,10 @@ impl Seen<'_> {
         Ok(disks)
     }
 
-    /// The disk in `../../devices/pci0000:00/0000:00:1f.2/ata1/host0/block/sda/sda1`: `sda`.
+    /// Extracts the disk's name from a sysfs link: `sda` from
+    /// `../../devices/pci0000:00/0000:00:1f.2/ata1/host0/block/sda/sda1`.
     fn disk_of<'a>(&self, link: &'a str) -> Result<&'a str, Unseen> {
-        // Of disks and partitions, only disks are there.
+        // `/sys/block` lists disks, but not their partitions.
         let is_disk = |name: &&str| self.machine.exists(&format!("/sys/block/{name}"));
         let name = link.rsplit('/').take(2).find(is_disk);
         name.ok_or_else(|| Unseen(format!("{link} is not a disk")))
@@ -344,7 +345,7 @@ impl Seen<'_> {
         let own_write_cache =
             scsi_disk.and_then(|disk| self.machine.read(&format!("{scsi}/{disk}/cache_type")).ok());
         let mut path = format!("/sys/block/{name}/device");
-        // With NVMe multipath, that is a virtual subsystem, which links to its controllers.
+        // With NVMe multipath, the device is a virtual subsystem, which links to its controllers.
         let is_controller = |it: &&String| {
             it.strip_prefix("nvme")
                 .is_some_and(|number| number.parse::<u32>().is_ok())
@@ -356,7 +357,7 @@ impl Seen<'_> {
         Ok(DiskQueue {
             device: Device::read(self.machine, name, &path),
             scheduler: read("scheduler")?,
-            // Disks of virtio say that they rotate, whatever is below them.
+            // Virtio disks report themselves as rotational, whatever the backing storage.
             is_rotational: read("rotational")? == "1" && !name.starts_with("vd"),
             write_cache: read("write_cache")?,
             own_write_cache,

@@ -1,4 +1,4 @@
-//! The file system of the data directory, and the disks below it.
+//! Checks of the data directory's file system and its underlying disks.
 
 use procfs_core::process::MountInfo;
 
@@ -10,7 +10,7 @@ use ringmain_base::units::show_bytes;
 use ringmain_config::cores::core_list;
 use ringmain_io::mounts;
 
-/// What the kernel says of a disk.
+/// A disk's queue attributes, as the kernel reports them.
 #[derive(Debug, Clone)]
 pub struct DiskQueue {
     pub device: Device,
@@ -19,7 +19,7 @@ pub struct DiskQueue {
     pub is_rotational: bool,
     /// Whether the kernel asks the disk to flush: `write back`, or `write through`.
     pub write_cache: String,
-    /// The same as a SCSI disk itself tells it.
+    /// The cache type that a SCSI disk itself reports.
     pub own_write_cache: Option<String>,
 }
 
@@ -67,7 +67,7 @@ pub fn discards(mount: &MountInfo) -> Verdict {
     let option = mount.super_options.get("discard");
     let is_at_once = option.is_some_and(|value| value.as_deref() != Some("async"));
     let point = mount.mount_point.display();
-    // XFS says yes to a remount with other options, and keeps the old ones.
+    // XFS accepts a remount with other options, but keeps the old ones.
     let command = match mount.fs_type.as_str() {
         "xfs" => format!("umount {point} && mount -o nodiscard {point}"),
         _ => format!("mount -o remount,nodiscard {point}"),
@@ -87,7 +87,8 @@ pub fn direct_io(is_there: bool) -> Verdict {
     Verdict::new(found, "supported").unless(is_there, Level::Advice)
 }
 
-/// `core_count` cores have a commit log of `log_bytes` in the directory. `other_bytes` is what is kept free beside them.
+/// `core_count` cores each have a commit log of `log_bytes` in the directory. `other_bytes` is the additional space to
+/// keep free.
 pub fn free_space(dir: &DataDir, core_count: usize, log_bytes: u64, other_bytes: u64) -> Verdict {
     let missing_logs = core_count.saturating_sub(dir.commit_logs) as u64;
     let reserve_bytes = log_bytes * core_count as u64 + other_bytes;
@@ -154,7 +155,7 @@ pub fn write_caches(disks: &[DiskQueue]) -> Verdict {
     )
 }
 
-/// It has no command: the kernel fixes the affinity of most disks' interrupts.
+/// Suggests no command, because the kernel manages the affinity of most disk interrupts.
 pub fn interrupts(disks: &[DiskQueue], placement: &Placement<'_>) -> Result<Verdict, Unseen> {
     let mut found = Vec::new();
     let mut better = Vec::new();

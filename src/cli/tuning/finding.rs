@@ -1,4 +1,4 @@
-//! What is found at a point of the machine, what it should be, and how to get there.
+//! The result of a check: the observed state, the desired state, and the fix.
 
 use std::fmt;
 
@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use super::points::Point;
 
-/// How much a finding matters; the greatest matters most.
+/// A finding's severity, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     Ok,
-    /// It could not be read, so that nothing is said about it.
+    /// The state could not be read, so it is not evaluated.
     Unseen,
-    /// The broker runs, and would run better.
+    /// The broker runs, but could perform better.
     Advice,
-    /// The broker does not start, or may lose what it acknowledged.
+    /// The broker does not start, or may lose acknowledged records.
     Problem,
 }
 
-/// Why something cannot be seen.
+/// The reason why a value cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unseen(pub String);
@@ -32,14 +32,14 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// The name that `sysctl` has for it, if it is one of those.
+    /// Returns the setting's `sysctl` name, if it has one.
     pub fn sysctl(&self) -> Option<String> {
         let name = self.path.strip_prefix("/proc/sys/")?;
         Some(name.replace('/', "."))
     }
 }
 
-/// The command that sets it.
+/// Formats the shell command that applies the setting.
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, value } = self;
@@ -50,13 +50,13 @@ impl fmt::Display for Setting {
     }
 }
 
-/// What is thought of a point.
+/// The outcome of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub level: Level,
     pub found: String,
     pub wanted: String,
-    /// What changes it; of no meaning where all is well.
+    /// The fix; ignored if the level is `Ok`.
     pub remedy: Remedy,
 }
 
@@ -65,12 +65,12 @@ pub enum Remedy {
     /// Values that can be written while the machine runs.
     Settings(Vec<Setting>),
     Command(String),
-    /// What is wanted says all.
+    /// `wanted` already describes the fix.
     None,
 }
 
 impl Verdict {
-    /// All is well, until [`Verdict::unless`] says otherwise.
+    /// Starts at level `Ok`; [`Verdict::unless`] can change the level.
     pub fn new(found: impl Into<String>, wanted: impl Into<String>) -> Self {
         Self {
             level: Level::Ok,
@@ -106,21 +106,21 @@ impl Verdict {
     }
 }
 
-/// A point of the machine with what is thought of it.
+/// A check and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     #[serde(flatten)]
     pub point: Point,
-    /// The data directory that it is about.
+    /// The data directory that the finding is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
     pub level: Level,
     pub found: String,
-    /// None where nothing could be seen.
+    /// `None` if the state could not be read.
     pub should_be: Option<String>,
-    /// What changes it, where something is to be changed.
+    /// The commands that fix the finding, if it needs a fix.
     pub commands: Vec<String>,
-    /// The commands that `tune apply` carries out itself.
+    /// The subset of the commands that `tune apply` executes itself.
     #[serde(skip)]
     pub settings: Vec<Setting>,
 }

@@ -12,7 +12,7 @@ use crate::bench::host::this_host;
 use ringmain_config::BrokerConfig;
 use ringmain_io::probe::ProbeError;
 
-/// A dedicated controller has no shards.
+/// The checks that concern shards, which a dedicated controller does not have.
 const OF_SHARDS: [points::Point; 4] = [
     points::IO_URING,
     points::LOCKED_MEMORY,
@@ -28,8 +28,8 @@ pub fn of(plan: &Plan) -> Value {
     json!({"version": crate::version(), "host": this_host(), "checks": Report::new(findings)})
 }
 
-/// Lets this process's node serve the report. Its cores, memory and I/O backend are those of the start: probing
-/// io_uring again could end a process that runs on epoll to avoid that.
+/// Lets this process's node serve the report. The cores, memory and I/O backend are those found at startup, because
+/// probing io_uring again could kill a process that runs on epoll for that very reason.
 pub fn offer(config: &BrokerConfig, host: &Host, shards: &[usize], obstacle: Option<ProbeError>) {
     let plan = Mutex::new(Plan {
         config: config.clone(),

@@ -1,4 +1,4 @@
-//! The only door to `/proc`, `/sys` and the data directory.
+//! All of the checks' access to `/proc`, `/sys` and the data directory.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use ringmain_io::disk::Space;
 use ringmain_io::mounts;
 use ringmain_io::topology::{Cores, Topology};
 
-/// The files of a machine, below a root: tests lay out their own.
+/// A machine's files below a root directory, which tests replace with their own.
 #[derive(Debug, Clone)]
 pub struct Machine {
     root: PathBuf,
@@ -29,14 +29,14 @@ impl Machine {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// A file's text, without blanks at its ends.
+    /// Returns a file's text, trimmed.
     pub fn read(&self, path: &str) -> Result<String, Unseen> {
         let text = std::fs::read_to_string(self.place(path));
         text.map(|text| text.trim().to_owned())
             .map_err(|error| unseen(path, &error))
     }
 
-    /// A file that the crate procfs-core knows.
+    /// Parses a file in a format that the `procfs-core` crate supports.
     pub fn parse<T: FromRead>(&self, path: &str) -> Result<T, Unseen> {
         T::from_read(self.read(path)?.as_bytes())
             .map_err(|error| Unseen(format!("cannot parse {path}: {error}")))
@@ -53,13 +53,13 @@ impl Machine {
         Ok(names)
     }
 
-    /// Where a link leads, as it is written there.
+    /// Returns a symbolic link's target, unresolved.
     pub fn link(&self, path: &str) -> Result<String, Unseen> {
         let target = std::fs::read_link(self.place(path)).map_err(|error| unseen(path, &error))?;
         Ok(target.to_string_lossy().into_owned())
     }
 
-    /// Where a path leads, and the directories above that, nearest first.
+    /// Returns the resolved path and its ancestors, nearest first.
     pub fn ancestors(&self, path: &str) -> Vec<String> {
         let (Ok(root), Ok(place)) = (self.root.canonicalize(), self.place(path).canonicalize())
         else {
@@ -80,15 +80,15 @@ impl Machine {
         self.place(path).exists()
     }
 
-    /// Gives a file of the kernel a value. It is not made where the kernel has none.
+    /// Writes a value to a kernel file. Does not create a missing file.
     pub fn write(&self, path: &str, value: &str) -> io::Result<()> {
         let place = self.place(path);
         let mut file = OpenOptions::new().write(true).truncate(true).open(place)?;
-        // Without the line's end an empty value would be no write at all.
+        // Without the newline, an empty value would cause no write at all.
         file.write_all(format!("{value}\n").as_bytes())
     }
 
-    /// Makes or replaces a file, and its folder if there is none. It has either text after a crash.
+    /// Creates or atomically replaces a file, and creates its folder if necessary.
     pub fn create(&self, path: &str, text: &str) -> io::Result<()> {
         let place = self.place(path);
         if let Some(folder) = place.parent() {
@@ -111,20 +111,20 @@ fn unseen(path: &str, error: &io::Error) -> Unseen {
     })
 }
 
-/// What the data directory's file system says of itself.
+/// Information about the data directory's file system.
 #[derive(Debug, Clone)]
 pub struct DataDir {
-    /// Its number in `/proc/self/mountinfo`.
+    /// The mount's id in `/proc/self/mountinfo`.
     pub mount_id: u64,
     pub has_direct_io: Result<bool, Unseen>,
     pub total_bytes: u64,
     pub free_bytes: u64,
-    /// Cores whose commit logs are there already.
+    /// The number of cores whose commit logs already exist.
     pub commit_logs: usize,
 }
 
 impl DataDir {
-    /// Looks at the directory, or at the one that it will be made in.
+    /// Inspects the directory or, if it does not exist, the one that it will be created in.
     pub fn look(path: &Path) -> Result<Self, Unseen> {
         let path = std::path::absolute(path).map_err(|error| Unseen(error.to_string()))?;
         let existing = path.ancestors().find(|it| it.is_dir()).unwrap_or(&path);
@@ -142,7 +142,7 @@ impl DataDir {
     }
 }
 
-/// Tries it with a file that has no name and is gone when it is closed.
+/// Probes with an unnamed temporary file, which disappears when closed.
 fn has_direct_io(directory: &Path) -> Result<bool, Unseen> {
     let open = |flags| {
         let flags = flags | OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;

@@ -1,12 +1,12 @@
-//! `ringmain tune`: whether this machine lets a broker run as well as it can.
+//! `ringmain tune`: checks whether this machine lets a broker perform at its best.
 //!
-//! Reading order: [`check`] (reads the machine for each of the [`points`]), what judges
-//! the texts ([`process`], [`system`], [`topology`], [`disk`], [`network`]) as a [`finding`], [`apply`] (makes the
-//! changes), and [`machine`], which reads and writes the files. [`profile`] measures which settings of the
-//! broker suit the machine. [`report`] sums up the findings, and [`sizing`] fits the defaults to the host.
-//! [`host_report`] has the findings for bug reports.
+//! Reading order: [`check`] (reads the machine for each of the [`points`]), the modules that evaluate what was read
+//! ([`process`], [`system`], [`topology`], [`disk`], [`network`]) into a [`finding`], [`apply`] (makes the changes),
+//! and [`machine`], which reads and writes the files. [`profile`] measures which broker settings suit the machine.
+//! [`report`] summarizes the findings, and [`sizing`] fits the defaults to the host. [`host_report`] has the findings
+//! for bug reports.
 //!
-//! Deliberately absent: points of which nobody can say what they do for this broker.
+//! Deliberately absent: checks of settings with no known effect on this broker.
 
 pub(crate) mod apply;
 pub(crate) mod check;
@@ -37,7 +37,7 @@ use ringmain_node::check_apart;
 use ringmain_tools::command::{Failure, one_line};
 use sizing::Host;
 
-/// How a broker would run here. `data_dirs` and `cores` override its configuration file.
+/// Determines how a broker would run on this machine. `data_dirs` and `cores` override its configuration file.
 pub(crate) fn plan(
     config: Option<PathBuf>,
     data_dirs: Vec<PathBuf>,
@@ -55,14 +55,14 @@ pub(crate) fn plan(
     plan_of(config, data_dirs, warn)
 }
 
-/// As [`plan`], for a configuration that is loaded.
+/// Like [`plan`], for an already loaded configuration.
 pub(crate) fn plan_of(
     mut config: BrokerConfig,
     data_dirs: Vec<PathBuf>,
     warn: fn(&str),
 ) -> Result<Plan, Failure> {
     if data_dirs.len() > 1 {
-        // The broker sizes its commit logs by all of them.
+        // The broker sizes its commit logs based on all data directories.
         let texts: Vec<_> = data_dirs.iter().map(|it| it.to_string_lossy()).collect();
         config
             .settings

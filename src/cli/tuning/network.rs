@@ -7,12 +7,12 @@ use ringmain_base::text::counted;
 use ringmain_config::cores::core_list;
 use ringmain_io::socket::LISTEN_BACKLOG;
 
-/// An interface with a device, not one that the kernel imitates.
+/// A network interface backed by a device, as opposed to a virtual one.
 #[derive(Debug, Clone)]
 pub struct Interface {
     pub device: Device,
-    /// The cores that each of its receive queues hands packets to, as a mask; `0` is none but the one
-    /// that was interrupted.
+    /// The RPS mask of each receive queue: the cores that it steers packets to. With `0`, only the interrupted core
+    /// processes them.
     pub steering: Vec<String>,
 }
 
@@ -25,7 +25,7 @@ pub fn connection_queue(length: &str) -> Verdict {
         .set("/proc/sys/net/core/somaxconn", LISTEN_BACKLOG.to_string())
 }
 
-/// `range` is the first and the last port of outgoing connections, `reserved` those left out of it.
+/// `range` is the first and last ephemeral port; `reserved` lists the ports excluded from it.
 pub fn ports(range: &str, reserved: &str, ports: &[u16]) -> Verdict {
     let range: Vec<u16> = range.split_whitespace().flat_map(str::parse).collect();
     let (first, last) = match range[..] {
@@ -82,7 +82,7 @@ pub fn pipes(size_bytes: &str, pages: &str) -> Verdict {
     .set_all(size.into_iter().chain(pages_soft).collect())
 }
 
-/// An interface with one queue interrupts one core, which then has the network work of all.
+/// An interface with one queue interrupts one core, which then does the network processing for all cores.
 pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     let is_steered = |mask: &str| mask.chars().any(|it| !matches!(it, '0' | ','));
     let is_well = |interface: &Interface| {
@@ -113,7 +113,7 @@ pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     .set_all(others.collect())
 }
 
-/// Interrupts belong on [`Placement::interrupt_cores`], and those of several queues not all on one.
+/// Interrupts should be on [`Placement::interrupt_cores`], and those of several queues should not share one core.
 pub fn interrupts(interfaces: &[Interface], placement: &Placement<'_>) -> Result<Verdict, Unseen> {
     let (mut found, mut wanted, mut settings) = (Vec::new(), Vec::new(), Vec::<Setting>::new());
     for Interface { device, steering } in interfaces {
@@ -164,7 +164,7 @@ pub fn interrupts(interfaces: &[Interface], placement: &Placement<'_>) -> Result
         .set_all(settings))
 }
 
-/// Cores as the kernel reads them: 32 to a group, the highest first.
+/// Formats cores as a kernel CPU mask: groups of 32, highest first.
 fn mask(cores: &[usize]) -> String {
     let mut groups = vec![0_u32; cores.iter().max().map_or(1, |core| core / 32 + 1)];
     for core in cores {

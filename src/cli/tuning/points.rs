@@ -1,10 +1,10 @@
-//! What `tune check` calls each of its checks, and why it matters.
+//! The id, title and rationale of each check of `tune check`.
 
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Point {
-    /// Scripts select by it, so it never changes.
+    /// Scripts select checks by this id, so it must never change.
     #[serde(rename = "point")]
     pub id: &'static str,
     pub title: &'static str,

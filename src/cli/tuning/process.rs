@@ -17,7 +17,7 @@ pub const OPEN_FILES: u64 = 4 * OPEN_SEGMENTS_PER_PROCESS_MAX as u64;
 
 const IO_URING_DISABLED: &str = "/proc/sys/kernel/io_uring_disabled";
 
-/// The level of whatever keeps io_uring from a broker with this `ringmain.io.backend`.
+/// Returns the severity of io_uring being unavailable to a broker with this `ringmain.io.backend`.
 fn without_io_uring(required: Option<IoBackend>) -> Level {
     match required {
         Some(IoBackend::IoUring) => Level::Problem,
@@ -26,7 +26,7 @@ fn without_io_uring(required: Option<IoBackend>) -> Level {
     }
 }
 
-/// Distributions backport features, so the version counts only where the probe has found one missing.
+/// Distributions backport features, so the version matters only if the probe found a feature missing.
 pub fn kernel(release: &str, probed: &Result<(), ProbeError>) -> Verdict {
     let (major, minor) = KERNEL_VERSION_MIN;
     let is_old = matches!(
@@ -118,7 +118,7 @@ pub fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
     .run(format!("ringmain serve --cores {}", format_cores(kept)))
 }
 
-/// `online` is a list as the kernel writes it.
+/// `online` is a list in the kernel's format.
 pub fn cores(cores: &[usize], online: &str) -> Verdict {
     let found = format!(
         "the broker uses {}; the host has {online}",

@@ -1,9 +1,9 @@
-//! `tune profile`: tries settings on scratch brokers, and writes those that gained to a file.
+//! `tune profile`: tries settings on scratch brokers, and writes those that improved performance to a file.
 //!
 //! Reading order: [`goal`] (loads and values), [`trials`] (the order of the runs), [`choice`] (gain or noise), [`busy`]
 //! (disturbances), and [`text`].
 //!
-//! Deliberately absent: values that were calculated and not run, such as cache sizes.
+//! Deliberately absent: values that would be calculated rather than measured, such as cache sizes.
 
 mod busy;
 mod choice;
@@ -39,13 +39,13 @@ use ringmain_io::{backend, features};
 use ringmain_tools::command::Failure;
 use text::Profile;
 
-/// Each run writes its commit logs first, so they are smaller than the default unless their size is set.
+/// Each run first initializes its commit logs, so they are smaller than the default unless their size is set.
 const COMMIT_LOG_BYTES_MAX: u64 = 64 << 20;
 
 /// What a fast disk writes in a second at full load.
 const WRITTEN_BYTES_PER_S: f64 = 3e9;
 
-/// The beginnings of the configuration's keys that scratch brokers get too: those of the data path.
+/// The prefixes of the settings that scratch brokers inherit from the configuration: those of the data path.
 const INHERITED: [&str; 10] = [
     "ringmain.backlog.",
     "ringmain.commit.",
@@ -59,7 +59,7 @@ const INHERITED: [&str; 10] = [
     "ringmain.tail.",
 ];
 
-/// Measures, and writes the profile to `output`. `progress` makes a bar for so many runs.
+/// Measures, and writes the profile to `output`. `progress` creates a bar for the given number of runs.
 pub(crate) fn run(
     plan: &Plan,
     goal: Goal,
@@ -124,7 +124,7 @@ pub(crate) fn run(
     Ok(profile)
 }
 
-/// Finds out before the measurements, and leaves the file as it is.
+/// Checks before the measurements that the file is writable, without changing it.
 fn check_writable(path: &Path) -> io::Result<()> {
     let is_new = path.symlink_metadata().is_err();
     OpenOptions::new().append(true).create(true).open(path)?;
@@ -159,7 +159,7 @@ impl Bench {
         let allowed = features::allowed_cores();
         let spare = without(&allowed, &cores);
         let mut settings = plan.configured.clone();
-        // Set, so that the profile names it.
+        // Set the backend explicitly, so that the profile names it.
         let backend = plan.config.io.backend.unwrap_or_else(backend::current);
         settings.insert(IO_BACKEND.to_owned(), backend.to_string());
         settings.retain(|key, _| INHERITED.iter().any(|start| key.starts_with(start)));
@@ -176,7 +176,7 @@ impl Bench {
             Goal::Latency => 0.0,
             Goal::Throughput => 2.0 * seconds * loads.len() as f64 * WRITTEN_BYTES_PER_S,
         };
-        // The broker keeps as much free as its commit logs take.
+        // The broker reserves as much free space as its commit logs take.
         let logs_bytes = log_bytes.saturating_mul(2 * cores.len() as u64);
         let wanted_bytes = logs_bytes.saturating_add((1 << 30) + written_bytes as u64);
         Ok(Self {

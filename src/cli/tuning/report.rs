@@ -10,7 +10,7 @@ use ringmain_tools::command::Failure;
 
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// The broker starts here and loses nothing that it acknowledged.
+    /// Whether the broker can start here and loses no acknowledged records.
     pub is_fit: bool,
     pub points: Vec<Finding>,
 }
@@ -33,7 +33,7 @@ impl Report {
             .any(|it| it.point == points::SEPARATE_DISKS)
     }
 
-    /// What matters most stands last, where a terminal shows it.
+    /// The most severe findings come last, where they stay visible in a terminal.
     pub fn text(&self) -> String {
         let mut points: Vec<&Finding> = self.points.iter().collect();
         points.sort_compact_by_key(|point| point.level);
@@ -75,7 +75,7 @@ impl Finding {
         }
     }
 
-    /// One line, and more where something is to be done.
+    /// Returns one line, plus further lines if the finding needs action.
     fn text(&self, names_directory: bool) -> String {
         let level = match self.level {
             Level::Ok => "ok",

@@ -1,5 +1,5 @@
-//! Fits the defaults of a configuration to the host: shards to the CPU quota, budgets to the memory, and new commit logs
-//! to the disk. What is set stays as it is. `serve` runs with the result, and `tune` judges it.
+//! Fits the defaults of a configuration to the host: shards to the CPU quota, budgets to the memory, and new commit
+//! logs to the disk. Explicit settings are not changed. `serve` runs with the result, and `tune` checks it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,18 +21,18 @@ use ringmain_storage::log::RESERVE_PART;
 use ringmain_tools::command::Failure;
 
 const COMMIT_LOG_BYTES_MIN: u64 = 4 << 20;
-/// For one of several disks.
+/// How long to wait for one disk of a node that has several.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// What the process may use.
+/// The resources available to the process.
 #[derive(Debug, Clone)]
 pub struct Host {
     /// The cores of `ringmain.cores`, ascending.
     pub cores: Vec<usize>,
     pub cpu_quota: Option<f64>,
-    /// Of the machine, or of the control group where that has less.
+    /// The machine's memory, or the cgroup's limit if that is lower.
     pub memory_bytes: Option<u64>,
-    /// Of the data directory's file system; of several, the one with the least room for commit logs.
+    /// The space on the data directory's file system; with several, the one with the least capacity for commit logs.
     pub space: Option<Space>,
     /// The sizes of the commit logs that exist, by shard.
     pub commit_logs: Vec<u64>,
@@ -71,7 +71,8 @@ impl DiskFacts {
     }
 }
 
-/// All logs of a disk together take no more than the free space reserve may, nor over a quarter of what is free.
+/// The commit logs of a disk together take at most the maximum free space reserve, and at most a quarter of the free
+/// space.
 fn commit_logs_bytes_max(space: Space, existing: &[u64]) -> u64 {
     let free_bytes = (existing.iter()).fold(space.free_bytes, |sum, it| sum.saturating_add(*it));
     (space.total_bytes / RESERVE_PART).min(free_bytes / 4)
@@ -81,7 +82,7 @@ fn commit_logs_bytes_max(space: Space, existing: &[u64]) -> u64 {
 #[derive(Debug)]
 pub struct Fitted {
     pub config: BrokerConfig,
-    /// What each shard calls its core. Unpinned shards are numbered from 0.
+    /// Each shard's core number. Unpinned shards are numbered from 0.
     pub shards: Vec<usize>,
     /// The settings that were derived.
     pub derived: Entries,
@@ -101,7 +102,7 @@ impl Host {
             let look = move || DiskFacts::look(&dir);
             disks.push(match dirs.len() {
                 1 => look(),
-                // The node finds out whether that disk has failed.
+                // On a timeout, leave it to the node to detect whether the disk has failed.
                 _ => within(DISK_WAIT_MAX, look).unwrap_or_default(),
             });
         }
@@ -123,7 +124,7 @@ impl Host {
     }
 
     /// # Errors
-    /// What is set does not fit into `ringmain.memory.bytes`, or names a core without a shard.
+    /// Fails if the explicit settings do not fit into `ringmain.memory.bytes`, or name a core without a shard.
     pub fn fit(&self, config: &BrokerConfig) -> Result<Fitted, Failure> {
         let mut derived = Entries::new();
         let memory_bytes = config.memory_bytes.or(self.memory_bytes);
@@ -133,7 +134,7 @@ impl Host {
             None if allowed < self.cores.len()
                 && !config.settings.is_explicit("ringmain.cores") =>
             {
-                // Pinned to the first cores, all containers of a host would share those.
+                // Do not pin: all containers of a host would then share the first cores.
                 derived.insert("ringmain.shards".to_owned(), allowed.to_string());
                 (0..allowed).collect()
             }
@@ -160,7 +161,7 @@ impl Host {
         let disks = config.log_dirs().len();
         let mut fitting = self.commit_log_bytes_max(shards.len().div_ceil(disks));
         if disks > shards.len() {
-            // What a commit log has may be in memory too, so those of one core share the size of one.
+            // A commit log's contents may also be in memory, so a core's commit logs share the size of a single one.
             let share =
                 config.with_static(&derived).commit_log_bytes / disks.div_ceil(shards.len()) as u64;
             fitting = fitting.min(1 << share.max(COMMIT_LOG_BYTES_MIN).ilog2());
@@ -198,14 +199,15 @@ impl Host {
         })
     }
 
-    /// A shard that uses up the quota stops all others too, so a part of a CPU gets none.
+    /// A shard that exhausts the quota throttles all others too, so a fractional CPU gets no shard.
     fn shards_max(&self, memory_bytes: Option<u64>) -> usize {
         let by_cpu = self.cpu_quota.map_or(usize::MAX, |cpus| cpus as usize);
         let by_memory = memory_bytes.map_or(usize::MAX, memory::shards_max);
         by_cpu.min(by_memory).max(1)
     }
 
-    /// For so many shards on a disk. Logs that exist do not shrink because the disk has filled since.
+    /// Returns the largest size of each commit log, for `shards` shards on one disk. Existing logs do not shrink just
+    /// because the disk has filled since.
     fn commit_log_bytes_max(&self, shards: usize) -> u64 {
         let Some(space) = self.space else {
             return u64::MAX;
@@ -290,7 +292,7 @@ mod tests {
 
     #[test]
     fn shards_follow_the_limits_unless_the_cores_are_set() {
-        // CPU quota, memory, configuration; shards, whether they are pinned.
+        // Columns: CPU quota, memory, configuration; expected shards, and whether they are pinned.
         let rows = [
             (Some(0.5), GIB, "", 1, false),
             (Some(2.9), GIB, "", 2, false),
@@ -354,7 +356,7 @@ mod tests {
 
     #[test]
     fn new_commit_logs_fit_the_disk_and_existing_ones_stay() {
-        // In MiB: the disk, what is free, the logs that exist; each of two logs.
+        // Columns, in MiB: disk size, free space, existing logs; expected size of each of two logs.
         let rows: [(u64, u64, &[u64], u64); 7] = [
             (100_000, 90_000, &[], 256),
             (1024, 1000, &[], 64),

@@ -1,4 +1,4 @@
-//! How the kernel treats memory, and what processors do while they have no work.
+//! Checks of the kernel's memory management, CPU frequency governor and clock source.
 
 use super::finding::{Level, Setting, Verdict};
 use ringmain_base::compact::SortCompact;
@@ -8,7 +8,7 @@ use ringmain_io::probe::parse_release;
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const CLOCK: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
-/// Clocks that a process reads without a system call.
+/// Clock sources that a process reads without a system call.
 const CLOCKS_OF_PROCESSES: [&str; 5] = [
     "tsc",
     "kvm-clock",
@@ -17,17 +17,17 @@ const CLOCKS_OF_PROCESSES: [&str; 5] = [
     "timebase",
 ];
 
-/// Since this kernel a process can have huge pages where it asks for them, whatever others get.
+/// Since this kernel version, a process can restrict huge pages to its `madvise` regions, whatever the system's policy.
 const HUGE_PAGES_WHERE_ADVISED: (u32, u32) = (6, 18);
 
-/// `needed_bytes` is what the budgets may take; those that are not set have shrunk to fit.
+/// `needed_bytes` is the most that the budgets may take; those not set explicitly have already shrunk to fit.
 pub fn memory(usable_bytes: u64, needed_bytes: u64) -> Verdict {
     let wanted = format!("{} or more", show_bytes(needed_bytes));
     Verdict::new(show_bytes(usable_bytes), wanted)
         .unless(usable_bytes >= needed_bytes, Level::Advice)
 }
 
-/// `policy` is `always [madvise] never`.
+/// `policy` has the form `always [madvise] never`.
 pub fn huge_pages(policy: &str, release: &str) -> Verdict {
     let chosen = chosen(policy);
     let is_new = parse_release(release).is_some_and(|it| it >= HUGE_PAGES_WHERE_ADVISED);
@@ -48,7 +48,7 @@ pub fn swap(swap_bytes: u64, swappiness: &str) -> Verdict {
         .set("/proc/sys/vm/swappiness", "1")
 }
 
-/// `nodes` is a list as the kernel writes it.
+/// `nodes` is a list in the kernel's format.
 pub fn memory_nodes(nodes: &str, balancing: Option<&str>) -> Verdict {
     let wanted = "off if there are several nodes";
     if nodes == "0" {
@@ -88,7 +88,7 @@ pub fn clock(current: &str, available: &str) -> Verdict {
     }
 }
 
-/// Of `mq-deadline [none]`, the word in brackets; a text without any is the value itself.
+/// Returns the bracketed word of a text such as `mq-deadline [none]`, or the whole text if it has no brackets.
 pub fn chosen(text: &str) -> &str {
     let in_brackets = text
         .split_once('[')

@@ -1,4 +1,4 @@
-//! Machines as folders, and texts as kernels write them.
+//! Tests against fake machines in temporary folders, with files in the kernel's formats.
 
 mod apply;
 mod fake;
@@ -14,7 +14,7 @@ use fake::{FakeMachine, plan};
 use ringmain_config::io::IoBackend;
 use ringmain_io::probe::ProbeError;
 
-/// What is not well, with the commands against it.
+/// Lists the findings that are not OK, with their fix commands.
 fn complaints(findings: &[Finding]) -> String {
     let bad = findings.iter().filter(|it| it.level != Level::Ok);
     let lines = bad.flat_map(|it| {
@@ -105,7 +105,7 @@ fn a_directory_that_cannot_be_read_leaves_its_points_open() {
     assert_eq!(unseen, wanted);
 }
 
-/// One judgement with the level it must have, and a part of what it says.
+/// A verdict, its expected level, and a substring of its expected text.
 type Row = (Verdict, Level, &'static str);
 
 #[track_caller]
@@ -245,7 +245,7 @@ fn the_system_s_habits_are_judged() {
             Level::Advice,
             "echo tsc",
         ),
-        // The kernel has taken tsc from the list: it found it unstable.
+        // The kernel has removed tsc from the list because it found it unstable.
         (
             system::clock("hpet", "hpet acpi_pm"),
             Level::Advice,
@@ -386,7 +386,7 @@ fn free_space_is_what_appends_need() {
         (space(100 * GIB, 4 * GIB - 1, 0), Level::Problem, ""),
         (space(100 * GIB, 2 * GIB, 2), Level::Ok, ""),
         (space(100 * GIB, 2 * GIB - 1, 2), Level::Problem, ""),
-        // Of a small disk the reserve is an eighth.
+        // On a small disk, the reserve is an eighth.
         (space(8 * GIB, GIB, 2), Level::Ok, ""),
     ]);
 }

@@ -14,7 +14,7 @@ use ringmain_io::topology::{Cores, parse_list};
 #[derive(Debug, Clone, Default)]
 pub struct Device {
     pub name: String,
-    /// `None` where the firmware reports none, as in most virtual machines.
+    /// The NUMA node; `None` if the firmware reports none, as in most virtual machines.
     pub node: Option<usize>,
     pub interrupts: Vec<Interrupt>,
 }
@@ -22,12 +22,12 @@ pub struct Device {
 #[derive(Debug, Clone)]
 pub struct Interrupt {
     pub number: usize,
-    /// Those that handle it.
+    /// The cores that handle the interrupt.
     pub cores: Vec<usize>,
 }
 
 impl Device {
-    /// `path` is its `device` link in sysfs. The node and the interrupts belong to the nearest PCI device above that.
+    /// `path` is the `device` link in sysfs. The NUMA node and the interrupts are those of the nearest PCI ancestor.
     pub fn read(machine: &Machine, name: &str, path: &str) -> Self {
         let above = machine.ancestors(path);
         let with = |file: &str| {
@@ -59,7 +59,7 @@ impl Device {
 }
 
 impl Interrupt {
-    /// `None` for one that is not in use.
+    /// Returns `None` for an interrupt that is not in use.
     fn read(machine: &Machine, number: usize) -> Option<Self> {
         let list = |file| {
             let text = machine.read(&format!("/proc/irq/{number}/{file}"));
@@ -74,7 +74,7 @@ impl Interrupt {
     }
 }
 
-/// The broker's cores, and the nodes that its devices would have them on.
+/// The broker's cores, and the NUMA nodes of its devices, where those cores should be.
 #[derive(Debug)]
 pub struct Placement<'a> {
     pub topology: Cores,
@@ -95,7 +95,7 @@ impl<'a> Placement<'a> {
             nodes.filter(|node| all.contains(node)).collect_compact()
         };
         let (mut device_nodes, network) = (nodes(disks), nodes(interfaces));
-        // Which interface clients use is unknown, so one is enough.
+        // It is unknown which interface clients use, so being near one of them is enough.
         if device_nodes.is_disjoint(&network) {
             let used = topology.nodes_of(cores);
             device_nodes.extend(network.intersection(&used).next().or(network.first()));
@@ -160,7 +160,7 @@ impl<'a> Placement<'a> {
             .run(serve_on(&better))
     }
 
-    /// Of the disks below one directory, or of all interfaces: the broker needs cores near one of them.
+    /// `devices` are the disks of one directory, or all interfaces. The broker needs cores near one of them.
     pub fn device_nodes(&self, devices: &[&Device]) -> Result<Verdict, Unseen> {
         let Self {
             topology, cores, ..

@@ -1,4 +1,5 @@
-//! Reads a password. It is never an argument, which other users and the shell's history would see.
+//! Reads a password. It is never taken as an argument, which would be visible to other users and in the shell's
+//! history.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -50,7 +51,7 @@ impl PasswordArgs {
 
 fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    // Enough to notice one that is too long.
+    // Read enough to detect a password that is too long.
     source
         .take(2 * PASSWORD_BYTES_MAX as u64)
         .read_to_end(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! What a verdict is made from: the set-up, and what one step used of it. Rates are per second.
+//! The inputs of a verdict: the setup, and the resources that one step used. Rates are per second.
 
 use std::collections::BTreeMap;
 
@@ -70,13 +70,13 @@ pub(super) struct Setup {
     pub nodes: Vec<NodeSetup>,
     pub disks: Vec<Disk>,
     pub link: Option<Link>,
-    /// The link's MB/s from the brokers.
+    /// The network's MB/s in the direction from the brokers.
     pub link_receive_megabytes: Option<f64>,
-    /// The link's rate was measured against a broker's host, and is not just this host's link speed.
+    /// Whether the rate was measured against a broker's host, rather than taken from this host's link speed.
     pub is_link_measured: bool,
 }
 
-/// What a process may run on.
+/// The cores and the CPU quota available to a process.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cpus {
     pub cores: Vec<usize>,
@@ -87,32 +87,32 @@ pub(super) struct Cpus {
 pub(super) struct NodeSetup {
     pub id: i32,
     pub address: String,
-    /// Its host, unless it is reached over loopback.
+    /// The node's host, unless it is reached over loopback.
     pub remote_host: Option<String>,
-    /// Its process, if that can be seen from here.
+    /// The node's process id, if the process is visible from here.
     pub pid: Option<u32>,
-    /// False also if it does not let us read its settings.
+    /// Also false if the user may not read the node's settings.
     pub is_ringmain: bool,
-    /// Empty unless it is known to run on this host.
+    /// Empty unless the node is known to run on this host.
     pub cpus: Cpus,
     /// The core of each shard; empty if they are unknown.
     pub shard_cores: Vec<usize>,
     pub is_pinned: bool,
     pub data_dirs: Vec<String>,
-    /// Of all its cores together.
+    /// The total over all the node's cores.
     pub tail_cache_bytes: u64,
-    /// The shares of the topic's partitions that it leads, and that it has a replica of.
+    /// The fractions of the topic's partitions that the node leads, and that it has a replica of.
     pub leader_share: f64,
     pub replica_share: f64,
 }
 
 impl NodeSetup {
-    /// Whether it runs on this host, as far as that can be told.
+    /// Whether the node is known to run on this host.
     pub fn is_local(&self) -> bool {
         self.pid.is_some() || self.remote_host.is_none()
     }
 
-    /// Its shards' cores, or else those that it may run on.
+    /// Returns the cores of the node's shards if known, or else the cores that it may run on.
     pub fn cores(&self) -> &[usize] {
         match self.shard_cores.is_empty() {
             true => &self.cpus.cores,
@@ -131,19 +131,19 @@ impl Setup {
         self.nodes.iter().all(|node| node.remote_host.is_none())
     }
 
-    /// A node whose cores are unknown counts as one.
+    /// A node whose cores are unknown counts as one core.
     pub fn broker_cores(&self) -> usize {
         self.nodes.iter().map(|it| it.cores().len().max(1)).sum()
     }
 
-    /// The generator's cores that a broker may run on too.
+    /// Returns the generator's cores that a broker may also run on.
     pub fn shared_cores(&self) -> Vec<usize> {
         let is_shared = |core: &usize| self.nodes.iter().any(|it| it.cpus.cores.contains(core));
         let cores = self.generator.cores.iter().copied();
         cores.filter(is_shared).collect()
     }
 
-    /// How many of the measured disks are the node's.
+    /// Returns how many of the measured disks belong to the node.
     pub fn disk_count(&self, node: &NodeSetup) -> usize {
         self.disks
             .iter()
@@ -160,50 +160,50 @@ impl Setup {
     }
 }
 
-/// Of one step. `nodes` and `disks` are in the order of the [`Setup`].
+/// The resource usage of one step. `nodes` and `disks` are in the order of the [`Setup`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct Usage {
-    /// Of the generator's batches.
+    /// The MB/s of the generator's batches.
     pub megabytes: f64,
-    /// What consumers received beside producers, whose rate is `megabytes`.
+    /// In a mixed load, the MB/s that consumers received; `megabytes` is then the producers' rate.
     pub consumed_megabytes: Option<f64>,
     pub mean_latency_ms: f64,
-    /// A response had a throttle time.
+    /// Whether any response had a throttle time.
     pub is_throttled: bool,
-    /// The share of the time in which each core of this host was not idle.
+    /// The fraction of the time in which each core of this host was not idle.
     pub host_cores: BTreeMap<usize, f64>,
     pub generator: ProcessUse,
     pub nodes: Vec<NodeUse>,
     pub disks: Vec<DiskUse>,
 }
 
-/// In cores, summed over the threads.
+/// CPU usage in cores, summed over the process's threads.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ProcessUse {
     pub cpu: f64,
-    /// Ready to run, but without a core.
+    /// Time spent runnable but waiting for a core.
     pub delayed: f64,
-    /// The name and CPU use of its busiest thread.
+    /// The name and CPU usage of the busiest thread.
     pub busiest_thread: Option<(String, f64)>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeUse {
     pub process: Option<ProcessUse>,
-    /// By shard.
+    /// Indexed by shard.
     pub shards: Vec<CoreLoad>,
     pub reported: Option<Reported>,
 }
 
 impl NodeUse {
-    /// In cores.
+    /// Returns the node's CPU usage in cores.
     pub fn cpu(&self) -> Option<f64> {
         let seen = self.process.as_ref().map(|it| it.cpu);
         seen.or(self.reported.as_ref().map(|it| it.cpu))
     }
 }
 
-/// From a Ringmain node's metrics.
+/// Figures from a Ringmain node's metrics.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Reported {
     pub cpu: f64,
@@ -214,20 +214,20 @@ pub(super) struct Reported {
     pub produce_ms: f64,
     pub flush_ms: f64,
     pub replication_ms: f64,
-    /// The limit that one of its volumes was at when the step ended, in bytes or operations.
+    /// The limit, in bytes or operations, that one of the node's volumes had reached when the step ended.
     pub volume_limit: Option<(Resource, f64)>,
 }
 
-/// Counted by the device, or without one by the brokers' processes. It includes replication and all
-/// that is written twice.
+/// Disk usage from the block device's counters or, without a device, from the broker processes' counters. Includes
+/// replication and all data that is written twice.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DiskUse {
     pub write_megabytes: Option<f64>,
     pub read_megabytes: Option<f64>,
     pub write_operations: Option<f64>,
     pub fsyncs: Option<f64>,
-    /// The share of the time with at least one operation under way.
+    /// The fraction of the time with at least one operation in flight.
     pub busy: Option<f64>,
-    /// What the brokers' processes wrote, where the device counts other programs too.
+    /// The writes of the broker processes alone; the device's counters include other programs.
     pub broker_write_megabytes: Option<f64>,
 }

@@ -1,4 +1,4 @@
-//! Measures the limits of the disks and of the link that the brokers use, as far as this host can.
+//! Measures the limits of the brokers' disks and network, as far as that is possible from this host.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -32,7 +32,7 @@ pub(super) struct Hardware {
     pub net: Option<Report>,
 }
 
-/// Those of `--data-dir`, or else those of the brokers on this host.
+/// Returns the volumes of `--data-dir`, or else those of the brokers on this host.
 pub(super) fn volumes(args: &AllArgs, survey: &Survey) -> Result<Vec<Volume>, Failure> {
     let all = &survey.setup.nodes;
     let local = all.iter().filter(|node| node.pid.is_some());
@@ -83,7 +83,7 @@ pub(super) fn volumes(args: &AllArgs, survey: &Survey) -> Result<Vec<Volume>, Fa
         nodes.dedup();
         let is_confirmed = !nodes.is_empty();
         if !is_confirmed {
-            // Taken for the disk of one node: the first that lists the directory, or else the first.
+            // Attribute the disk to one node: the first that lists the directory, or else the first node.
             let lists = all
                 .iter()
                 .find(|node| node.data_dirs.iter().any(|it| dir == Path::new(it)));
@@ -112,7 +112,7 @@ pub(super) fn measure(
     let mut hardware = Hardware::default();
     // First, so that a wrong --net fails at once.
     progress.begin("measuring the network");
-    // TCP needs a while to fill a real link.
+    // TCP needs time to saturate a real network.
     let link_time = if args.net.is_some() { time } else { time / 3 };
     let network = measure_link(args, link_time, survey, &mut hardware)?;
     for volume in volumes {

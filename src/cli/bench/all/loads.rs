@@ -31,19 +31,19 @@ use ringmain_tools::command::Failure;
 const SAMPLES: usize = 3;
 const RECORD_BYTES: u64 = 1 << 10;
 const TAIL_FETCH_BYTES: u64 = 1 << 20;
-/// Larger, since a partition is read by one fetch at a time.
+/// Larger than for tail reads, since each partition has only one fetch in flight.
 const CATCH_UP_FETCH_BYTES: u64 = 4 << 20;
 const SOCKET_CLOSE_TIME: Duration = Duration::from_millis(200);
 
-/// Tail reads repeat at most so much of each partition. It should not fit a CPU's cache.
+/// The most bytes of each partition that tail reads loop over. The data should not fit in a CPU cache.
 const TAIL_BYTES_MAX: u64 = 8 << 20;
 
-/// Ringmain keeps what a new reader reads in the page cache for two seconds.
+/// Ringmain keeps the pages that a new reader has read in the page cache for two seconds.
 const PAGE_CACHE_GRACE: Duration = Duration::from_millis(2500);
 
 type Offsets = BTreeMap<i32, i64>;
 
-/// Records in batches of 1 MiB, ready to be read.
+/// The records that were written for the read loads, in batches of 1 MiB.
 pub(super) struct Stock {
     target: TargetArgs,
     first: Offsets,
@@ -52,7 +52,7 @@ pub(super) struct Stock {
 }
 
 impl Stock {
-    /// `next` was written to the same topic, directly after these.
+    /// `next` must have been written to the same topic, directly after these records.
     pub fn append(&mut self, next: Self) {
         self.end = next.end;
         self.bytes += next.bytes;
@@ -63,7 +63,7 @@ pub(super) struct Bench<'a> {
     pub setup: &'a Setup,
     pub probes: &'a Probes,
     pub topic: &'a mut ScratchTopic,
-    /// Those of `--data-dir`. One may be the data directory of a broker in a container, or just on the same disk.
+    /// The `--data-dir` paths. Each may be the data directory of a broker in a container, or only be on the same disk.
     pub given_dirs: &'a [PathBuf],
     pub step_time: Duration,
     pub results: Vec<LoadResult>,
@@ -120,7 +120,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// The bytes of batches that push all older ones out of every node's tail cache.
+    /// Returns the bytes of batches needed to evict all older batches from every node's tail cache.
     pub fn eviction_bytes(&self) -> u64 {
         let nodes = self.setup.nodes.iter().filter(|it| it.replica_share > 0.0);
         // Partitions are not spread quite evenly over cores.
@@ -161,7 +161,7 @@ impl Bench<'_> {
         Ok((stock, report))
     }
 
-    /// Consumers read the end of `stock`, which must be the newest records, again and again.
+    /// Runs consumers that repeatedly read the end of `stock`, which must hold the newest records.
     pub fn read_tail(&mut self, stock: &Stock, bar: &ProgressBar) -> Result<(), Failure> {
         let partitions = stock.end.len().max(1) as u64;
         let bytes = match self.eviction_bytes() {
@@ -181,8 +181,8 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// No step reads a record twice, and each starts with none of them in the page cache. `newer_bytes` were
-    /// written after `stock`.
+    /// Runs catch-up reads of `stock`. No step reads a record twice, and each step starts with none of the records in
+    /// the page cache. `newer_bytes` is the amount written after `stock`.
     pub fn catch_up(
         &mut self,
         stock: &Stock,
@@ -191,7 +191,7 @@ impl Bench<'_> {
     ) -> Result<(), Failure> {
         let cursor = |partition, first, end| Cursor::new(partition, first, end, 1);
         let ramp = search::consumer_ramp(self.setup.broker_cores(), stock.end.len());
-        // Beyond this, some consumers have finished.
+        // Past this point, some consumers have already finished.
         let bytes_max = (stock.bytes / 5 * 4).max(1);
         let found = find(&ramp, bar, |offered| {
             self.empty_page_caches(&stock.target.topic);
@@ -212,9 +212,10 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Drops the topic's pages, or waits until a Ringmain node whose files we cannot open has done so itself.
+    /// Drops the topic's pages from the page cache. If a Ringmain node's files cannot be opened, waits until the node
+    /// has dropped the pages itself.
     fn empty_page_caches(&self, topic: &str) {
-        // The pages in the last step's sockets cannot be dropped until the broker has closed those.
+        // Pages referenced by the last step's sockets cannot be dropped until the broker has closed the sockets.
         std::thread::sleep(SOCKET_CLOSE_TIME);
         for dir in self.given_dirs {
             drop_pages(dir, topic);
@@ -243,7 +244,7 @@ impl Bench<'_> {
         let (mut workers, mut lanes) = (Vec::new(), 0);
         let mut shares = share_partitions(&topic, offered.connections.into());
         if bytes_max < u64::MAX {
-            // A second reader of a partition would find it in the page cache.
+            // A second reader of a partition would find its records in the page cache.
             let mut seen = std::collections::BTreeSet::new();
             shares.retain(|it| seen.insert(it.clone()));
         }
@@ -337,7 +338,7 @@ struct Found {
     samples: Vec<Measured>,
 }
 
-/// Climbs the ramp, and then repeats its best step.
+/// Runs the steps of the ramp, and then repeats the best step.
 fn find(
     ramp: &[Offered],
     bar: &ProgressBar,
@@ -363,7 +364,8 @@ fn find(
     })
 }
 
-/// Drops a topic's files from the page cache, and returns how many we could open. The verdict checks the result.
+/// Drops a topic's files from the page cache, and returns how many could be opened. The verdict checks whether reads
+/// then came from disk.
 fn drop_pages(dir: &Path, topic: &str) -> usize {
     let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let is_partition = |name: &str| {
@@ -376,7 +378,7 @@ fn drop_pages(dir: &Path, topic: &str) -> usize {
         if entry.file_type().is_ok_and(|it| it.is_file())
             && let Ok(file) = File::open(entry.path())
         {
-            // Dirty pages cannot be dropped, and Apache Kafka leaves them to the kernel.
+            // Dirty pages cannot be dropped, and Apache Kafka leaves their write-back to the kernel.
             let _ = file.sync_data();
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
             files += 1;

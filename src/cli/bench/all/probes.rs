@@ -1,4 +1,4 @@
-//! Reads the counters of this host and of the nodes at both ends of a step, and makes a [`Usage`] of them.
+//! Reads the counters of this host and of the nodes at the start and end of a step, and computes a [`Usage`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use ringmain_tools::command::AdminClient;
 
 pub(super) const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where counters are read, in the order of the [`Setup`].
+/// The sources of counters, in the order of the [`Setup`].
 #[derive(Default)]
 pub(super) struct Probes {
     pub admins: Vec<Option<AdminClient>>,
@@ -24,7 +24,7 @@ pub(super) struct Probes {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Device {
     pub number: u64,
-    /// A broker's process has a data directory on it. Otherwise we have only the user's word.
+    /// Whether a broker process has a data directory on this device. If not, only `--data-dir` links it to a broker.
     pub is_confirmed: bool,
 }
 
@@ -52,7 +52,7 @@ struct Process {
     io: Option<Io>,
 }
 
-/// Each node's metrics, with their time.
+/// Each node's metrics, with the time of the scrape.
 pub(super) type Scrapes = Vec<Option<(Instant, Scrape)>>;
 
 pub(super) fn scrape(admin: &AdminClient) -> Option<(Instant, Scrape)> {
@@ -86,7 +86,7 @@ impl Probes {
         }
     }
 
-    /// What was used between two moments, in which the generator moved `megabytes` a second.
+    /// Returns the usage between two readings, during which the generator transferred `megabytes` per second.
     pub fn usage(
         &self,
         setup: &Setup,
@@ -120,7 +120,7 @@ impl Probes {
             });
             let stats = before.devices[at].as_ref().zip(after.devices[at].as_ref());
             let counted = stats.map(|(a, b)| device_use(a, b, seconds)).filter(|it| {
-                // An idle disk only stands in for the broker's.
+                // An unconfirmed disk with little traffic is not the broker's disk, so ignore its counters.
                 let traffic = it.write_megabytes.unwrap_or(0.0) + it.read_megabytes.unwrap_or(0.0);
                 self.devices[at].is_confirmed || traffic >= 0.25 * megabytes
             });
@@ -149,7 +149,8 @@ impl Probes {
     }
 }
 
-/// A disk's part of a figure of its nodes, which `of` gives by position. A node's disks count as equal.
+/// Sums the disk's part of a per-node figure, which `of` returns by node index. The figure is split evenly over a
+/// node's disks.
 fn sum_on(setup: &Setup, disk: &Disk, of: impl Fn(usize) -> Option<f64>) -> Option<f64> {
     let nodes = setup.nodes.iter().enumerate();
     nodes
@@ -204,7 +205,7 @@ pub(super) fn shard_of(thread_name: &str) -> Option<usize> {
 
 type Timed = (Instant, Scrape);
 
-/// The kernel's times of a shard are exact, and only the node knows how much of them was polling.
+/// The kernel has a shard's exact CPU times, but only the node knows how much of that time was polling.
 fn node_use(
     node: &NodeSetup,
     threads: Option<&[ThreadUse<'_>]>,
@@ -251,7 +252,7 @@ fn device_use(before: &DiskStat, after: &DiskStat, seconds: f64) -> DiskUse {
         read_megabytes: Some(rate(|it| it.sectors_read) * SECTOR_MEGABYTES),
         // The kernel counts a flush as a write too.
         write_operations: Some((rate(|it| it.writes) - flushes).max(0.0)),
-        // Partitions, and devices without a volatile cache, count none.
+        // Disk partitions, and devices without a volatile cache, count no flushes.
         fsyncs: (flushes > 0.0).then_some(flushes),
         busy: Some(rate(|it| it.time_in_progress) / 1e3),
         broker_write_megabytes: None,

@@ -1,4 +1,4 @@
-//! Progress on standard error: a line for each part, and at a terminal what the part is doing.
+//! Progress on standard error: one line for each part of the run and, on a terminal, the part's current activity.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// A program that asks for JSON gets no progress.
+    /// With `is_json`, no progress is shown.
     pub fn new(parts: usize, is_json: bool) -> Self {
         Self {
             begun: 0,
@@ -22,7 +22,7 @@ impl Progress {
         }
     }
 
-    /// The bar takes the part's messages, and disappears when it is dropped.
+    /// Returns a bar for the part's messages, which disappears when it is dropped.
     pub fn begin(&mut self, part: &str) -> ProgressBar {
         self.begun += 1;
         if self.is_shown {
@@ -30,7 +30,7 @@ impl Progress {
         }
         let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
         bar.set_style(style("  {spinner} {elapsed} {wide_msg}"));
-        // Slowly, since it shares the generator's CPU.
+        // Tick slowly, since the bar shares the generator's CPU.
         bar.enable_steady_tick(Duration::from_millis(250));
         bar
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::evidence::Reported;
 use ringmain_base::io_class::Resource;
 
-/// Polling beyond this part of the busy time is idle. The rest is the runtime's own work.
+/// Polling up to this fraction of the busy time counts as the runtime's own work; the excess counts as idle.
 const WORKING_POLL_MAX: f64 = 0.2;
 
 /// Values by name, without the prefix, and by labels.
 #[derive(Debug, Default)]
 pub(super) struct Scrape(BTreeMap<String, Vec<(String, f64)>>);
 
-/// Shares of a shard's time.
+/// Fractions of a shard's time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct ShardTime {
     pub busy: f64,
@@ -69,7 +69,7 @@ impl Scrape {
         }
     }
 
-    /// That of the first volume that is a bottleneck. Older releases report none.
+    /// Returns the limit of the first volume that is a bottleneck. Older releases report none.
     fn volume_limit(&self) -> Option<(Resource, f64)> {
         let bottlenecks = self.0.get("volume_bottleneck")?;
         let (labels, _) = bottlenecks.iter().find(|it| it.1 > 0.0)?;
@@ -79,7 +79,7 @@ impl Scrape {
         (limit > 0.0).then_some((resource, limit))
     }
 
-    /// None if the shard has not updated its times since this scrape, which it does four times a second.
+    /// Returns `None` if the shard has not updated its times since this scrape. It updates them four times a second.
     pub fn shard_time(&self, now: &Self, shard: usize) -> Option<ShardTime> {
         let label = format!("shard=\"{shard}\"");
         let [busy, polling, delayed, parked] = ["busy", "polling", "delayed", "parked"]

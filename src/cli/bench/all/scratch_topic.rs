@@ -20,38 +20,38 @@ use ringmain_tools::command::{Failure, tell};
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
 
-/// What the topic may hold if a broker does not tell its free space, in bytes.
+/// The topic's assumed capacity if a broker does not report its free space.
 pub(super) const ROOM_BYTES_ASSUMED: u64 = 4 << 30;
 
-/// Logs, backlogs and preallocation take up to so many times the space of the batches.
+/// The most disk space that logs, backlogs and preallocation take for each byte of batches.
 const SPACE_PER_BYTE: f64 = 1.5;
 
 /// Apache Kafka frees a deleted topic's space after a minute.
 const FREEING_TIME_MAX: Duration = Duration::from_secs(90);
-/// A topic that cannot be emptied has to last for so many steps, of at most so many bytes.
+/// A topic that cannot be emptied must have capacity for this many steps, each limited to `KEPT_STEP_BYTES_MAX`.
 const KEPT_STEPS: u64 = 50;
 const KEPT_STEP_BYTES_MAX: u64 = 512 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct ScratchTopic {
-    /// With this topic's name.
+    /// The target options, with this topic's name.
     pub args: TargetArgs,
     partitions: i32,
     /// -1 is the cluster's default.
     replication_factor: i16,
-    /// Whether it may exist. Locked while it is created or deleted, and for good after a signal.
+    /// Whether the topic may exist. Locked during creation and deletion, and permanently after a signal.
     exists: Arc<Mutex<bool>>,
-    /// By node, at the start.
+    /// Each node's free space at the start.
     free_bytes: Vec<Option<u64>>,
-    /// Since it was created.
+    /// Bytes written since the topic was created.
     written_bytes: u64,
-    /// We may not create or may not delete topics, so this one has to take all loads.
+    /// Set if the user may not create or may not delete topics. This topic is then reused for all loads.
     pub is_kept: bool,
 }
 
 impl ScratchTopic {
-    /// `fallback` is an existing topic, which is used if we may not create one.
+    /// `fallback` is an existing topic, which is used if the user may not create topics.
     pub fn create(
         args: TargetArgs,
         partitions: i32,
@@ -69,7 +69,7 @@ impl ScratchTopic {
             is_kept: false,
         };
         let (args, exists) = (topic.args.clone(), Arc::clone(&topic.exists));
-        // On a thread of its own, so that a second signal can end a deletion that hangs.
+        // Delete on a separate thread, so that a second signal can interrupt a deletion that hangs.
         on_signal(move |signal| {
             thread::spawn(move || {
                 let mut exists = lock(&exists);
@@ -100,7 +100,7 @@ impl ScratchTopic {
         let create = |configs: &[(String, String)]| -> Result<(), ClientError> {
             let mut cluster = self.args.connect()?;
             let controller = cluster.controller()?;
-            // Before Kafka 2.4 (KIP-464), the default cannot be asked for.
+            // Before Kafka 2.4 (KIP-464), CreateTopics cannot request the default replication factor.
             let has_default = controller.version(ApiKey::CreateTopics, 4, 4).is_ok();
             let topic = NewTopic {
                 name: &self.args.topic,
@@ -130,7 +130,7 @@ impl ScratchTopic {
         created
     }
 
-    /// Kafka names a leader before that has its log.
+    /// Kafka's metadata names a leader before the leader has created its log.
     fn await_logs(&self) -> Result<(), Failure> {
         let (target, _) = Target::connect(&self.args)?;
         target.offsets(LATEST).map(drop).map_err(Failure::run)
@@ -141,7 +141,7 @@ impl ScratchTopic {
         target.await_leaders().map_err(Failure::run)
     }
 
-    /// Keeps a signal from deleting the topic during `act`, which would create it again.
+    /// Prevents the signal handler from deleting the topic during `act`, because `act` would recreate it.
     pub fn while_it_exists<T>(&self, act: impl FnOnce() -> T) -> T {
         let _exists = lock(&self.exists);
         act()
@@ -167,13 +167,13 @@ impl ScratchTopic {
         room(setup, &self.free_bytes, &self.free_bytes, 0)
     }
 
-    /// The bytes of batches that may still be written.
+    /// Returns the bytes of batches that may still be written.
     pub fn room(&self, setup: &Setup) -> Result<u64, Failure> {
         let now = free_bytes(&self.args, setup)?;
         Ok(room(setup, &self.free_bytes, &now, self.written_bytes))
     }
 
-    /// Replaces the topic by an empty one, so that the work left by one load does not slow the next.
+    /// Replaces the topic with an empty one, so that background work left by one load does not slow the next.
     pub fn empty(&mut self) -> Result<(), Failure> {
         if self.written_bytes == 0 || self.is_kept {
             return Ok(());
@@ -203,7 +203,7 @@ impl ScratchTopic {
         self.await_logs()
     }
 
-    /// Empties the topic if fewer than `wanted_bytes` fit, and returns how many do.
+    /// Empties the topic if fewer than `wanted_bytes` fit, and returns the bytes that fit afterwards.
     pub fn make_room(
         &mut self,
         setup: &Setup,
@@ -265,8 +265,8 @@ fn delete_or_tell(args: &TargetArgs, exists: &mut bool) {
     }
 }
 
-/// By node. Any of its directories may get all partitions, and several may share a disk, so the smallest
-/// counts.
+/// Returns each node's free space. Any one of its directories may get all partitions, and several may share a disk, so
+/// the smallest value counts.
 fn free_bytes(args: &TargetArgs, setup: &Setup) -> Result<Vec<Option<u64>>, Failure> {
     let mut cluster = args.connect()?;
     let mut ask = |address: &str| {
@@ -279,7 +279,7 @@ fn free_bytes(args: &TargetArgs, setup: &Setup) -> Result<Vec<Option<u64>>, Fail
     Ok(setup.nodes.iter().map(|node| ask(&node.address)).collect())
 }
 
-/// The bytes of batches after which some node has half of the free space that it had at the start.
+/// Returns the bytes of batches that can be written before some node is down to half of its initial free space.
 fn room(setup: &Setup, at_start: &[Option<u64>], now: &[Option<u64>], written_bytes: u64) -> u64 {
     let of_node = |at: usize| {
         let Some((at_start, now)) = at_start[at].zip(now[at]) else {

@@ -1,18 +1,18 @@
-//! Decides how far a load is raised, and which step is its best. Pure.
+//! Decides how far a load is raised, and which step is the best. Pure.
 
 use crate::bench::results::{Offered, Step};
 
-/// A step that gains less than this over all earlier ones is flat.
+/// A step is flat if its throughput is less than this multiple of the best earlier step's.
 const GAIN_MIN: f64 = 1.05;
 
-/// Requests beyond this many bytes for each first connection would only queue.
+/// The limit on outstanding bytes, per connection of the first step. Further requests would only queue.
 const OUTSTANDING_BYTES_MAX: u64 = 256 << 20;
 
 const IN_FLIGHT_MAX: u16 = 128;
 const CONNECTIONS_MAX: usize = 512;
 
-/// The loads of a ramp for producers. Connections and requests in flight both double, because Apache
-/// Kafka serves one request of a connection at a time.
+/// Returns the ramp for producers. Each step doubles both connections and in-flight requests, because Apache Kafka
+/// serves one request per connection at a time.
 pub(super) fn producer_ramp(broker_cores: usize, batch_bytes: u64) -> Vec<Offered> {
     let first = first_connections(broker_cores);
     let in_flight = (0..=IN_FLIGHT_MAX.ilog2()).map(|doublings| 1_u16 << doublings);
@@ -25,8 +25,8 @@ pub(super) fn producer_ramp(broker_cores: usize, batch_bytes: u64) -> Vec<Offere
         .collect()
 }
 
-/// The loads of a ramp for consumers, up to `connections_max`. Each has a second fetch in flight if it
-/// has a second partition.
+/// Returns the ramp for consumers, up to `connections_max`. A consumer has a second fetch in flight if it has a second
+/// partition.
 pub(super) fn consumer_ramp(broker_cores: usize, connections_max: usize) -> Vec<Offered> {
     let last = connections_max.clamp(1, CONNECTIONS_MAX);
     let first = first_connections(broker_cores).min(last);
@@ -44,7 +44,7 @@ fn first_connections(broker_cores: usize) -> usize {
 
 /// The load to try after `steps`, or none if the search is over.
 pub(super) fn next(ramp: &[Offered], steps: &[Step]) -> Option<Offered> {
-    // One flat step may be noise, unless its requests already queue for a good part of its time.
+    // One flat step may be noise, unless its median latency is already a large part of its duration.
     let is_queueing = |step: &Step| step.latency_ms.p50 / 1e3 > step.seconds / 8.0;
     let is_over = match flat_steps(steps) {
         0 => false,
@@ -54,7 +54,7 @@ pub(super) fn next(ramp: &[Offered], steps: &[Step]) -> Option<Offered> {
     ramp.get(steps.len()).copied().filter(|_| !is_over)
 }
 
-/// How many steps at the end gained nothing.
+/// Returns the number of flat steps at the end.
 pub(super) fn flat_steps(steps: &[Step]) -> usize {
     let is_flat = |at: &usize| steps[*at].megabytes_per_second < GAIN_MIN * peak(&steps[..*at]);
     (0..steps.len()).rev().take_while(is_flat).count()
@@ -67,7 +67,7 @@ pub(super) fn best(steps: &[Step]) -> Option<Offered> {
     steps.iter().find(is_close).map(|step| step.offered)
 }
 
-/// The position of the sample with the median throughput.
+/// Returns the index of the sample with the median throughput.
 pub(super) fn median(samples: &[Step]) -> Option<usize> {
     let rate = |at: usize| samples[at].megabytes_per_second;
     let not_above = |at: usize| {
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn the_load_is_raised_until_throughput_stops_rising() {
-        // MB/s at each step and the median latency; then the steps taken, and the best one's connections.
+        // Columns: MB/s at each step, median latency, expected number of steps, and the best step's connections.
         let table: [(&str, [f64; 5], f64, usize, u16); 7] = [
             ("a knee", [10.0, 40.0, 41.0, 40.0, 99.0], 1.0, 4, 2),
             ("full at once", [20.0, 20.0, 20.0, 99.0, 0.0], 1.0, 3, 1),

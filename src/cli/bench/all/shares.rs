@@ -1,4 +1,4 @@
-//! How much of each limit a step used, and what it would mean if that limit were the bottleneck. Pure.
+//! Computes how much of each limit a step used, and the verdict that applies if that limit is the bottleneck. Pure.
 
 use super::evidence::{Cpus, DiskUse, Kind, NodeSetup, NodeUse, Setup, Usage};
 use super::words::figure;
@@ -7,18 +7,18 @@ use ringmain_base::text::percent;
 use ringmain_config::cores::core_list;
 use ringmain_tools::bench::limit::SHARE_MAX;
 
-/// A broker that is ready to run for less of the time than this is not held up by a busy core.
+/// A broker that is running or runnable for less than this fraction of the time is not limited by a busy core.
 const DEMAND_MIN: f64 = 0.6;
 
-/// From this share of the time spent waiting for a core, it matters who else runs there.
+/// From this fraction of time spent waiting for a core, other processes on that core matter.
 const DELAYED_MIN: f64 = 0.1;
 
-/// The parts of busy cores from which the other side of the benchmark, or other programs, are named.
-/// The kernel's own threads count as other programs.
+/// The fractions of the cores' busy time from which the verdict names the other side of the benchmark (broker or
+/// generator), or other programs. Kernel threads count as other programs.
 const OTHER_SIDE_MIN: f64 = 0.15;
 const OTHER_PROGRAMS_MIN: f64 = 0.35;
 
-/// Below so many bytes written for each byte stored, the rest is padding, indexes and the file system's journal.
+/// Below this write amplification, the overhead is only padding, indexes and the file system's journal.
 const WRITTEN_ONCE_MAX: f64 = 1.25;
 
 const GENERATOR_NEXT_STEP: &str =
@@ -27,12 +27,12 @@ const GENERATOR_NEXT_STEP: &str =
 #[derive(Debug, Clone)]
 pub(super) struct Finding {
     pub share: Share,
-    /// Whether the limit is a rate or a quota. Cores can look full because of whatever else runs there.
+    /// Whether the limit is a rate or a quota. Cores, in contrast, can look saturated because of other processes.
     pub is_fixed: bool,
     pub verdict: Verdict,
 }
 
-/// Where a disk has several limits, the load's `best` step chooses, so that all steps name the same one.
+/// If a disk has several limits, the load's `best` step selects one, so that all steps name the same limit.
 pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage, best: &Usage) -> Vec<Finding> {
     let step = Step { setup, kind, usage };
     let mut found = Vec::new();
@@ -66,7 +66,7 @@ pub(super) fn verdict(bound: Bound, label: &str, text: String, next_step: &str) 
     }
 }
 
-/// For a disk that is full in anything but operations a second.
+/// Returns the advice for a disk that is saturated in anything but operations per second.
 pub(super) fn disk_next_step(kind: Kind) -> &'static str {
     match kind {
         Kind::Small => "Send larger batches (batch.size and linger.ms), or add a disk to log.dirs.",
@@ -96,7 +96,7 @@ fn share(resource: Bound, label: String, used: f64, limit: f64, unit: &str) -> O
     })
 }
 
-/// CPU counters are read a little apart, so they can add up to more than there is.
+/// CPU counters are read at slightly different times, so their sum can exceed the limit.
 fn cpu_share(resource: Bound, label: String, used: f64, limit: f64) -> Option<Share> {
     share(resource, label, used.min(limit), limit, "cores")
 }
@@ -114,7 +114,7 @@ struct Step<'a> {
     usage: &'a Usage,
 }
 
-/// Who used a set of this host's cores, in cores.
+/// The CPU usage on a set of this host's cores, by process, in cores.
 struct Users {
     all: f64,
     brokers: f64,
@@ -126,8 +126,8 @@ impl Users {
         (self.all - self.brokers - self.generator).max(0.0)
     }
 
-    /// The verdict if somebody else is to blame. `other_side` is the generator's use of a broker's cores,
-    /// or the reverse.
+    /// Returns a verdict if other processes caused the saturation. `other_side` is the generator's usage of a broker's
+    /// cores, or the reverse.
     fn contention(&self, on: &[usize], other_side: f64) -> Option<Verdict> {
         let part = |used: f64| percent((used / on.len() as f64).min(1.0));
         let on = core_list(on);
@@ -218,9 +218,10 @@ impl Step<'_> {
         used.write_megabytes.unwrap_or(batches)
     }
 
-    /// The lowest limit that held. Ringmain fsyncs before it acknowledges, but writes back without, and
-    /// other brokers need not fsync at all. A disk's burst may or may not be over. Appends go to new blocks, which are
-    /// slower on thinly provisioned disks; small batches mostly overwrite the commit log.
+    /// Returns the lowest write limit that the step did not exceed, since any of them may apply. Ringmain fsyncs before
+    /// it acknowledges but not during write-back, and other brokers need not fsync at all. A disk's burst may or may
+    /// not be over. Appends go to new blocks, which are slower on thinly provisioned disks; small batches mostly
+    /// overwrite the commit log.
     fn write_limit(&self, disk: &Disk, used: &DiskUse) -> Option<f64> {
         let written = self.written(disk, used);
         let durable = disk
@@ -242,7 +243,7 @@ impl Step<'_> {
             .or(disk.write_megabytes_per_second)
     }
 
-    /// Then larger batches would save no bytes.
+    /// If the data is written only once, larger batches would save no bytes.
     fn is_written_once(&self, disk: &Disk, written: f64) -> bool {
         written < WRITTEN_ONCE_MAX * self.usage.megabytes * self.setup.copies_on(disk)
     }
@@ -264,7 +265,7 @@ impl Step<'_> {
         text
     }
 
-    /// The busier direction of a host's link. `None` is this host, which has the generator.
+    /// Returns the traffic in the busier direction of a host's network interface. `None` is the generator's host.
     fn traffic(&self, host: Option<&String>) -> f64 {
         let nodes = &self.setup.nodes;
         let here = || nodes.iter().filter(|it| it.remote_host.as_ref() == host);
@@ -311,7 +312,8 @@ impl Step<'_> {
         let (host, busiest) = hosts
             .map(|host| (host, self.traffic(Some(host))))
             .max_by(|a, b| a.1.total_cmp(&b.1))?;
-        // A measurement finds the slower of two links. If ours carries more than that, it was the broker's.
+        // A measurement finds the slower of the two hosts' interfaces. If this host's traffic exceeds the measured
+        // limit, the limit was that of the broker's host.
         let is_theirs =
             self.setup.is_link_measured && (own > limit * SHARE_MAX || busiest > own * SHARE_MAX);
         let (name, used) = match (is_theirs, &link.interface) {
@@ -347,7 +349,7 @@ impl Step<'_> {
         })
     }
 
-    /// A process counts as spread evenly over the cores that it may use.
+    /// Assumes that a process's usage is spread evenly over the cores that it may use.
     fn users(&self, on: &[usize]) -> Users {
         let part = |cpus: &Cpus, cpu: f64| {
             let common = cpus.cores.iter().filter(|it| on.contains(it)).count();
@@ -364,7 +366,8 @@ impl Step<'_> {
         }
     }
 
-    /// How full the cores `on` are for somebody who uses `cpu` of them, and waits for `delayed` more.
+    /// Returns the utilisation of the cores `on` as seen by a process that uses `cpu` cores and waits for `delayed`
+    /// more.
     fn fullness(&self, on: &[usize], cpu: f64, delayed: f64) -> f64 {
         let count = on.len().max(1) as f64;
         match (cpu + delayed) / count >= DEMAND_MIN {
@@ -389,7 +392,7 @@ impl Step<'_> {
         }
     }
 
-    /// The node's busiest shard; for a broker without shards, its cores or its busiest thread.
+    /// Returns the finding for the node's busiest shard or, for a broker without shards, its cores or busiest thread.
     fn broker_core(&self, node: &NodeSetup, used: &NodeUse) -> Option<Finding> {
         let name = self.node_name(node);
         let load = |busy: f64, delayed: f64, core: usize| match node.is_pinned && node.pid.is_some()
@@ -402,7 +405,7 @@ impl Step<'_> {
             .iter()
             .map(|it| (it, load(it.busy, it.delayed, it.core)));
         let mean = loads.clone().map(|it| it.1).sum::<f64>() / used.shards.len().max(1) as f64;
-        // The first of equals.
+        // On a tie, the first wins.
         let busiest = loads.min_by(|a, b| b.1.total_cmp(&a.1));
         let (label, load, delayed, is_uneven) = match busiest {
             Some((shard, load)) => {
@@ -458,7 +461,7 @@ impl Step<'_> {
         })
     }
 
-    /// What the brokers and the generator used of the quota of `cpus`, which they may share.
+    /// Returns the brokers' and the generator's usage of the CPU quota of `cpus`, which they may share.
     fn quota_users(&self, cpus: &Cpus) -> Option<(Users, f64)> {
         let quota = cpus.quota.as_ref()?;
         let part = |other: &Cpus, cpu: f64| match other.quota.as_ref() == Some(quota) {
@@ -527,7 +530,7 @@ impl Step<'_> {
         })
     }
 
-    /// A quota that a broker shares is that broker's finding.
+    /// A quota that the generator shares with a broker is reported as the broker's finding.
     fn generator_quota(&self) -> Option<Finding> {
         let (users, limit) = self.quota_users(&self.setup.generator)?;
         let label = "CPU quota of the generator".to_owned();

@@ -1,5 +1,5 @@
-//! One run each of `bench produce`, `consume` and `end-to-end` beside its limit: the fields `results`,
-//! `produce`, `consume` and `end_to_end` of the JSON form.
+//! One run each of `bench produce`, `consume` and `end-to-end`, compared with the hardware limits. These are the JSON
+//! fields `results`, `produce`, `consume` and `end_to_end`.
 
 use serde_json::{Value, json};
 
@@ -13,12 +13,12 @@ pub(super) struct SingleRuns {
     pub produced: Report,
     pub consumed: Report,
     pub delivered: Report,
-    /// Of `delivered`, in records a second.
+    /// The records per second of the `delivered` run.
     pub rate: f64,
 }
 
 impl SingleRuns {
-    /// A sentence for people.
+    /// Returns a sentence that describes the latency.
     pub fn latency(&self, hardware: &Hardware) -> String {
         let found = |percentile| figure(self.delivery_ms(percentile));
         let floor = latency_limit(hardware, "p50")
@@ -110,19 +110,19 @@ fn produce_limit(setup: &Setup) -> Option<f64> {
     limits.reduce(f64::min)
 }
 
-/// Milliseconds of a small write that is flushed, and of a round trip.
+/// Returns the milliseconds of a small write with fsync, plus a network round trip.
 fn latency_limit(hardware: &Hardware, percentile: &str) -> Option<f64> {
     let flush = format!("/write_and_flush_4096_ms/{percentile}");
     let trip = format!("/round_trip_ms/{percentile}");
     Some(hardware.disks.first()?.number(&flush)? + hardware.net.as_ref()?.number(&trip)?)
 }
 
-/// A result beside its limit.
+/// A result and its hardware limit.
 #[derive(Debug)]
 struct Row {
     what: String,
     found: f64,
-    /// `MB/s`, of which more is better, or `ms`, of which less is.
+    /// `MB/s` (higher is better) or `ms` (lower is better).
     unit: &'static str,
     limit: Option<f64>,
     limit_of: &'static str,

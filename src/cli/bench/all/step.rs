@@ -1,4 +1,4 @@
-//! Runs one load for a moment, and measures a window in the middle of it.
+//! Runs one load briefly, and measures a window in the middle of the run.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +17,8 @@ use ringmain_tools::command::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Responses come in lumps of up to all that is outstanding. A window lasts until it has so many times
-/// that, or is so many times as long as planned.
+/// Responses arrive in bursts of up to all outstanding bytes. A window is extended until it has transferred this many
+/// times the outstanding bytes, or lasts `STRETCH_MAX` times as long as planned.
 const LUMPS_MIN: u64 = 8;
 const STRETCH_MAX: u32 = 3;
 
@@ -32,10 +32,10 @@ pub(super) enum Worker {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Plan {
     pub offered: Offered,
-    /// Of the window. A warm-up of three tenths of it comes first.
+    /// The window's duration. It is preceded by a warm-up of 30% of this time.
     pub time: Duration,
     pub outstanding_bytes: u64,
-    /// The step ends early when it has moved so much.
+    /// The step ends early once it has transferred this many bytes.
     pub bytes_max: u64,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Plan {
 pub(super) struct Measured {
     pub step: Step,
     pub usage: Usage,
-    /// Inside and outside the window.
+    /// The total, inside and outside the window.
     pub bytes: u64,
     pub retries: u64,
 }
@@ -58,7 +58,7 @@ enum Output {
 struct Window {
     step: Step,
     usage: Usage,
-    /// Whether it saw so many responses that those across its edges do not matter.
+    /// Whether the window saw enough responses that those straddling its edges do not matter.
     has_enough_responses: bool,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn run(
     let start = (probes.scrape(), probes.read(setup));
     let is_mixed = matches!(workers.first(), Some(Worker::Mixed(_)));
     let is_reading = matches!(workers.first(), Some(Worker::Consumer(_)));
-    // The one without a worker watches the others, and ends the run.
+    // The extra thread without a worker takes the measurements and ends the run.
     let workers = workers.into_iter().map(Some).chain([None]).collect();
     let work = |worker: Option<Worker>, load: &Load| -> Result<Output, String> {
         let timing = match worker {
@@ -110,8 +110,8 @@ pub(super) fn run(
         mut usage,
         has_enough_responses,
     } = *window;
-    // A response counts when its last byte arrives, so a window includes bytes that were transferred before it.
-    // The whole step begins and ends with nothing in flight.
+    // A response counts when its last byte arrives, so a window includes bytes that were transferred before it began.
+    // With few responses, measure the whole step instead, which begins and ends with nothing in flight.
     if is_reading && !has_enough_responses {
         let seconds = elapsed.as_secs_f64();
         step.records_per_second = outcome.records as f64 / seconds;
@@ -160,7 +160,7 @@ fn watch(
             std::thread::sleep(POLL_INTERVAL.min(time));
         }
     };
-    // The slow reads are outside the window.
+    // The slow metrics scrapes happen outside the window.
     wait(plan.time.mul_f64(0.3), &|| {
         load.bytes() >= plan.bytes_max / 10
     });
@@ -170,7 +170,7 @@ fn watch(
     let has_lumps = || load.bytes() - bytes >= LUMPS_MIN * plan.outstanding_bytes;
     wait(plan.time * (STRETCH_MAX - 1), &has_lumps);
     let has_enough_responses = has_lumps();
-    // A step that has used up its bytes early is measured whole.
+    // If the warm-up used more than half of the step's bytes, measure from the start of the step.
     let ((first_scrapes, before), bytes, records, delivered) = match bytes > plan.bytes_max / 2 {
         true => (start, 0, 0, 0),
         false => (&warm, bytes, records, delivered),
@@ -191,7 +191,7 @@ fn watch(
     );
     usage.is_throttled = load.was_throttled();
     usage.consumed_megabytes = is_mixed.then_some(delivered as f64 / 1e6 / seconds);
-    // Else the search would prefer a load whose producers starve the consumers.
+    // Count the lower rate, or the search would prefer a load whose producers starve the consumers.
     let counted_share = match is_mixed && delivered < bytes {
         true => delivered as f64 / bytes as f64,
         false => 1.0,
@@ -217,7 +217,8 @@ fn watch(
     }
 }
 
-/// A broker without shards has no load by core, so its CPU use is spread as that of the host's cores is.
+/// A broker without shards has no per-core load, so its CPU usage is distributed in proportion to the load on the
+/// host's cores.
 fn node_load(node: &NodeSetup, used: &NodeUse, usage: &Usage) -> NodeLoad {
     let host = |core: &usize| usage.host_cores.get(core).copied().unwrap_or(0.0);
     let all: f64 = node.cpus.cores.iter().map(host).sum();

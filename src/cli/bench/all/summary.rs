@@ -1,4 +1,4 @@
-//! A run as text for people. Pure.
+//! Formats a run as human-readable text. Pure.
 
 use super::words::{figure, nodes, offered};
 use crate::bench::results::{Bound, Disk, LoadResult, Run};
@@ -130,7 +130,7 @@ fn disk_limits(disk: &Disk, has_owners: bool) -> String {
     }
 }
 
-/// The highest share of each resource, and a dash for one that is unknown or not used.
+/// Shows the highest utilisation of each resource, or a dash if the resource is unknown or unused.
 fn table(run: &Run) -> String {
     let mut table = Listing::new(&[
         Column::Text("LOAD"),
@@ -169,7 +169,7 @@ fn table(run: &Run) -> String {
     table.text()
 }
 
-/// Adds `text` behind `label`, with its further lines indented. A unit stays with its number.
+/// Appends `label` and `text`, and indents continuation lines. Never breaks between a number and its unit.
 fn wrap(label: &str, text: &str, lines: &mut Vec<String>) {
     let mut line = label.to_owned();
     for word in text.split(' ') {

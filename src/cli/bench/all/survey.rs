@@ -1,5 +1,5 @@
-//! Finds the nodes of the cluster, and what can be seen of each from here: its process, its admin HTTP
-//! server, or neither.
+//! Discovers the cluster's nodes, and what is observable of each from here: its process, its admin HTTP server, or
+//! neither.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,12 +28,12 @@ use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 pub(super) struct Survey {
     pub setup: Setup,
     pub probes: Probes,
-    /// `Ringmain 0.1.0`.
+    /// For example `Ringmain 0.1.0`.
     pub product: Option<String>,
     pub warnings: Vec<String>,
 }
 
-/// Of `/v1/status`.
+/// The response of `/v1/status`.
 #[derive(Deserialize)]
 struct Status {
     node_id: i32,
@@ -169,7 +169,7 @@ fn resolve(address: &str) -> Option<std::net::SocketAddr> {
 fn look_at(broker: &BrokerInfo, cluster: &mut Cluster, given_pid: Option<u32>) -> NodeSetup {
     let is_loopback = resolve(&broker.address).is_some_and(|it| link::is_loopback(it.ip()));
     let host = host_of(&broker.address).unwrap_or(&broker.address);
-    // It takes an ACL that a user of the topic need not have.
+    // This request needs an ACL that a user of the topic may lack.
     let dirs = cluster
         .broker(&broker.address)
         .and_then(|it| it.log_dir_space());
@@ -203,7 +203,7 @@ fn look_at(broker: &BrokerInfo, cluster: &mut Cluster, given_pid: Option<u32>) -
     node
 }
 
-/// A tunnel or a container's port forwarder listens for a broker, and has none of its files open.
+/// A tunnel or a container's port forwarder listens on a broker's port, but has none of the broker's files open.
 fn is_proxy(pid: u32, data_dirs: &[String]) -> bool {
     let real = |dir: &String| fs::canonicalize(dir).unwrap_or_else(|_| PathBuf::from(dir));
     let dirs: Vec<PathBuf> = data_dirs.iter().map(real).collect();
@@ -215,7 +215,7 @@ fn is_proxy(pid: u32, data_dirs: &[String]) -> bool {
     !dirs.is_empty() && !open.any(|file| dirs.iter().any(|dir| file.starts_with(dir)))
 }
 
-/// By shard. A shard's helper threads may have more cores than its executor.
+/// Returns each shard's CPU affinity. A shard's helper threads may have more cores than its executor.
 fn shard_affinities(pid: u32) -> BTreeMap<usize, Vec<usize>> {
     let mut shards: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (id, thread) in read_threads(pid) {
@@ -236,8 +236,8 @@ fn affinity(thread: Option<Pid>) -> Vec<usize> {
         .collect()
 }
 
-/// Moves this thread, and those that it starts, off the brokers' cores, if that leaves it at least one
-/// core for four of theirs.
+/// Moves this thread, and the threads that it starts, off the brokers' cores, provided that at least one core remains
+/// for every four broker cores.
 pub(super) fn place_generator(setup: &mut Setup) {
     setup.generator = Cpus {
         cores: affinity(None),

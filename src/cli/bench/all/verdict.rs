@@ -2,15 +2,15 @@
 //!
 //! | In this order | Why |
 //! |---|---|
-//! | The broker throttled the client | Nothing else is tested then |
-//! | A disk, a link or a CPU quota at 90 % | No faster core would help |
+//! | The broker throttled the client | The load then reaches no other limit |
+//! | A disk, the network or a CPU quota at 90 % | No faster core would help |
 //! | A core of a broker or of the generator at 90 % | |
-//! | The limit that a node reports its volume to be at | It keeps below that limit, at 80 % of the operations |
-//! | A disk, a link or a CPU quota at 80 %, or beyond its measured limit | Limits are measured under ideal loads |
-//! | A core that other programs fill | They do that whatever the bottleneck is |
-//! | Where the requests of the heaviest step waited | A limit may be unknown, or lower for the broker than for us |
+//! | A volume limit that a node reports it has reached | The node stays below that limit, at 80 % of the operations |
+//! | A disk, the network or a CPU quota at 80 %, or beyond its measured limit | Limits are measured under ideal loads |
+//! | A core that other programs saturate | They do so whatever the bottleneck is |
+//! | Where the requests of the heaviest step waited | A limit may be unknown, or lower for the broker than measured |
 //! | A disk that was always busy | Alone it proves little: group commit keeps a disk busy at any load |
-//! | The limit that was nearest, from 60 % | |
+//! | The limit with the highest utilisation, from 60 % | |
 
 use super::evidence::{Kind, Reported, Setup, Usage};
 use super::shares::{
@@ -29,13 +29,13 @@ const FULL: f64 = 0.9;
 const NEARLY_FULL: f64 = 0.8;
 const NEAREST_MIN: f64 = 0.6;
 
-/// From this share of a disk's limit on, Ringmain may delay its commits to keep below it.
+/// From this fraction of a disk's limit on, Ringmain may delay its commits to stay below the limit.
 const PACED_MIN: f64 = 0.7;
 
-/// A catch-up read counts as one from the disk if this much of it was.
+/// Catch-up reads count as disk reads if at least this fraction came from disk.
 const FROM_DISK_MIN: f64 = 0.8;
 
-/// Consumers keep up if they read this much of what is produced meanwhile.
+/// Consumers keep up if they read at least this fraction of what is produced meanwhile.
 const CONSUMED_MIN: f64 = 0.9;
 
 /// One load after its search.
@@ -98,7 +98,7 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
 
 fn highest(found: &[Finding], filter: impl Fn(&Finding, f64) -> bool) -> Option<&Finding> {
     let kept = found.iter().filter(|it| filter(it, it.share.share));
-    // The first of equals, so that a broker comes before the generator.
+    // On a tie, the first wins, so a broker takes precedence over the generator.
     kept.min_by(|a, b| b.share.share.total_cmp(&a.share.share))
 }
 
@@ -118,7 +118,7 @@ fn full(found: &[Finding]) -> Option<&Finding> {
     .or_else(|| highest(found, |it, share| it.is_fixed && share >= NEARLY_FULL))
 }
 
-/// Threads that have used up their quota wait as they do for a busy core.
+/// Threads that have exhausted their CPU quota show the same delay as threads that wait for a busy core.
 fn is_under_quota(finding: &Finding, found: &[Finding]) -> bool {
     let resource = finding.share.resource;
     highest(found, |it, share| {
@@ -135,7 +135,7 @@ fn crowded(found: &[Finding]) -> Option<Verdict> {
     )
 }
 
-/// Says what would be full next, since raising one limit helps little then.
+/// Adds the next-closest limit to the verdict, since raising the first helps little if another is close.
 fn with_runner_up(first: &Finding, found: &[Finding]) -> Verdict {
     let mut verdict = first.verdict.clone();
     let is_next = |it: &Finding, share| {
@@ -153,8 +153,8 @@ fn with_runner_up(first: &Finding, found: &[Finding]) -> Verdict {
     verdict
 }
 
-/// Requests may wait for a disk that has most of its capacity to spare. Another one would not shorten that wait.
-/// If it is near a limit instead, that limit is named.
+/// Refines a disk verdict. If the disk is near a limit, names that limit. If most of its capacity is unused, requests
+/// wait for its latency, which another disk would not shorten.
 fn with_disk_use(mut verdict: Verdict, found: &[Finding]) -> Verdict {
     let fullest = highest(found, |it, _| it.share.resource == Bound::Disk);
     if let Some(near) = fullest
@@ -198,7 +198,7 @@ impl Case<'_> {
         })
     }
 
-    /// A node's limits are those of writes. During reads, only its write-back could reach them.
+    /// A node reports only write limits. During reads, only its write-back could reach them.
     fn by_volume(&self) -> Option<Verdict> {
         let mut all = self.setup.nodes.iter().zip(&self.best.nodes);
         let (id, (resource, limit)) = all
@@ -265,7 +265,7 @@ impl Case<'_> {
             )
         };
         let (id, flush) = longest(|it| it.flush_ms)?;
-        // Followers wait for their disks after the leader, so each has only a part of the time.
+        // Followers wait for their disks after the leader does, so each node accounts for only part of the latency.
         if flush > 0.25 * latency {
             let text = format!(
                 "{} waiting for the disk of node {id} to write and fsync it.",
@@ -356,7 +356,7 @@ impl Case<'_> {
         verdict(Bound::Unknown, "unknown", text, next_step)
     }
 
-    /// Whether catch-up reads came from the disk.
+    /// Returns a warning if catch-up reads came from a cache rather than from the disk.
     fn cache_warning(&self) -> Option<String> {
         if self.kind != Kind::CatchUp {
             return None;

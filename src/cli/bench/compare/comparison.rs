@@ -1,4 +1,4 @@
-//! Two sides next to each other: the JSON form of `bench compare`, from which its table and page are made.
+//! The comparison of two sides: the JSON form of `bench compare`, from which its table and page are built.
 
 use serde::Serialize;
 
@@ -6,13 +6,13 @@ use super::side::{Class, Fact, Load, Metric, Side};
 use crate::bench::page::number;
 use ringmain_base::compact::SortCompact;
 
-/// Measured limits that are further apart than this factor are of different hardware.
+/// Measured limits that differ by more than this factor indicate different hardware.
 const LIMIT_RATIO_MAX: f64 = 1.25;
 
-/// A result that chance gives more often than this comes with a warning.
+/// A result whose probability of arising by chance exceeds this gets a warning.
 const CHANCE_MAX: f64 = 0.05;
 
-/// Every pair in it is A, then B.
+/// Every pair is ordered A, B.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
     kind: &'static str,
@@ -28,7 +28,7 @@ pub struct Condition {
     pub name: String,
     /// None where a file does not record it.
     pub values: [Option<String>; 2],
-    /// In hardware or a parameter.
+    /// Whether the sides differ in hardware or in a parameter.
     pub differs: bool,
 }
 
@@ -48,7 +48,7 @@ pub struct Figure {
     pub unit: &'static str,
     pub higher_is_better: bool,
     pub sides: [Spread; 2],
-    /// B's median over A's; none if A's is 0.
+    /// B's median divided by A's; `None` if A's is 0.
     pub ratio: Option<f64>,
     pub result: Outcome,
 }
@@ -204,7 +204,7 @@ fn find<'a>(side: &'a Side, fact: &Fact) -> Option<&'a Fact> {
         .find(|it| it.load == fact.load && it.name == fact.name)
 }
 
-/// Between the sides, or between the runs of one.
+/// Whether the fact differs between the sides, or between the runs of one side.
 fn differ(pair: [Option<&Fact>; 2]) -> bool {
     let between = match pair {
         [Some(a), Some(b)] => match a.measured.zip(b.measured) {
@@ -256,7 +256,8 @@ impl Figure {
         }
     }
 
-    /// That all samples of one side lie beyond the other's, if both are of the same system: 2 / C(n + m, n).
+    /// Returns the probability that the two sides' ranges do not overlap although both measure the same system: 2 / C(n
+    /// + m, n).
     fn chance_of_separation(&self) -> f64 {
         let [n, m] = self.sides.map(|it| it.samples);
         (1..=n).fold(2.0, |chance, k| chance * k as f64 / (m + k) as f64)

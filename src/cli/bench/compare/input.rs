@@ -21,7 +21,7 @@ const KINDS: [&str; 7] = [
     "scale",
 ];
 
-/// One run or more, all of one benchmark.
+/// Returns one or more runs, all of the same benchmark.
 pub fn read(path: &Path) -> Result<Vec<Value>, Failure> {
     let mut bytes = Vec::new();
     File::open(path)

@@ -1,4 +1,4 @@
-//! What the runs of one file have to compare, whichever benchmark and version wrote them.
+//! Extracts the comparable figures from one file's runs, whichever benchmark and version wrote them.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -23,12 +23,12 @@ pub struct Side {
 #[derive(Debug)]
 pub struct Fact {
     pub class: Class,
-    /// The key of the load that it is about; empty for all.
+    /// The key of the load that the fact applies to; empty if it applies to all.
     pub load: String,
     pub name: String,
-    /// The different values of the runs.
+    /// The distinct values across the runs.
     pub values: Vec<String>,
-    /// Of a measured limit, which is never the same twice.
+    /// The value of a measured limit, which varies from run to run.
     pub measured: Option<f64>,
 }
 
@@ -47,7 +47,7 @@ pub struct Load {
     /// `bench all` repeats one of its loads under the keys of earlier versions.
     pub is_repeat: bool,
     pub samples: Vec<(Metric, Vec<f64>)>,
-    /// Of the last run, like `curve`.
+    /// From the last run, as is `curve`.
     pub bottleneck: String,
     /// MB/s and p99 as the load rose.
     pub curve: Vec<(f64, f64)>,
@@ -139,10 +139,10 @@ const PARAMETERS: [(&str, &str); 14] = [
     ("loopback", "loopback"),
 ];
 
-/// Above this share of all cores, other programs distort a run.
+/// Other programs distort a run if they use more than this fraction of all cores.
 const FOREIGN_SHARE_MAX: f64 = 0.1;
 
-/// Of a file, far beyond any real one: lookups are linear.
+/// The most entries per file, because lookups are linear. Real files have far fewer.
 const ENTRIES_MAX: usize = 1000;
 
 impl Side {
@@ -188,7 +188,7 @@ impl Side {
                 }
                 if run.is_none() {
                     let limit = json["disk"]["sequential_write_megabytes_per_second"].as_f64();
-                    // It has one fsync, at the end, and so is not comparable with the durable rate.
+                    // This test fsyncs only once, at the end, so it is not comparable with the durable rate.
                     self.add_limit("sequential disk writes", limit);
                 }
             }
@@ -407,7 +407,7 @@ impl Side {
         self.add_fact(Class::Hardware, "", "kernel", host.kernel.clone());
     }
 
-    /// That of the first run.
+    /// Keeps the value of the first run.
     fn add_limit(&mut self, name: &str, megabytes_per_second: Option<f64>) {
         if let Some(limit) = megabytes_per_second
             && !self.facts.iter().any(|it| it.name == name)

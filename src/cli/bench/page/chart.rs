@@ -87,7 +87,7 @@ pub fn columns(
     keys: &[(&'static str, &str)],
     columns: &[Column],
 ) -> Html {
-    /// More columns leave no room for their values.
+    /// With more columns, their value labels do not fit.
     const VALUES_MAX: usize = 8;
     let labels: Vec<&str> = columns.iter().map(|it| it.label.as_str()).collect();
     let top = |it: &Column| it.range.map_or(it.value, |range| range.1.max(it.value));
@@ -164,7 +164,7 @@ pub struct Bar {
     pub label: String,
     pub value: String,
     pub note: String,
-    /// Of the full width, like `range`.
+    /// A fraction of the full width, as is `range`.
     pub share: f64,
     pub range: Option<(f64, f64)>,
     pub tone: &'static str,
@@ -205,7 +205,7 @@ struct Axis {
 }
 
 impl Axis {
-    /// Bounds what a file can make of an axis.
+    /// Bounds an axis, whatever values an input file contains.
     const VALUES: (f64, f64) = (1e-6, 1e15);
 
     /// Logarithmic where a linear scale would flatten the small values.

@@ -1,4 +1,4 @@
-//! Markup in which text cannot become markup: [`html!`] takes a literal, and escapes what it inserts.
+//! HTML with automatic escaping: [`html!`] takes a literal, and escapes the values that it inserts.
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ impl Html {
 /// Like `format!` with positional arguments. Attribute values in the literal must be quoted.
 macro_rules! html {
     ($markup:literal $(, $part:expr)* $(,)?) => {
-        // Behind `concat!`, the literal cannot capture a variable, which would not be escaped.
+        // `concat!` prevents the literal from capturing a variable, which would not be escaped.
         $crate::bench::page::html::Html::from_escaped(format!(
             concat!($markup) $(, $crate::bench::page::html::Part::markup(&$part))*
         ))
@@ -29,7 +29,7 @@ macro_rules! html {
 }
 pub(in crate::bench) use html;
 
-/// Sentences in which pairs of backticks mark code, as in the terminal.
+/// Renders text in which pairs of backticks mark code, as in terminal output.
 pub fn prose(text: &str) -> Html {
     let parts: Vec<&str> = text.split('`').collect();
     let marked = parts.chunks(2).enumerate().map(|(at, pair)| match pair {

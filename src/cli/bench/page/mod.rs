@@ -1,10 +1,10 @@
-//! `--report`: one HTML file in the console's look, which has no script and loads nothing.
+//! `--report`: one HTML file in the console's style, with no scripts or external resources.
 //!
 //! Reading order: this file (the document and its common parts), [`html`] (escaping), [`chart`], then the pages:
-//! [`all`] and [`single`] (the other benchmarks). `compare` and `scale` have theirs beside them.
+//! [`all`] and [`single`] (the other benchmarks). The pages of `compare` and `scale` are in those modules.
 //!
-//! Deliberately absent: a template or chart library. Those for templates add a procedural macro to every build, and
-//! those for charts draw at a fixed size in fixed colours.
+//! Deliberately absent: a template or chart library. Template libraries add a procedural macro to every build, and
+//! chart libraries draw at a fixed size in fixed colours.
 
 mod all;
 pub mod chart;
@@ -62,7 +62,7 @@ impl Page {
     }
 }
 
-/// `aside` stands to the right of the title.
+/// `aside` appears to the right of the title.
 pub fn card(title: &str, aside: Html, body: Html) -> Html {
     html!(
         "<section class='card'><header><h2>{}</h2>{}</header>{}</section>\n",
@@ -72,7 +72,7 @@ pub fn card(title: &str, aside: Html, body: Html) -> Html {
     )
 }
 
-/// Titled parts of a card, side by side where there is room. Empty ones are left out.
+/// Titled parts of a card, side by side if they fit. Empty parts are omitted.
 pub fn panels<T: AsRef<str>>(panels: impl IntoIterator<Item = (T, Html)>) -> Html {
     let filled = panels.into_iter().filter(|(_, body)| !body.is_empty());
     let panels =
@@ -153,7 +153,7 @@ pub fn host_facts(host: &Host) -> Vec<(String, String)> {
     facts.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
-/// A limit of the broker's hardware is a result; any other is a flaw of the setup.
+/// A limit of the broker's hardware is a valid result; any other bound is a flaw of the setup.
 pub fn bound_tone(bound: Bound) -> &'static str {
     match bound {
         Bound::Disk | Bound::Link | Bound::Core => "accent",

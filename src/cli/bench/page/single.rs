@@ -82,7 +82,7 @@ pub fn page(report: &Report) -> Page {
     }
 }
 
-/// Why a measured limit is unsure.
+/// Returns the reasons why a measured limit is uncertain.
 pub fn doubts(json: &serde_json::Map<String, Value>) -> Vec<String> {
     let reasons = json.get("limit").and_then(|it| it["unsure"].as_array());
     let reasons = reasons.into_iter().flatten().filter_map(Value::as_str);
@@ -119,7 +119,7 @@ fn latency_name(key: &str) -> Option<String> {
         .and_then(|it| it.parse().ok());
     match (name, written) {
         (_, Some(bytes)) => Some(format!("{} and fsync", show_bytes(bytes))),
-        // The generator's own delay, which the table has.
+        // The generator's own delay is shown only in the table.
         ("send_lateness", _) => None,
         ("latency", _) => Some("request".to_owned()),
         _ => Some(name.replace('_', " ")),
@@ -177,7 +177,7 @@ fn cores(report: &Report) -> Html {
     load_by_core(&cores)
 }
 
-/// Each core's number and the share of the time that it was busy.
+/// `cores` holds each core's number and the fraction of the time that it was busy.
 pub fn load_by_core(cores: &[(usize, f64)]) -> Html {
     const BARS_MAX: usize = 4;
     if cores.len() <= BARS_MAX {

@@ -1,6 +1,7 @@
-//! `bench scale`: a scratch broker on 1, 2, 4 ... cores, under a load in proportion, beside as many independent brokers.
+//! `bench scale`: runs a scratch broker on 1, 2, 4 ... cores under a proportional load, and compares it with the same
+//! number of independent single-core brokers.
 //!
-//! Reading order: [`plan`] (who gets which cores), [`results`], [`verdict`] (what limited a step), [`output`].
+//! Reading order: [`plan`] (core assignment), [`results`], [`verdict`] (what limited a step), [`output`].
 
 pub mod output;
 mod plan;
@@ -94,7 +95,7 @@ pub fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
     let count = placements.len() as u64 * u64::from(args.rounds);
     let progress = progress::bar(count, "{bar:30} {pos}/{len} {msg}");
     let mut samples = vec![(Vec::new(), Vec::new()); placements.len()];
-    // Round by round, so that a host that slows down does so for all steps.
+    // Interleave the steps by round, so that a host that slows down affects all steps equally.
     for round in 1..=args.rounds {
         for (placement, (samples, independent)) in placements.iter().zip(&mut samples) {
             let cores = counted(placement.broker.len() as u64, "core");
@@ -168,7 +169,7 @@ fn sample_together(
     load: &Load,
     seconds: f64,
 ) -> Result<Vec<Sample>, Failure> {
-    // A step is about all of its cores, even if the disk leaves them little to do.
+    // The broker must use all of the step's cores, even if the disk leaves them little to do.
     let mut settings = load.settings.clone();
     if !settings.iter().any(|it| it.0 == CORES_MIN) {
         settings.push((CORES_MIN.to_owned(), "all".to_owned()));
@@ -234,7 +235,7 @@ fn sample(
     })
 }
 
-/// The directory, or the one that it would be made in.
+/// Returns the directory if it exists, or else its nearest existing ancestor.
 fn existing_dir(given: &Path, warnings: &mut Vec<String>) -> Result<PathBuf, Failure> {
     let path = std::path::absolute(given).map_err(Failure::usage)?;
     let dir = path.ancestors().find(|it| it.exists()).unwrap_or(&path);

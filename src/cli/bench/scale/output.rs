@@ -1,4 +1,4 @@
-//! The results of `bench scale` for people: in a terminal, and as a page.
+//! Formats the results of `bench scale` for a terminal and as an HTML page.
 
 use super::results::{Sample, Scaling, Step};
 use crate::bench::page::chart::{self, Column as ChartColumn};
@@ -101,7 +101,7 @@ fn row(step: &Step) -> Vec<String> {
     ]
 }
 
-/// The step's counts, and how it does against independent brokers.
+/// Describes the step's counts, and how it compares with independent brokers.
 fn comparison(step: &Step) -> String {
     let (counts, per_1000) = (step.median.counts, |it: f64| number(1000.0 * it));
     let counts = format!(

@@ -10,7 +10,7 @@ use ringmain_io::topology::Topology;
 #[derive(Debug)]
 pub struct Planner(BTreeMap<usize, usize>);
 
-/// Both lists ascend, and neither is empty.
+/// Both lists are sorted and non-empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     pub broker: Vec<usize>,
@@ -30,7 +30,8 @@ impl Planner {
         Self(available.iter().map(entry).collect_compact())
     }
 
-    /// 1, 2, 4 ... of `given`, then all. The generator gets `generator`, or else what the broker leaves.
+    /// Returns placements on 1, 2, 4 ... and finally all of the `given` cores. The generator gets `generator`, or else
+    /// the cores that the broker does not use.
     pub fn steps(&self, given: &[usize], generator: Option<&[usize]>) -> Vec<Placement> {
         // A second thread of a physical core adds far less than another core, so those come last.
         let mut ordered = given.to_vec();
@@ -52,7 +53,8 @@ impl Planner {
         powers.chain([given.len()]).map(step).collect()
     }
 
-    /// Other physical cores if there are enough, else any others, else the broker's.
+    /// Returns the generator's cores: other physical cores if there are enough, else any other cores, else the
+    /// broker's.
     fn cores_beside(&self, broker: &[usize]) -> Vec<usize> {
         /// The generator needs about a fifth of the broker's CPU time.
         const BROKER_CORES_PER_CORE: usize = 4;

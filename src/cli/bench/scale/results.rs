@@ -11,7 +11,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::units::{parse_bytes, show_bytes};
 use ringmain_tools::command::options::parse_pair;
 
-/// The most that `bench produce` takes.
+/// The maximum that `bench produce` accepts.
 const CONNECTIONS_MAX: usize = 1024;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct Scaling {
     pub warnings: Vec<String>,
 }
 
-// Small batches by default, so that the cores fill before the disk does.
+// Batches are small by default, so that the cores saturate before the disk does.
 #[derive(Debug, Clone, Default, Args, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Load {
@@ -64,7 +64,7 @@ impl Load {
         (cores * usize::from(self.connections_per_core)).min(CONNECTIONS_MAX)
     }
 
-    /// Names and values for people.
+    /// Returns human-readable names and values.
     pub fn facts(&self) -> Vec<(String, String)> {
         let batch = match self.batch_bytes > self.record_size_bytes {
             true => format!("up to {}", show_bytes(self.batch_bytes)),
@@ -105,12 +105,12 @@ pub struct Step {
     pub generator_shares_cores: bool,
     pub partitions: usize,
     pub connections: usize,
-    /// The sample with the median throughput, which the fields below are about.
+    /// The sample with the median throughput, to which the fields below refer.
     #[serde(flatten)]
     pub median: Sample,
-    /// Throughput over that of one core.
+    /// Throughput divided by the throughput on one core.
     pub speedup: f64,
-    /// The speedup over the number of cores.
+    /// The speedup divided by the number of cores.
     pub efficiency: f64,
     /// `None` on one core.
     pub independent: Option<Independent>,
@@ -120,7 +120,7 @@ pub struct Step {
 }
 
 impl Step {
-    /// `first` is the step with one core, unless this is it.
+    /// `first` is the single-core step, or `None` when creating that step.
     pub fn new(
         placement: &Placement,
         load: &Load,
@@ -163,23 +163,23 @@ impl Step {
     }
 }
 
-/// Brokers of one core each that share nothing, on a step's cores and with its load in all. They meet the same disk and
-/// generator, so they are the limit for one broker on this host.
+/// Single-core brokers that share nothing, run on a step's cores with the same total load. They use the same disk and
+/// generator, so their throughput is the upper bound for one broker on this host.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Independent {
-    /// Of all together, in the round with the median ratio.
+    /// The total of all brokers, in the round with the median ratio.
     pub records_per_second: f64,
     pub cpu_us_per_record: f64,
     pub fsyncs_per_record: f64,
-    /// The one broker's throughput over theirs, in the same round.
+    /// The multi-core broker's throughput divided by the independent brokers', in the same round.
     pub ratio: f64,
-    /// The lowest and the highest of all rounds.
+    /// The lowest and highest ratio of all rounds.
     pub ratio_range: [f64; 2],
 }
 
 impl Independent {
-    /// Both are by round.
+    /// Both slices are indexed by round.
     fn of(together: &[Sample], apart: &[Vec<Sample>]) -> Option<Self> {
         let rounds = together.iter().zip(apart).map(|(together, apart)| {
             let rate: f64 = apart.iter().map(|it| it.records_per_second).sum();
@@ -206,13 +206,13 @@ impl Independent {
     }
 }
 
-/// Over the creation of the topic, the warm-up and the sample.
+/// Counted over the topic's creation, the warm-up and the sample.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
     pub fsyncs_per_record: f64,
     pub wakeups_per_record: f64,
-    /// Between cores.
+    /// Messages between cores.
     pub messages_per_record: f64,
 }
 
@@ -223,13 +223,13 @@ pub struct Sample {
     pub seconds: f64,
     pub records_per_second: f64,
     pub megabytes_per_second: f64,
-    /// Of all the broker's threads.
+    /// Summed over all the broker's threads.
     pub cpu_us_per_record: f64,
     pub latency_p99_ms: f64,
-    /// CPU seconds a second.
+    /// CPU seconds per second.
     pub broker_cpu_cores: f64,
     pub generator_cpu_cores: f64,
-    /// Whatever ran there, in the order of `broker_cores`.
+    /// Each core's utilisation by all processes, in the order of `broker_cores`.
     pub broker_core_busy_shares: Vec<f64>,
     pub generator_core_busy_share: f64,
     pub busiest_generator_thread_share: f64,
@@ -240,7 +240,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// From the JSON form of `bench produce`; none if no record was acknowledged.
+    /// Parses the JSON form of `bench produce`. Returns `None` if no record was acknowledged.
     pub fn of(produced: &Value, placement: &Placement, counts: Counts) -> Option<Self> {
         let number = |pointer: &str| produced.pointer(pointer).and_then(Value::as_f64);
         let resource = |name: &str| number(&format!("/usage/resources/{name}")).unwrap_or_default();

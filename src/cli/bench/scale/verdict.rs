@@ -1,4 +1,4 @@
-//! What limited a step. Only a step that the broker's cores limit says how the broker scales.
+//! Determines what limited a step. Only a step limited by the broker's cores shows how the broker scales.
 
 use super::plan::Placement;
 use super::results::{Sample, mean};
@@ -6,14 +6,14 @@ use crate::bench::page::number;
 use crate::bench::results::{Bound, Verdict};
 use ringmain_base::text::percent;
 
-/// A core that is never short of work still idles now and then, until an fsync or a wakeup arrives.
+/// Even a saturated core idles briefly, until an fsync completes or a wakeup arrives.
 const FULL_SHARE: f64 = 0.85;
-/// Interrupts and the file system's threads stay below this share of the broker's cores.
+/// Interrupts and the file system's threads stay below this fraction of the broker's cores.
 const FOREIGN_SHARE: f64 = 0.25;
-/// Of all cores' time.
+/// A fraction of all cores' time.
 const STEAL_SHARE: f64 = 0.1;
-/// With cores below this and an idle generator, requests can only be waiting for the disk. A disk that a control group
-/// or a hypervisor throttles need not look busy.
+/// If the cores are less busy than this and the generator is idle, requests can only be waiting for the disk. A disk
+/// that a cgroup or a hypervisor throttles may not look busy.
 const IDLE_SHARE: f64 = 0.6;
 
 pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -> Verdict {

@@ -15,9 +15,9 @@ use ringmain_tools::command::{Failure, one_line};
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 19092;
 const PORT_STEP: u16 = 100;
-/// From a node's client port.
+/// Relative to a node's client port.
 const REGISTRY_PORT_OFFSET: u16 = 4;
-/// What makes the nodes one cluster.
+/// The settings that join the nodes into one cluster, which the user cannot set.
 const RESERVED: [&str; 6] = [
     "node.id",
     "log.dirs",
@@ -33,7 +33,7 @@ pub(super) struct NodeFile {
     text: String,
 }
 
-/// In the order of the node ids, from 1. Writes nothing unless all files are valid.
+/// Returns the files in node id order, starting at 1. Writes nothing unless all files are valid.
 pub(super) fn prepare(args: &DevArgs) -> Result<Vec<NodeFile>, Failure> {
     if let Some((key, _)) = args.set.iter().find(|(key, _)| RESERVED.contains(&&**key)) {
         return Err(Failure::usage(format!(
@@ -132,10 +132,10 @@ ringmain.commit.log.bytes = 67108864
     Ok(texts.collect())
 }
 
-/// Client, controller, inter-broker and admin port of each node, all free at this moment.
+/// Returns each node's client, controller, inter-broker and admin port, all currently free.
 fn choose_ports(first: u16, count: u16) -> Result<Vec<[u16; 4]>, Failure> {
     let mut ports = vec![[0; 4]; count.into()];
-    // Held to the end, so that no port is handed out twice.
+    // Keep the sockets bound until the end, so that no port is assigned twice.
     let mut sockets = Vec::new();
     for (of_node, node) in ports.iter_mut().zip(0..) {
         for (port, nth) in of_node.iter_mut().zip(0..) {
@@ -165,7 +165,7 @@ fn add_registries(dir: &Path, texts: &mut [String], picks_free: bool) -> Result<
         }
         let wanted = config.listen.port.checked_add(REGISTRY_PORT_OFFSET);
         let mut port = hold_port(wanted.filter(|_| !picks_free).unwrap_or(0), &mut sockets)?;
-        // The nodes' other ports are free too at this moment.
+        // The nodes' other ports are also unbound now, so avoid picking one of them.
         while all.contains(&format!(":{port}")) {
             port = hold_port(0, &mut sockets)?;
         }

@@ -1,20 +1,21 @@
 //! Evens out one kind of load by sweeping over the partitions until no move helps.
 //!
-//! A move is made only if its destination ends up below where its source was. That lowers the sum of the squared
-//! loads, so the sweeps end.
+//! A move is made only if the destination's new load is below the source's old load. That lowers the sum of the squared
+//! loads, so the sweeps terminate.
 
 use super::placement::{Measure, Placement, Role};
 use ringmain_base::compact::SortCompact;
 
-/// By how much of the mean load a destination must stay below that: for some move, or bytes are not balanced at all,
-/// and for each. The difference keeps partitions that grow a little from starting another rebalance.
+/// The margin, in percent of the mean load, by which the destination must stay below the source's old load. Byte
+/// balancing starts only if some move meets `START_PERCENT`, and each move must then meet `MOVE_PERCENT`. This
+/// hysteresis keeps slight growth from starting another rebalance.
 const START_PERCENT: i128 = 10;
 const MOVE_PERCENT: i128 = 3;
 
 struct Sweep {
     role: Role,
     measure: Measure,
-    /// The nodes that take replicas, the least loaded first.
+    /// The nodes that accept replicas, least loaded first.
     order: Vec<usize>,
     margin: i128,
     /// Bounds on the loads after a move.
@@ -50,7 +51,7 @@ impl Placement<'_> {
             return;
         }
         sweep.margin = margin(MOVE_PERCENT);
-        // First the moves that take no node across the mean: no later move has to make up for them.
+        // Start with the moves that take no node across the mean, since no later move has to compensate for them.
         for bounds in [
             (mean_rounded_up, mean),
             (mean, mean_rounded_up),
@@ -61,7 +62,7 @@ impl Placement<'_> {
         }
     }
 
-    /// True if it moved something.
+    /// Returns whether any move was made.
     fn sweep(&mut self, sweep: &mut Sweep) -> bool {
         let mut has_moved = false;
         for index in 0..self.entries.len() {
@@ -80,7 +81,7 @@ impl Placement<'_> {
         has_moved
     }
 
-    /// The position of the replica that gives up its role, and the node that takes it.
+    /// Returns the position of the replica that gives up its role, and the node that takes it over.
     fn best_move(&self, index: usize, sweep: &Sweep) -> Option<(usize, usize)> {
         let entry = Some(&self.entries[index])
             .filter(|it| it.measure == sweep.measure && it.is_movable())?;

@@ -1,4 +1,4 @@
-//! A plan in the making: each partition's replicas and each node's load. Both are addressed by index.
+//! The planner's working state: each partition's replicas and each node's load. Both are addressed by index.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,15 +19,15 @@ pub enum Role {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Measure {
-    /// Of the large partitions.
+    /// Balances the large partitions.
     Bytes,
-    /// Of the small partitions.
+    /// Balances the small partitions.
     Count,
 }
 
 pub struct Placement<'a> {
     pub nodes: Vec<NodeLoad>,
-    /// The largest first.
+    /// Sorted by size, largest first.
     pub entries: Vec<Entry<'a>>,
 }
 
@@ -35,14 +35,14 @@ pub struct NodeLoad {
     id: i32,
     rack: usize,
     pub takes_replicas: bool,
-    /// By role and measure. Wide enough for any sizes that brokers report.
+    /// Indexed by role and measure. `i128` is wide enough for any sizes that brokers report.
     loads: [[i128; 2]; 2],
 }
 
 pub struct Entry<'a> {
     partition: &'a Partition,
     pub replicas: Vec<usize>,
-    /// What its moves even out, and how much of that it is.
+    /// The measure that this partition counts towards, and its weight in that measure.
     pub measure: Measure,
     pub weight: i128,
 }
@@ -95,7 +95,7 @@ impl<'a> Placement<'a> {
             nodes: nodes.collect(),
             entries: entries.collect(),
         };
-        // Equal partitions are shuffled, so that a new node gets a part of each topic.
+        // Partitions of equal size are shuffled, so that a new node gets a part of each topic.
         this.entries.sort_by_cached_key(|it| {
             let (topic, index) = &it.partition.name;
             (
@@ -136,7 +136,7 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// The partition's replicas in the rack of `node`, without the one at position `except`.
+    /// Counts the partition's replicas in the rack of `node`, excluding the one at position `except`.
     pub fn in_rack(&self, index: usize, node: usize, except: Option<usize>) -> usize {
         let replicas = self.entries[index].replicas.iter().enumerate();
         replicas
@@ -146,7 +146,7 @@ impl<'a> Placement<'a> {
             .count()
     }
 
-    /// For a further replica, or in place of the one at position `replaced`.
+    /// Returns the best node for an additional replica, or to replace the one at position `replaced`.
     pub fn best_new_node(&self, index: usize, replaced: Option<usize>) -> Option<usize> {
         let entry = &self.entries[index];
         (0..self.nodes.len())
@@ -154,14 +154,14 @@ impl<'a> Placement<'a> {
             .min_by_key(|it| {
                 (
                     self.in_rack(index, *it, replaced),
-                    // During a move, a replica that is being removed needs no copying.
+                    // During a reassignment, a replica that is being removed can be reused without copying.
                     !entry.partition.in_sync.contains(&self.nodes[*it].id),
                     self.nodes[*it].load(Role::Replica, entry.measure),
                 )
             })
     }
 
-    /// Puts the replica first whose node leads the least.
+    /// Makes the replica on the node with the lowest leader load the preferred leader.
     pub fn choose_leader(&mut self, index: usize) {
         self.count(index, -1);
         let entry = &mut self.entries[index];
@@ -174,7 +174,7 @@ impl<'a> Placement<'a> {
         self.count(index, 1);
     }
 
-    /// In-sync replicas go last, so that a complete copy remains.
+    /// In-sync replicas are removed last, so that a complete copy remains.
     pub fn remove_least_useful(&mut self, index: usize) {
         let entry = &self.entries[index];
         let removed = entry.replicas.iter().copied().max_by_key(|it| {
@@ -201,7 +201,7 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// A move from the partition's fullest rack to one that has at least two replicas fewer.
+    /// Returns a move from the partition's fullest rack to one with at least two fewer replicas.
     fn rack_repair(&self, index: usize) -> Option<(usize, usize)> {
         let entry = Some(&self.entries[index]).filter(|it| it.is_movable())?;
         let (others, _, position) = entry

@@ -8,7 +8,7 @@ use super::*;
 
 const MB: u64 = 1 << 20;
 
-/// Replicas lie at random on the first `used` nodes, whatever their racks.
+/// Places replicas at random on the first `used` nodes, ignoring racks.
 fn layout(nodes: i32, racks: i32, used: usize, factor: usize, sizes: &[u64]) -> Layout {
     let mut random = StdRng::seed_from_u64(sizes.iter().sum::<u64>() + sizes.len() as u64);
     let node = |id| {
@@ -68,7 +68,7 @@ fn rack_count<'a>(layout: &Layout, nodes: impl IntoIterator<Item = &'a i32>) -> 
     BTreeSet::from_iter(nodes.into_iter().map(|it| &layout.nodes[it].rack)).len()
 }
 
-/// Ascending, of the first `replicas` of each partition.
+/// Returns the nodes' loads in ascending order, counting the first `replicas` replicas of each partition.
 fn loads(layout: &Layout, replicas: usize) -> Vec<u64> {
     let mut loads = vec![0; layout.nodes.len()];
     for partition in &layout.partitions {

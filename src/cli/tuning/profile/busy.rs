@@ -9,9 +9,9 @@ use ringmain_config::cores::core_list;
 use ringmain_observability::cpu_use::CpuUse;
 
 const SAMPLE: Duration = Duration::from_millis(500);
-/// Of one core's time, before the first run.
+/// A fraction of one core's time, before the first run.
 const CORE_SHARE_MAX: f64 = 0.2;
-/// Of all cores' time during the runs, which includes the kernel's threads that work for the broker.
+/// A fraction of all cores' time during the runs. It includes kernel threads that work for the broker.
 const FOREIGN_SHARE_MAX: f64 = 0.15;
 const STEAL_SHARE_MAX: f64 = 0.02;
 
@@ -25,7 +25,7 @@ pub fn before_start(cores: &[usize]) -> Option<String> {
     between(&before, &read(), cores)
 }
 
-/// Takes two texts of `/proc/stat`.
+/// `before` and `after` are the contents of `/proc/stat`.
 pub fn between(before: &str, after: &str, cores: &[usize]) -> Option<String> {
     let (before, after) = (CpuUse::parse(before), CpuUse::parse(after));
     let share = |core: &usize| Some((*core, after.busy_share(&before, *core)?));
@@ -38,7 +38,7 @@ pub fn between(before: &str, after: &str, cores: &[usize]) -> Option<String> {
     })
 }
 
-/// What the load generator saw of the host in each run.
+/// The other programs' CPU time and the steal time that the load generator observed in each run.
 #[derive(Debug, Default)]
 pub struct Disturbance {
     foreign: Vec<f64>,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::goal::{Better, Figure};
 use ringmain_base::compact::SortCompact;
 
-/// A smaller change is not worth a setting, however steady it is.
+/// A smaller change is not worth a setting, however consistent it is.
 const CHANGE_MIN: f64 = 0.03;
 
 /// One figure without and with a change.
@@ -13,12 +13,12 @@ const CHANGE_MIN: f64 = 0.03;
 pub struct Difference {
     #[serde(flatten)]
     pub figure: Figure,
-    /// Medians.
+    /// `before` and `after` are medians.
     pub before: f64,
     pub after: f64,
-    /// As a share of `before`: 0.1 is a tenth more.
+    /// A fraction of `before`: 0.1 is 10% more.
     pub change: f64,
-    /// The wider interquartile range of the two series, as a share of `before`.
+    /// The wider interquartile range of the two series, as a fraction of `before`.
     pub spread: f64,
     pub effect: Effect,
 }
@@ -33,12 +33,12 @@ pub enum Effect {
     WithinSpread,
     /// Beyond the spread, but too small, or not in enough rounds.
     Inconclusive,
-    /// The figure decides nothing.
+    /// The figure is informational only.
     NotJudged,
 }
 
 impl Difference {
-    /// The series have one value for each round, so what disturbs the host for long disturbs both.
+    /// Each series has one value per round, so a lasting disturbance of the host affects both.
     pub fn new(figure: Figure, befores: &[f64], afters: &[f64]) -> Self {
         let ((before, range), (after, other_range)) = (summary(befores), summary(afters));
         let share = |amount: f64| if before > 0.0 { amount / before } else { 0.0 };
@@ -67,7 +67,7 @@ impl Difference {
     }
 }
 
-/// The sum of the improvements, if there is one and no figure got worse.
+/// Returns the sum of the improvements, if there are any and no figure got worse.
 pub fn gain(differences: &[Difference]) -> Option<f64> {
     let with = |effect| differences.iter().filter(move |it| it.effect == effect);
     let sum: f64 = with(Effect::Better).map(|it| it.change.abs()).sum();

@@ -17,7 +17,7 @@ pub enum Goal {
 /// One `ringmain bench` command.
 #[derive(Debug)]
 pub struct Load {
-    /// Without the duration.
+    /// Excludes the duration option.
     pub command: String,
     pub figures: Vec<Figure>,
 }
@@ -26,9 +26,9 @@ pub struct Load {
 pub struct Figure {
     pub name: &'static str,
     pub unit: &'static str,
-    /// `None` for a cost that is shown and decides nothing.
+    /// `None` for a cost that is only displayed.
     pub better: Option<Better>,
-    /// Where it is in the command's JSON.
+    /// The figure's JSON pointer in the command's output.
     #[serde(skip)]
     pub pointer: &'static str,
 }
@@ -45,7 +45,7 @@ pub enum Better {
 pub struct Candidate {
     pub key: &'static str,
     pub value: u64,
-    /// What the broker has without the profile.
+    /// The broker's value without the profile.
     pub current: u64,
 }
 
@@ -57,7 +57,7 @@ impl Goal {
         }
     }
 
-    /// They run one after the other on one broker, and grow with its cores.
+    /// Returns the loads, which run in sequence on one broker and scale with its cores.
     pub fn loads(self, cores: usize) -> Vec<Load> {
         let figure = |name, unit, better, pointer| Figure {
             name,
@@ -115,7 +115,7 @@ impl Goal {
         }
     }
 
-    /// The defaults are among them, for a configuration that has left those.
+    /// The candidates include the defaults, in case the configuration has changed them.
     pub fn candidates(self, config: &BrokerConfig) -> Vec<Candidate> {
         let (poll, direct): (&[u64], &[u64]) = match self {
             Self::Latency => (&[0, 50, 200, 1000], &[32 << 10, 128 << 10]),

@@ -1,4 +1,4 @@
-//! Experiments on invented measurements.
+//! Experiments on synthetic measurements.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ fn load(profile: &str) -> BrokerConfig {
     config
 }
 
-/// `rates` gets the changes and the number of the run, and gives the MB/s of the two loads. Also returns all runs.
+/// `rates` takes the changes and the run's number, and returns the MB/s of the two loads. Also returns all runs.
 fn experiment(rates: impl Fn(&[Candidate], usize) -> [f64; 2]) -> (Profile, Vec<Vec<Candidate>>) {
     let goal = Goal::Throughput;
     let mut runs = Vec::new();

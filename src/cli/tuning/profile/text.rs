@@ -15,7 +15,7 @@ pub struct Profile {
     pub cores: Vec<usize>,
     pub generator_cores: Vec<usize>,
     pub directory: String,
-    /// What every scratch broker had, as `KEY=VALUE`.
+    /// The settings common to all scratch brokers, as `KEY=VALUE`.
     pub base_settings: Vec<String>,
     /// The `ringmain bench` commands of each run.
     pub loads: Vec<String>,
@@ -25,7 +25,7 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// What was tried, and what came of it.
+    /// Describes the trials and their results.
     pub fn summary(&self) -> String {
         let Outcome {
             tried,
@@ -64,7 +64,7 @@ impl Profile {
         text
     }
 
-    /// `trials` are those of one setting.
+    /// All `trials` must be for the same setting.
     fn decision(&self, trials: &[Trial]) -> String {
         let (key, current) = (trials[0].candidate.key, trials[0].candidate.current);
         let has = |effect| {

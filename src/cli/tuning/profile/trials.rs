@@ -1,7 +1,7 @@
-//! The experiment: all candidates in turn with the current settings, then the winners together in new runs.
+//! The experiment: compares each candidate with the current settings, then tests the winners together in new runs.
 //!
-//! The best of several noisy series looks better than it is, so only the second step gives the figures that are
-//! promised, and it can still reject the winners.
+//! The best of several noisy series looks better than it is, so the reported figures come only from the second step,
+//! which can still reject the winners.
 
 use serde::Serialize;
 
@@ -9,13 +9,13 @@ use super::choice::{Difference, Effect, gain};
 use super::goal::{Candidate, Figure};
 use ringmain_tools::command::Failure;
 
-/// Each variant runs once in each.
+/// Each variant runs once per round.
 pub const ROUNDS: usize = 5;
 
 #[derive(Debug, Serialize)]
 pub struct Outcome {
     pub tried: Vec<Trial>,
-    /// The best value of each setting that gained anything.
+    /// The best value of each setting that showed a gain.
     pub winners: Vec<Candidate>,
     /// The winners together against the current settings; empty without winners.
     pub confirmation: Vec<Difference>,
@@ -30,7 +30,7 @@ pub struct Trial {
     pub figures: Vec<Difference>,
 }
 
-/// The most calls that [`run`] makes.
+/// Returns the most measurements that [`run`] takes.
 pub fn runs_max(candidates: &[Candidate]) -> usize {
     ROUNDS * (candidates.len() + 1 + 2)
 }
@@ -55,7 +55,7 @@ pub fn run(
         true => Vec::new(),
         false => compare(&[&winners], figures, &mut measure)?.concat(),
     };
-    // Another figure that is better only now would be a new chance result.
+    // The same figure must improve again: an improvement in another could be chance.
     let repeats = |trial: &Trial| {
         let mut pairs = trial.figures.iter().zip(&confirmation);
         pairs.any(|(first, again)| first.effect == Effect::Better && again.effect == Effect::Better)
@@ -83,7 +83,7 @@ fn best(trials: &[Trial]) -> Option<Candidate> {
         .map(|it| it.1)
 }
 
-/// Each variant against the current settings.
+/// Compares each variant with the current settings.
 fn compare(
     variants: &[&[Candidate]],
     figures: &[Figure],
@@ -91,11 +91,11 @@ fn compare(
 ) -> Result<Vec<Vec<Difference>>, Failure> {
     let mut all: Vec<&[Candidate]> = vec![&[]];
     all.extend(variants);
-    // By variant, figure and round.
+    // Indexed by variant, figure and round.
     let mut series = vec![vec![Vec::new(); figures.len()]; all.len()];
     for round in 0..ROUNDS {
         for position in 0..all.len() {
-            // The order rotates, so that a drift of the host favours none.
+            // The order rotates, so that drift on the host favours no variant.
             let variant = (round + position) % all.len();
             for (series, value) in series[variant].iter_mut().zip(measure(all[variant])?) {
                 series.push(value);

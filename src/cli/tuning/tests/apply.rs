@@ -1,4 +1,4 @@
-//! Changes to a machine that is a folder, and the files in `tuning/`.
+//! Tests of `tune apply` on a fake machine, and of the files in `tuning/`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,7 +12,7 @@ use ringmain_tools::command::Failure;
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const SWAPPINESS: &str = "/proc/sys/vm/swappiness";
 
-/// Applies the advice and returns what was told.
+/// Applies the advice and returns the reported changes.
 fn apply_advice(machine: &Machine) -> Vec<String> {
     let changes = advised(machine, check(machine, &plan())).expect("all can be read");
     let mut told = Vec::new();
@@ -76,7 +76,7 @@ fn a_refused_write_says_what_to_do() {
     assert!(said(io::ErrorKind::ReadOnlyFilesystem).ends_with("run it on the host"));
 }
 
-/// Lines that are no comments.
+/// Returns the lines that are not comments.
 fn settings(text: &str) -> BTreeSet<String> {
     let lines = text.lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with(['#', '[']));

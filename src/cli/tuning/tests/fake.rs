@@ -1,4 +1,4 @@
-//! Machines laid out as folders.
+//! Fake machines, laid out in temporary folders.
 
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
@@ -53,7 +53,7 @@ pub fn data_dir() -> DataDir {
 pub struct FakeMachine(TempDir);
 
 impl FakeMachine {
-    /// Debian on bare metal, as it is installed: two processors, data on a volume over two SSDs.
+    /// A default Debian installation on bare metal: two processors, and data on a volume over two SSDs.
     pub fn server() -> Self {
         let this = Self::common("6.12.41+deb13-amd64");
         let mounts = "\
@@ -72,7 +72,7 @@ impl FakeMachine {
             ),
             ("/sys/devices/system/node/online", "0-1"),
             ("/sys/devices/system/node/node0/cpulist", "0-1"),
-            // Memory without cores.
+            // A NUMA node with memory but no cores.
             ("/sys/devices/system/node/node1/cpulist", ""),
             ("/proc/sys/kernel/numa_balancing", "1"),
             ("/sys/class/net/lo/queues/rx-0/rps_cpus", "0"),
@@ -201,7 +201,7 @@ impl FakeMachine {
         this
     }
 
-    /// What both have, with the kernel's defaults.
+    /// The files that all fake machines share, with the kernel's defaults.
     fn common(release: &str) -> Self {
         let this = Self(TempDir::new().expect("a directory"));
         for (path, text) in [
@@ -250,7 +250,7 @@ impl FakeMachine {
         std::fs::write(self.place(path), format!("{text}\n")).expect("a file is written");
     }
 
-    /// A link that can be followed.
+    /// Creates a symbolic link that resolves inside the fake root.
     fn link_inside(&self, path: &str, target: &str) {
         symlink(self.place(target), self.place(path)).expect("a link is made");
     }

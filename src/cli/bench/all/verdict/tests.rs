@@ -80,7 +80,7 @@ impl World {
         &mut self.usage.disks[0]
     }
 
-    /// Busy and delayed, of each.
+    /// Sets each shard's busy and delayed fractions.
     fn shards(&mut self, loads: [(f64, f64); 2]) {
         let load = |(core, (busy, delayed))| CoreLoad {
             core,
@@ -112,7 +112,7 @@ impl World {
         self.setup.link_receive_megabytes = limit;
     }
 
-    /// Only the admin HTTP server shows the broker.
+    /// Makes the broker observable only through its admin HTTP server.
     fn remote(&mut self) {
         self.over_link(None);
         (self.setup.nodes[0].pid, self.setup.nodes[0].cpus) = (None, on(&[]));
@@ -154,7 +154,7 @@ impl World {
         self.usage.nodes[0].shards.clear();
     }
 
-    /// Three nodes like the first, each on the host that is given.
+    /// Replaces the node with three copies, on the given hosts.
     fn cluster(&mut self, hosts: [Option<&str>; 3], factor: f64) {
         let first = self.setup.nodes.remove(0);
         for (id, host) in (1..).zip(hosts) {
@@ -189,7 +189,7 @@ fn judged(change: Change) -> Judgement {
     world.judge()
 }
 
-/// Each row's verdict has its bound, and its words in the text or the next step.
+/// Asserts that each row's verdict has `bound`, and contains the row's words in its text or next step.
 #[track_caller]
 fn assert_verdicts(bound: Bound, table: &[(&str, Change)]) {
     for (words, change) in table {
@@ -272,7 +272,7 @@ fn a_volume_is_full_in_bytes_or_in_operations() {
             it.on_volume(125.0, 2400.0);
             it.reports(Resource::Bytes, 125e6);
         }),
-        // They are written once, so larger batches would not help.
+        // The batches are written once, so larger batches would not help.
         ("disk writes", "use a faster one", |it| {
             it.on_volume(125.0, 2400.0)
         }),
