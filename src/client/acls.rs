@@ -13,17 +13,17 @@ use ringmain_base::compact::SortCompact;
 use ringmain_protocol::wire::{Reader, WireError};
 use ringmain_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
-/// In a filter, for each of the enums.
+/// The wildcard value of every enum in an ACL filter.
 const ANY: i8 = 1;
 
-/// Each ACL gets a copy of its resource's name, which a response holds only once.
+/// Limits the memory for resource names: a response has each name once, but every ACL gets a copy.
 const NAME_COPIES_BYTES_MAX: usize = 256 << 20;
 
-/// Well below the number of changes that brokers take at once.
+/// Well below the number of changes that a broker accepts in one request.
 const ACLS_PER_REQUEST: usize = 1000;
 
 impl Cluster {
-    /// The ACLs that were changed, and the error that stopped the others.
+    /// Returns the ACLs that were changed, and the error that prevented the remaining changes.
     pub fn change_acls(
         &mut self,
         acls: &[Acl],
@@ -51,7 +51,7 @@ impl Cluster {
         (changed, outcome)
     }
 
-    /// Gives the brokers a moment to show a committed change.
+    /// Waits briefly for a committed change to propagate to the brokers.
     pub fn await_acls(&self, acls: &[Acl], should_exist: bool) {
         if acls.is_empty() {
             return;
@@ -67,7 +67,7 @@ impl Cluster {
 }
 
 impl Client {
-    /// All ACLs, in no order.
+    /// Returns all ACLs, unordered.
     pub fn acls(&mut self) -> Result<Vec<Acl>, ClientError> {
         const WHAT: &str = "cannot list ACLs";
         let api = ApiKey::DescribeAcls;
@@ -95,7 +95,7 @@ impl Client {
         })
     }
 
-    /// A result for each ACL. One that exists already is no error.
+    /// Returns a result for each ACL. An existing ACL is not an error.
     pub fn create_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
         let api = ApiKey::CreateAcls;
         let creations = acls.iter().map(|acl| {
@@ -114,7 +114,7 @@ impl Client {
         })
     }
 
-    /// Deletes exactly these, with a result for each. One that does not exist is no error.
+    /// Deletes exact matches only, and returns a result for each ACL. A missing ACL is not an error.
     pub fn delete_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
         let api = ApiKey::DeleteAcls;
         let filters = acls.iter().map(|acl| {
@@ -134,7 +134,7 @@ impl Client {
     }
 }
 
-/// `None` for an ACL with an unknown code.
+/// Yields `None` for an ACL with an unknown enum code.
 fn read_resource(
     reader: &mut Reader<'_>,
     name_bytes: &mut usize,
@@ -167,7 +167,7 @@ fn read_resource(
     })
 }
 
-/// The first error of a filter and its matches.
+/// Returns the first error of a filter or of its matching ACLs.
 fn read_deletion(reader: &mut Reader<'_>) -> Result<Status, WireError> {
     let status = Status::read(reader)?;
     let matches = read_structs(reader, |reader| {

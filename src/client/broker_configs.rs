@@ -9,10 +9,10 @@ use super::retry::Retry;
 use ringmain_config::families::identity;
 use ringmain_config::table::{self, UpdateMode};
 
-/// Whose dynamic settings are meant.
+/// The resource that dynamic settings apply to.
 #[derive(Debug, Clone, Copy)]
 pub enum Scope<'a> {
-    /// Only that broker itself can describe and validate them.
+    /// Only this broker can describe and validate its own settings.
     Broker(&'a BrokerInfo),
     ClusterDefault,
     /// A broker's log levels.
@@ -43,7 +43,7 @@ impl<'a> Scope<'a> {
 }
 
 impl Cluster {
-    /// A broker's effective settings, or the cluster defaults that are set. In name order.
+    /// Returns a broker's effective settings, or the cluster defaults that are set, sorted by name.
     pub fn broker_configs(
         &mut self,
         scope: Scope<'_>,
@@ -68,7 +68,7 @@ impl Cluster {
         let what = format!("cannot change settings of {}", scope.resource());
         self.with_failover(|it| {
             let client = match scope {
-                // The active controller takes the changes for every node.
+                // The active controller accepts changes for every node.
                 Scope::Broker(_) if it.uses_controllers() => it.home(),
                 _ => it.client_for(scope)?,
             };
@@ -76,7 +76,7 @@ impl Cluster {
         })
     }
 
-    /// Gives the brokers a moment to apply committed changes, so that the next command sees them.
+    /// Waits briefly for the brokers to apply committed changes, so that the next command sees them.
     pub fn await_broker_configs(
         &mut self,
         scope: Scope<'_>,

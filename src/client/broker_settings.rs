@@ -1,4 +1,4 @@
-//! Asks each broker for a few settings, for reports that can do without them.
+//! Reads a few settings from each broker, on a best-effort basis, for reports.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub struct BrokerSetting {
     pub value: String,
 }
 
-/// Leaves out a broker that is slow to respond, and what it does not have or the user may not describe.
+/// Skips slow brokers, and settings that a broker lacks or the user may not describe.
 pub fn find(cluster: &Cluster, brokers: &[BrokerInfo], keys: &[&str]) -> Vec<BrokerSetting> {
     let connector = cluster.connector().with_timeout(TIMEOUT);
     let mut found = Vec::new();

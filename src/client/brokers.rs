@@ -23,14 +23,14 @@ pub struct RegisteredBroker {
 }
 
 impl Client {
-    /// Unlike Metadata, it has the fenced ones.
+    /// Unlike Metadata, includes fenced brokers.
     pub fn registered_brokers(&mut self) -> Result<Vec<RegisteredBroker>, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let (_, brokers) = self.describe_cluster(2, &request, "cannot list the brokers")?;
         Ok(brokers)
     }
 
-    /// From a controller listener: the voters as `brokers`, whether or not they run, and the active one as `controller`.
+    /// Queries a controller listener. `brokers` lists all voters, running or not, and `controller` is the active one.
     pub(super) fn controllers(&mut self) -> Result<ClusterInfo, ClientError> {
         const CONTROLLERS: i8 = 2;
         if self.offers(ApiKey::Metadata) {
@@ -89,7 +89,7 @@ impl Client {
 
     pub fn is_cordoned(&mut self, id: i32) -> Result<bool, ClientError> {
         match self.config_value(Resource::Broker(id), CORDONED) {
-            // Kafka has no such setting, and describes no other broker.
+            // Kafka has no such setting, and a Kafka broker describes only its own settings.
             Err(ClientError::Refused { code, .. }) if code == InvalidRequest.code() => Ok(false),
             value => Ok(value?.as_deref() == Some("true")),
         }
@@ -101,7 +101,7 @@ impl Client {
             CORDONED,
             is_cordoned.then_some("true"),
         ) {
-            // It gets no replicas anyway.
+            // An unregistered broker is assigned no replicas anyway.
             Err(ClientError::Refused { code, .. })
                 if is_cordoned && code == BrokerIdNotRegistered.code() =>
             {
@@ -111,7 +111,7 @@ impl Client {
         }
     }
 
-    /// Returns once this broker has all metadata that was committed before: an empty change goes through the quorum too.
+    /// Returns once this broker has all previously committed metadata, by sending an empty change through the quorum.
     pub fn sync_metadata(&mut self) -> Result<(), ClientError> {
         self.alter_configs(
             Resource::BrokerDefault,

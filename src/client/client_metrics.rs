@@ -10,9 +10,9 @@ use ringmain_base::compact::SortCompact;
 use ringmain_protocol::wire::WireError;
 
 impl Client {
-    /// Their names, sorted.
+    /// Returns the subscriptions' names, sorted.
     pub fn client_subscriptions(&mut self) -> Result<Vec<String>, ClientError> {
-        // Version 0 lists nothing else.
+        // Version 0 lists only client metrics resources.
         let version = self.version(ApiKey::ListConfigResources, 0, 0)?;
         let request = ListConfigResourcesRequest::default();
         let (code, mut names) =

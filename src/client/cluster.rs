@@ -1,4 +1,4 @@
-//! A cluster behind one value: finds its brokers, and asks each question where it is answered.
+//! A cluster client: discovers the brokers, and routes each request to the broker that serves it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,22 +15,22 @@ use super::topics::{PartitionSizes, PerPartition};
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_config::client::ClientProperties;
 
-/// How long a command waits for one broker to learn of its change.
+/// How long a command waits for its change to propagate to one broker.
 pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The furthest that a wrong name may be from an existing one to be taken for it (Jaro-Winkler).
+/// The minimum Jaro-Winkler similarity at which an existing topic is suggested for an unknown name.
 const LIKENESS_MIN: f64 = 0.8;
 
 /// Connections to the brokers of one cluster, each opened when it is needed.
 #[derive(Debug)]
 pub struct Cluster {
     connector: Connector,
-    /// Whom to ask for a new `home`, as [`Cluster::connect`] got it.
+    /// The bootstrap addresses given to [`Cluster::connect`], used to replace `home`.
     bootstrap: String,
-    /// The broker that answers general questions: the first of those named that was there.
+    /// The first reachable bootstrap broker. It serves the requests that any broker can handle.
     home: Client,
-    /// By `HOST:PORT` as the cluster gives it.
+    /// Keyed by the advertised `HOST:PORT`.
     others: BTreeMap<String, Client>,
-    /// The brokers that the cluster last listed; one of them replaces a lost `home`.
+    /// The brokers in the last metadata response: candidates to replace a lost `home`.
     known: Vec<String>,
     /// Whether the nodes are controllers instead of brokers (KIP-919). Then `home` is the active one.
     uses_controllers: bool,
@@ -46,15 +46,15 @@ pub fn bootstrap_addresses(bootstrap: &str) -> Vec<&str> {
 }
 
 impl Cluster {
-    /// Connects to the first of `HOST:PORT[,HOST:PORT...]` that answers. A `NAME://` before one is ignored.
+    /// Connects to the first of `HOST:PORT[,HOST:PORT...]` that responds. A `NAME://` prefix is ignored.
     ///
     /// # Errors
-    /// None does; the error is the first's.
+    /// If no address responds, returns the first address's error.
     pub fn connect(bootstrap: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
         Self::connect_with(bootstrap, &Connector::plaintext(options))
     }
 
-    /// The same with the TLS and SASL settings of a file of Kafka's client properties.
+    /// Like [`Cluster::connect`], with TLS and SASL settings from a Kafka client properties file.
     ///
     /// # Errors
     /// The file cannot be used, or no broker accepts the connection.
@@ -71,7 +71,7 @@ impl Cluster {
         Self::connect_with(bootstrap, &connector.with_options(options.clone()))
     }
 
-    /// The same with TLS and SASL. A failure of those is not tried on the other brokers.
+    /// Like [`Cluster::connect`], with TLS and SASL. After a TLS or SASL failure, no other broker is tried.
     pub fn connect_with(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut failure = None;
         let addresses = bootstrap_addresses(bootstrap);
@@ -109,7 +109,7 @@ impl Cluster {
         self.uses_controllers
     }
 
-    /// Makes it `home`, because Kafka's other controllers refuse changes.
+    /// Makes the active controller `home`, because Kafka's standby controllers reject changes.
     fn find_active_controller(&mut self) -> Result<(), ClientError> {
         let info = self.metadata(Some(&[]))?;
         if let Some(active) = info.controller.and_then(|id| info.broker(id))
@@ -121,7 +121,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The broker that was connected to first, for what every broker can answer.
+    /// The bootstrap connection, for requests that any broker can serve.
     pub fn home(&mut self) -> &mut Client {
         &mut self.home
     }
@@ -134,8 +134,8 @@ impl Cluster {
         &self.connector
     }
 
-    /// Asks again as long as the options' timeout while a broker is not ready, and over new connections where one was
-    /// lost. Brokers close those that were silent for long, and all when they stop.
+    /// Retries `ask` for up to the options' timeout while a broker is not ready, and reconnects if a connection was
+    /// lost. Brokers close idle connections, and all connections when they stop.
     pub fn patiently<T>(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
@@ -180,7 +180,8 @@ impl Cluster {
         }
     }
 
-    /// [`Cluster::patiently`] for what needs the quorum: it also leaves a `home` that cannot reach the controller.
+    /// Like [`Cluster::patiently`], for requests that need the quorum. Also replaces a `home` that cannot reach the
+    /// controller.
     pub fn with_failover<T>(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
@@ -200,7 +201,7 @@ impl Cluster {
         Ok(self.metadata(Some(&[]))?.brokers)
     }
 
-    /// The registered brokers that the cluster takes to be down. Kafka before 4.0 names none.
+    /// Returns the registered brokers that are fenced. Kafka before 4.0 reports none.
     pub fn fenced_brokers(&mut self) -> Result<Vec<i32>, ClientError> {
         let registered = match self.home.registered_brokers() {
             Err(ClientError::Version { .. }) => Vec::new(),
@@ -210,7 +211,7 @@ impl Cluster {
         Ok(fenced.map(|it| it.id).collect())
     }
 
-    /// A setting of any one broker; `None` if it knows no such setting.
+    /// Reads a setting from an arbitrary broker; `None` if the broker has no such setting.
     pub fn broker_setting(&mut self, name: &str) -> Result<Option<ConfigEntry>, ClientError> {
         self.with_failover(|cluster| match cluster.live_brokers()?.first() {
             Some(it) => Ok(cluster
@@ -221,10 +222,10 @@ impl Cluster {
         })
     }
 
-    /// Tries the present `home` last: it may hang, or be cut off and have stale metadata.
+    /// Tries the current `home` last: it may be hung, or partitioned and serving stale metadata.
     fn reconnect(&mut self) -> Result<(), ClientError> {
         let mut addresses: Vec<&str> = self.bootstrap.split(',').map(str::trim).collect();
-        // A console stays with its own node.
+        // The console reconnects only to its own node.
         if self.known.len() > 1 && self.connector.dialer().is_none() {
             addresses.extend(self.known.iter().map(String::as_str));
         }
@@ -238,13 +239,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Prepares a value that was set aside for another use. `None` if `home` has become unusable.
+    /// Prepares a pooled `Cluster` for reuse. Returns `None` if `home` has become unusable.
     pub fn reused(mut self) -> Option<Self> {
         self.others.retain(|_, client| client.is_reusable());
         self.home.is_reusable().then_some(self)
     }
 
-    /// Like [`Cluster::connect`], but tries `suspect` only if no other broker answers.
+    /// Like [`Cluster::connect`], but tries `suspect` only if no other broker responds.
     pub(super) fn connect_avoiding(
         bootstrap: &str,
         suspect: &str,
@@ -256,7 +257,7 @@ impl Cluster {
         Self::connect_with(&addresses.join(","), connector)
     }
 
-    /// Where another replica can take over, the wait for a hung leader must leave time to retry.
+    /// If another replica can take over, adds the request timeout, so that a hung leader still leaves time to retry.
     pub(super) fn retry_time(&self, topic: &TopicInfo, patience: Duration) -> Duration {
         match topic.partitions.iter().any(|it| it.replicas.len() > 1) {
             true => patience.saturating_add(self.options().timeout),
@@ -264,7 +265,7 @@ impl Cluster {
         }
     }
 
-    /// Asks `home` once, and remembers the brokers.
+    /// Requests metadata from `home` without retries, and caches the broker addresses.
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
         let info = match self.uses_controllers {
             true => self.home.controllers()?,
@@ -274,7 +275,7 @@ impl Cluster {
         Ok(info)
     }
 
-    /// Learns the other brokers while `home` can still name them.
+    /// Discovers the other brokers while `home` is still reachable.
     pub fn discover(&mut self) -> Result<(), ClientError> {
         if self.known.is_empty() {
             self.metadata(Some(&[]))?;
@@ -282,7 +283,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks the topic's leaders like [`Cluster::patiently`], and looks them up anew for each retry.
+    /// Sends requests to the topic's leaders like [`Cluster::patiently`], and refreshes the leaders before each retry.
     pub(super) fn ask_leaders<T>(
         &mut self,
         topic: &TopicInfo,
@@ -294,7 +295,7 @@ impl Cluster {
                 true => cluster.find_topic(&topic.name)?,
                 false => None,
             };
-            // While a leader is being elected, the former one's error keeps the retries going.
+            // During an election, keep using the former leader, whose error causes another retry.
             let is_led = |current: &TopicInfo| {
                 current
                     .partitions
@@ -304,14 +305,14 @@ impl Cluster {
             };
             let answer = ask(cluster, current.filter(is_led).as_ref().unwrap_or(topic));
             match answer {
-                // An offline partition does not come back by waiting.
+                // Retrying does not help if the partition is offline.
                 Err(ClientError::Refused { code, .. }) if !is_leader_change(code) => Ok(answer),
                 answer => answer.map(Ok),
             }
         })?
     }
 
-    /// The broker at an address that the cluster gave.
+    /// Returns the connection to the broker at an advertised address.
     pub fn broker(&mut self, address: &str) -> Result<&mut Client, ClientError> {
         if address == self.home.address() {
             return Ok(&mut self.home);
@@ -325,7 +326,7 @@ impl Cluster {
         }
     }
 
-    /// The broker that takes changes of topics and settings.
+    /// Returns the connection to the broker that accepts topic and config changes.
     pub fn controller(&mut self) -> Result<&mut Client, ClientError> {
         let address = self.patiently(|cluster| {
             let info = cluster.metadata(Some(&[]))?;
@@ -339,12 +340,13 @@ impl Cluster {
         self.broker(&address)
     }
 
-    /// The whole cluster.
+    /// Returns the metadata of all brokers and topics.
     pub fn info(&mut self) -> Result<ClusterInfo, ClientError> {
         self.metadata(None)
     }
 
-    /// All brokers in the form of [`Cluster::connect`]: whoever is left of them can help later.
+    /// Returns all broker addresses as a bootstrap list for [`Cluster::connect`], so that any surviving broker can be
+    /// used later.
     pub fn addresses(&mut self) -> Result<String, ClientError> {
         let mut addresses = vec![self.home.address().to_owned()];
         let brokers = self.metadata(Some(&[]))?.brokers;
@@ -352,10 +354,10 @@ impl Cluster {
         Ok(addresses.join(","))
     }
 
-    /// One topic.
+    /// Returns a topic's metadata.
     ///
     /// # Errors
-    /// It does not exist: the error names the one that was probably meant.
+    /// If the topic does not exist, the error suggests a similar name.
     pub fn topic(&mut self, name: &str) -> Result<TopicInfo, ClientError> {
         match self.find_topic(name)? {
             Some(topic) => Ok(topic),
@@ -363,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// One topic, or none if it does not exist.
+    /// Returns a topic's metadata, or `None` if the topic does not exist.
     pub fn find_topic(&mut self, name: &str) -> Result<Option<TopicInfo>, ClientError> {
         const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
         const LEADER_NOT_AVAILABLE: i16 = 5;
@@ -380,8 +382,8 @@ impl Cluster {
         }
     }
 
-    /// One topic with a leader for each of `partitions` (all, if none are named), waiting for it as
-    /// long as the options' timeout: a new topic has none for a moment.
+    /// Returns a topic's metadata once each of `partitions` (all, if `None`) has a leader. Waits up to the options'
+    /// timeout, because a new topic briefly has no leaders.
     pub fn led_topic(
         &mut self,
         name: &str,
@@ -405,7 +407,7 @@ impl Cluster {
         }
     }
 
-    /// [`Cluster::led_topic`] for a topic that was just created: brokers learn of it a moment later.
+    /// Like [`Cluster::led_topic`], for a new topic that may not have propagated to the brokers yet.
     pub fn new_topic(&mut self, name: &str) -> Result<TopicInfo, ClientError> {
         let retry = Retry::new(self.options().timeout);
         while self.find_topic(name)?.is_none() && retry.wait() {}
@@ -414,8 +416,8 @@ impl Cluster {
         Ok(topic)
     }
 
-    /// Gives each broker a moment to show the expected partition count (0 without the topic), so that
-    /// the next command sees a change through any of them. The change itself is already committed.
+    /// Waits briefly for each broker to report the expected partition count (0 if the topic is absent), so that the
+    /// next command sees the change through any broker. The change itself is already committed.
     pub fn await_metadata(&self, name: &str, is_expected: impl Fn(usize) -> bool) {
         if self.known.len() < 2 {
             return;
@@ -428,7 +430,7 @@ impl Cluster {
         });
     }
 
-    /// Gives each known broker a moment to show a committed change. One that fails is skipped.
+    /// Waits briefly for a committed change to propagate to each known broker. Skips brokers that fail.
     pub fn await_brokers(&self, is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>) {
         let timeout = self.options().timeout.min(PROPAGATION_WAIT_MAX);
         let connector = self.connector.with_timeout(timeout);
@@ -459,7 +461,7 @@ impl Cluster {
         }
     }
 
-    /// What [`Client::list_offsets`] gives for each partition, asked of their leaders. One without a leader has an error.
+    /// Calls [`Client::list_offsets`] on each partition's leader. A partition without a leader gets an error.
     pub fn offsets(
         &mut self,
         topic: &TopicInfo,
@@ -527,7 +529,7 @@ pub(super) fn is_leader_change(code: i16) -> bool {
     )
 }
 
-/// Fails for the first of `partitions` that [`by_leader`] would leave out.
+/// Fails for the first of `partitions` that has no leader, which [`by_leader`] would omit.
 pub(super) fn require_leaders(topic: &TopicInfo, partitions: &[i32]) -> Result<(), ClientError> {
     let led = topic.partitions.iter().filter(|it| it.leader.is_some());
     let led: BTreeSet<i32> = led.map(|it| it.index).collect_compact();
@@ -537,7 +539,7 @@ pub(super) fn require_leaders(topic: &TopicInfo, partitions: &[i32]) -> Result<(
     }
 }
 
-/// The partitions of each leader that there is.
+/// Groups partitions by leader address, omitting those without a leader.
 pub fn by_leader(topic: &TopicInfo, partitions: &[i32]) -> BTreeMap<String, Vec<i32>> {
     let mut leaders: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     let partitions: BTreeSet<&i32> = partitions.iter().collect_compact();

@@ -1,4 +1,4 @@
-//! Settings of topics and brokers: read, and changed one by one.
+//! Describes and incrementally alters topic and broker configs.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use super::responses::{skip_throttle_time, text};
 use ringmain_base::compact::SortCompact;
 use ringmain_protocol::wire::WireError;
 
-/// What has settings.
+/// A config resource.
 #[derive(Debug, Clone, Copy)]
 pub enum Resource<'a> {
     Topic(&'a str),
@@ -68,9 +68,9 @@ impl fmt::Display for Resource<'_> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
     pub name: String,
-    /// None for what is secret.
+    /// `None` if the value is sensitive.
     pub value: Option<String>,
-    /// Whether it was set for this very topic.
+    /// Whether the value is a topic-level override.
     pub is_own: bool,
 }
 
@@ -112,16 +112,16 @@ impl ConfigSource {
     }
 }
 
-/// What shall become of a setting.
+/// A change to one setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
     Set(String, String),
-    /// Back to the default.
+    /// Reverts to the default.
     Unset(String),
 }
 
 impl Client {
-    /// All settings of a topic, or those named, in the order of their names.
+    /// Returns all of a topic's settings, or the named ones, sorted by name.
     pub fn topic_configs(
         &mut self,
         topic: &str,
@@ -166,7 +166,7 @@ impl Client {
         })
     }
 
-    /// All settings of each topic, or those named, by its name.
+    /// Returns all settings, or the named ones, keyed by topic name.
     pub fn describe_topics_configs(
         &mut self,
         topics: &[&str],
@@ -183,8 +183,7 @@ impl Client {
         self.query(ApiKey::DescribeConfigs, version, &request, read_resources)
     }
 
-    /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
-    /// are left out.
+    /// Returns the topics that override a setting, with their values. Omits topics that the user may not describe.
     pub fn topic_overrides(
         &mut self,
         topics: &[&str],
@@ -202,7 +201,7 @@ impl Client {
         Ok(overrides)
     }
 
-    /// Changes settings of a topic, all or none. Ask the controller.
+    /// Applies all changes to a topic's settings or none. Must be sent to the controller.
     pub fn alter_topic_configs(
         &mut self,
         topic: &str,
@@ -215,7 +214,7 @@ impl Client {
         )
     }
 
-    /// An error begins with `what`.
+    /// `what` is the prefix of the error message.
     pub(super) fn alter_configs(
         &mut self,
         owner: Resource<'_>,
@@ -250,7 +249,7 @@ impl Client {
     }
 }
 
-/// An error code and the broker's words.
+/// An error code and the broker's error message.
 type Refusal = (i16, Option<String>);
 
 pub(crate) type Described = Result<Vec<DescribedConfig>, Refusal>;

@@ -1,4 +1,4 @@
-//! One blocking connection to a broker, with the versions that both sides speak.
+//! A blocking connection to one broker, with API version negotiation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
@@ -22,7 +22,8 @@ mod throttle;
 /// The largest response that is read whole, in bytes: the metadata of about a million partitions.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Once so much of a response has come, room is made for the rest, up to the second number. That saves copies.
+/// After this much of a response has arrived, memory is reserved for the rest, up to `RESERVED_BYTES_MAX`. This saves
+/// copies.
 const FIRST_READ_BYTES: usize = 64 << 10;
 const RESERVED_BYTES_MAX: usize = 16 << 20;
 
@@ -37,7 +38,7 @@ const TLS_HINT: &str =
 pub struct ConnectOptions {
     /// The longest wait for the connection, and then for each response.
     pub timeout: Duration,
-    /// Told to the broker, which shows it in its log.
+    /// Sent to the broker, which shows it in its log.
     pub client_id: String,
 }
 
@@ -50,7 +51,7 @@ impl Default for ConnectOptions {
     }
 }
 
-/// A connection that asks one thing at a time.
+/// A blocking connection to one broker.
 #[derive(Debug)]
 pub struct Client {
     pub(super) stream: Stream,
@@ -65,13 +66,13 @@ pub struct Client {
     throttled_until: Option<Instant>,
     /// The API and version of the caller's last request.
     last_asked: Option<(ApiKey, i16)>,
-    /// Response frames that were read before the caller asked for them, oldest first.
+    /// Response frames that were read before the caller needed them, oldest first.
     early: VecDeque<Bytes>,
     /// Requests whose responses have not been read.
     in_flight: usize,
 }
 
-/// A request whose response is due.
+/// An in-flight request.
 #[derive(Debug)]
 #[must_use]
 pub struct Asked {
@@ -81,16 +82,16 @@ pub struct Asked {
 }
 
 impl Client {
-    /// Connects to `HOST:PORT` and asks which versions the broker speaks: ApiVersions 3, then 0
-    /// for a broker that does not know it (KIP-511).
+    /// Connects to `HOST:PORT` and negotiates API versions with ApiVersions 3, falling back to version 0 for older
+    /// brokers (KIP-511).
     ///
     /// # Errors
-    /// Nothing listens there, or what listens is not a Kafka broker.
+    /// The address is unreachable, or the server is not a Kafka broker.
     pub fn connect(address: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
         Connector::plaintext(options).connect(address)
     }
 
-    /// A connection that has not logged in yet.
+    /// Opens a connection without authenticating.
     pub(super) fn open(address: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut client = Self {
             stream: connector.open_stream(address)?,
@@ -121,7 +122,7 @@ impl Client {
 
     fn agree_on_versions(&mut self) -> Result<(), ClientError> {
         match self.learn_versions(3) {
-            // Brokers before 0.10 close the connection at what they do not know.
+            // Brokers before Kafka 0.10 close the connection on an unknown request.
             Err(ClientError::Lost { .. }) => {
                 self.stream = self.connector.open_stream(&self.address)?;
                 self.learn_versions(0).map(drop)
@@ -131,7 +132,7 @@ impl Client {
         }
     }
 
-    /// Gives the error code, and keeps the versions if there were any.
+    /// Returns the error code, and stores the versions if the response has any.
     fn learn_versions(&mut self, version: i16) -> Result<i16, ClientError> {
         let request = api_versions_request();
         let (code, versions) =
@@ -152,17 +153,17 @@ impl Client {
         &self.address
     }
 
-    /// Whether the broker has an API at all.
+    /// Whether the broker supports any version of an API.
     pub fn offers(&self, api: ApiKey) -> bool {
         self.versions.contains_key(&(api as i16))
     }
 
-    /// Takes larger responses from now on: those that carry records.
+    /// Sets the response size limit, which responses that carry records need raised.
     pub fn set_response_bytes_max(&mut self, bytes: usize) {
         self.response_bytes_max = bytes;
     }
 
-    /// The highest version of an API that both sides speak; ours are `ours_min` to `ours_max`.
+    /// Returns the highest version of an API that the broker supports within `ours_min..=ours_max`.
     pub fn version(&self, api: ApiKey, ours_min: i16, ours_max: i16) -> Result<i16, ClientError> {
         let offered = self.versions.get(&(api as i16)).copied();
         if let Some((min, max)) = offered {
@@ -192,7 +193,7 @@ impl Client {
         })
     }
 
-    /// Sends a request and gives the body of its response, behind the response's header.
+    /// Sends a request and returns the response body, without the header.
     pub fn call(
         &mut self,
         api: ApiKey,
@@ -203,7 +204,7 @@ impl Client {
         self.answer(&asked)
     }
 
-    /// The same for a request whose answer may take longer than that of others.
+    /// Like [`Client::call`], for a request that needs a longer timeout.
     pub fn call_patiently(
         &mut self,
         api: ApiKey,
@@ -218,7 +219,7 @@ impl Client {
         answer
     }
 
-    /// [`Client::call`], with what `read` makes of the response's body.
+    /// Like [`Client::call`], and parses the response body with `read`.
     pub(super) fn query<T>(
         &mut self,
         api: ApiKey,
@@ -254,7 +255,7 @@ impl Client {
             .map_err(|source| self.broken(source))
     }
 
-    /// Sends a request. Its answer must be taken before the next is asked.
+    /// Sends a request without waiting. The caller must read the response before it sends the next request.
     pub fn ask(
         &mut self,
         api: ApiKey,
@@ -323,7 +324,7 @@ impl Client {
                 }
                 Ok(bytes) => frame = &frame[bytes..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // A response that is waiting may say that the broker has stopped reading on purpose.
+                // An unread response may carry a throttle time that explains why the broker stopped reading.
                 Err(error)
                     if error.kind() == io::ErrorKind::WouldBlock && self.stream.has_input() =>
                 {
@@ -337,7 +338,7 @@ impl Client {
         Ok(())
     }
 
-    /// Waits for the response to a request and gives its body.
+    /// Waits for the response to a request and returns its body.
     pub fn answer(&mut self, asked: &Asked) -> Result<Bytes, ClientError> {
         if let Some(frame) = self.early.pop_front() {
             return self.body_of(&frame, asked);
@@ -388,7 +389,7 @@ impl Client {
                 bytes: announced.into(),
                 bytes_max: self.response_bytes_max,
             })?;
-        // Grows as bytes arrive: the announcement alone allocates nothing.
+        // Grows as bytes arrive, so that the length prefix alone allocates nothing.
         let mut frame = Vec::new();
         for until in [len.min(FIRST_READ_BYTES), len] {
             Read::by_ref(&mut self.stream)
@@ -407,14 +408,14 @@ impl Client {
         Ok(frame.into())
     }
 
-    /// Whether it is still open, no response is due, and a request would not have to wait for a quota.
+    /// Whether the connection is open, has no request in flight, and is not throttled.
     pub(super) fn is_reusable(&self) -> bool {
         let is_throttled = self.throttled_until.is_some_and(|it| it > Instant::now());
         self.in_flight == 0 && self.early.is_empty() && !is_throttled && !self.stream.has_input()
     }
 
     fn broken(&self, source: io::Error) -> ClientError {
-        // With TLS 1.3, the broker's verdict on our certificate comes after the handshake.
+        // With TLS 1.3, the broker rejects a client certificate only after the handshake.
         if !self.is_accepted
             && let Some(error) = ClientError::of_tls(&self.address, &source)
         {
@@ -436,7 +437,7 @@ impl Client {
         }
     }
 
-    /// For a caller that writes and reads frames itself. It must heed [`Self::must_reauthenticate`].
+    /// For a caller that writes and reads frames itself. The caller must check [`Self::must_reauthenticate`].
     pub fn stream_mut(&mut self) -> &mut Stream {
         &mut self.stream
     }
@@ -495,7 +496,7 @@ pub fn encode_frame(
 /// The host of `HOST:PORT`.
 ///
 /// # Errors
-/// It is nothing of that form.
+/// The address is not of that form.
 pub fn host_of(address: &str) -> Result<&str, ClientError> {
     match address.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(host),

@@ -1,4 +1,4 @@
-//! Everything that opening a connection takes: the options, TLS and the SASL credentials.
+//! Opens connections with the configured options, TLS and SASL credentials.
 
 use std::fmt;
 use std::io;
@@ -14,11 +14,11 @@ use ringmain_security::SecurityError;
 use ringmain_security::sasl::SaslClient;
 use ringmain_security::tls::ClientTls;
 
-/// Opens connections that need no further log-in, for the console. Its errors are not retried.
+/// Opens already authenticated connections, for the console. Its errors are not retried.
 pub trait Dialer: Send + Sync {
     fn dial(&self, address: &str) -> Result<Stream, String>;
 
-    /// Returns when `stream` has input, or fails when the broker is found not to respond.
+    /// Returns when `stream` has input, or fails if the broker is unresponsive.
     fn await_response(&self, address: &str, stream: &Stream) -> Result<(), String>;
 }
 
@@ -35,7 +35,7 @@ impl Connector {
         Self::default().with_options(options.clone())
     }
 
-    /// Reads the stores that the properties name. The options are the defaults.
+    /// Loads the key store and trust store that the properties name. Uses the default options.
     pub fn load(properties: &ClientProperties) -> Result<Self, SecurityError> {
         let (protocol, settings) = (properties.protocol, properties.security_settings());
         let tls = protocol.has_tls().then(|| ClientTls::load(&settings));
@@ -85,7 +85,7 @@ impl Connector {
         self.sasl.as_deref()
     }
 
-    /// Connects to `HOST:PORT`, agrees on versions and logs in.
+    /// Connects to `HOST:PORT`, negotiates versions and authenticates.
     pub fn connect(&self, address: &str) -> Result<Client, ClientError> {
         let mut client = Client::open(address, self)?;
         client.log_in()?;

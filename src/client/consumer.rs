@@ -1,8 +1,8 @@
-//! Reads stretches of partitions: a thread for each topic and leader fetches ahead, the caller
-//! takes batches from all of them in the order in which they come.
+//! Reads offset ranges of partitions. One thread per topic and leader prefetches batches, and the caller receives them
+//! in arrival order.
 //!
-//! A thread that loses its broker looks for the partitions' new leaders and goes on there, with a
-//! thread more for each further leader. All have ended when all stretches are read.
+//! A thread that loses its broker looks up the partitions' new leaders and starts a thread for each. All threads exit
+//! once all ranges are read.
 
 mod target;
 
@@ -28,33 +28,33 @@ use ringmain_base::TopicId;
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
-/// How long a broker may wait for records before it answers with none.
+/// How long a broker may wait for records before it sends an empty response.
 const FETCH_WAIT_MS_MAX: i32 = 500;
-/// What one fetch brings at most, of one partition and of all. A larger batch comes whole.
+/// Fetch size limits, per partition and in total. A larger batch is still returned whole.
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const FETCH_BYTES_MAX: i32 = 16 << 20;
 /// A single batch may be as large as a broker's largest frame.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
-/// Batches that wait for the caller; beyond it the threads wait.
+/// The most batches queued for the caller. When the queue is full, the fetch threads block.
 const BATCHES_AHEAD_MAX: usize = 16;
-/// The pause before a lost broker is tried again.
+/// The backoff before reconnecting to a lost broker.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
-/// An outage shorter than this is not worth a word.
+/// Shorter outages are not reported to the user.
 const TELL_AFTER: Duration = Duration::from_secs(1);
-/// Fetches without any record, one after the other, at which nothing more is expected below an end
-/// that the cluster gave.
+/// After this many consecutive empty fetches, no more records are expected below the end offset that the cluster
+/// reported.
 const EMPTY_FETCHES_MAX: u32 = 5;
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const REQUEST_TIMED_OUT: i16 = 7;
 
-/// What is to be read of a partition.
+/// The offsets to read in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stretch {
     pub partition: i32,
     /// The next offset to read.
     pub next: i64,
-    /// The offset at which to stop; none reads on for ever.
+    /// The offset at which to stop; `None` reads indefinitely.
     pub end: Option<i64>,
 }
 
@@ -67,16 +67,16 @@ impl Stretch {
 #[derive(Debug)]
 pub enum Event {
     Batch(FetchedBatch),
-    /// Nothing else is wanted of a partition below an offset.
+    /// No more records will be delivered for the partition below `next`.
     Passed {
         partition: i32,
         next: i64,
     },
-    /// Something that a person should know; reading goes on.
+    /// A message for the user. Reading continues.
     Notice(String),
 }
 
-/// A batch with the records that were asked for.
+/// A batch that contains records of the requested range.
 #[derive(Debug)]
 pub struct FetchedBatch {
     pub partition: i32,
@@ -86,7 +86,7 @@ pub struct FetchedBatch {
 }
 
 impl FetchedBatch {
-    /// The records within the stretch, in order. An error is the last item.
+    /// Returns the records within the range, in order. An error is the last item.
     pub fn records(&self) -> impl Iterator<Item = Result<RecordContents<'_>, ContentsError>> {
         self.contents.records().filter(|record| match record {
             Ok(record) => {
@@ -100,20 +100,20 @@ impl FetchedBatch {
         self.contents.header.attributes.is_transactional()
     }
 
-    /// The offset behind the batch, or the end of the stretch if that is before.
+    /// The offset after the batch, or the end of the range if that is lower.
     pub fn next_offset(&self) -> i64 {
         let next = self.contents.header.next_offset().0;
         self.end.map_or(next, |end| next.min(end))
     }
 }
 
-/// Whatever [`Consumer::next`] found.
+/// The result of [`Consumer::next`].
 #[derive(Debug)]
 pub enum Next {
     Event(Event),
-    /// Nothing came in time.
+    /// The wait timed out.
     Nothing,
-    /// Every stretch is read.
+    /// All ranges have been read.
     End,
 }
 
@@ -121,7 +121,7 @@ pub enum Next {
 pub struct Consumer {
     events: Receiver<TopicEvent>,
     topic_index: usize,
-    /// Tells threads that have nothing to send when the consumer is dropped.
+    /// Lets idle fetch threads detect that the consumer was dropped.
     _alive: Arc<()>,
 }
 
@@ -129,7 +129,7 @@ pub struct Consumer {
 pub struct ConsumerOptions {
     /// Leave out records of aborted and open transactions.
     pub read_committed: bool,
-    /// How long to look for a lost broker; none is for ever.
+    /// How long to retry after losing a broker; `None` retries indefinitely.
     pub patience: Option<Duration>,
 }
 
@@ -216,7 +216,7 @@ impl Events {
 
 /// Why a thread stops fetching from a broker.
 enum Stop {
-    /// The caller is gone.
+    /// The consumer was dropped.
     Unwanted,
     Failed(ClientError),
 }
@@ -227,7 +227,7 @@ impl From<ClientError> for Stop {
     }
 }
 
-/// What all threads of a consumer know.
+/// The state that a topic's fetch threads share.
 #[derive(Debug)]
 struct Reader {
     addresses: String,
@@ -238,7 +238,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// The patience runs from a leader's last response.
+    /// The retry timeout runs from a leader's last response.
     fn new_retry(&self) -> Retry {
         Retry::new(self.options.patience.unwrap_or(Duration::MAX)).with_backoff(TRY_AGAIN)
     }
@@ -265,7 +265,7 @@ impl Reader {
         }
     }
 
-    /// Reads from one leader until all is read; after a failure, from whoever leads then.
+    /// Fetches from one leader until all ranges are read. After a failure, continues with the current leaders.
     fn read(
         self: &Arc<Self>,
         leader: &str,
@@ -280,7 +280,7 @@ impl Reader {
         };
         loop {
             if !failure.is_passing() || retry.is_expired() || !events.are_wanted() {
-                // Nobody listens any more, or it was told.
+                // The thread exits whether or not the consumer still receives the error.
                 let _ = events.send(Err(failure));
                 return;
             }
@@ -338,7 +338,7 @@ impl Reader {
                 return Err(ClientError::refused(what, answer.error_code, None).into());
             }
             let is_empty = answer.partitions.iter().all(|it| it.records.is_empty());
-            // A throttled response is empty whatever there is to read.
+            // A throttled response is empty even if records are available.
             let is_drained = is_empty && client.throttled_until().is_none();
             empty_fetches = if is_drained { empty_fetches + 1 } else { 0 };
             for fetched in &answer.partitions {
@@ -349,7 +349,8 @@ impl Reader {
                     let records = body.slice(fetched.records.clone());
                     let from = stretch.next;
                     self.take(&mut client, fetched, records, stretch, events)?;
-                    // The reader may have taken long, and the next partition may have an error.
+                    // Restart the timeout: the caller may have blocked for long, and the next partition may have an
+                    // error.
                     if stretch.next > from {
                         *retry = self.new_retry();
                     }
@@ -360,21 +361,21 @@ impl Reader {
             }
             stretches.retain(|stretch| !stretch.is_read());
             if empty_fetches >= EMPTY_FETCHES_MAX {
-                // What the cluster gave as the end is not readable, or was never written.
+                // The remaining offsets below the reported end are unreadable, or were never written.
                 self.require_settled(&mut client, stretches)?;
                 self.require_local(&mut client, stretches)?;
                 stretches.retain(|stretch| stretch.end.is_none());
             }
             if !stretches.is_empty() {
-                // Another partition comes first each time: each gets its share of a full response.
+                // Rotate the partitions, so that none is starved when responses are full.
                 stretches.rotate_left(1);
             }
         }
         Ok(())
     }
 
-    /// A new leader's high watermark may lag behind the end that the former one gave. Until it
-    /// catches up, fetches are empty and the latest offset is refused (KIP-207).
+    /// A new leader's high watermark may lag behind the end offset that the former leader reported. Until it catches
+    /// up, fetches are empty and ListOffsets for the latest offset fails (KIP-207).
     fn require_settled(
         &self,
         client: &mut Client,
@@ -425,7 +426,7 @@ impl Reader {
             .with_topics(vec![target.fetch_topic(stretches)])
     }
 
-    /// Hands the batches of one partition on, and moves its stretch behind them.
+    /// Sends one partition's batches to the caller, and advances the partition's next offset past them.
     fn take(
         &self,
         client: &mut Client,
@@ -488,7 +489,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Goes on at the first record that is left, where those wanted next were deleted meanwhile.
+    /// Skips to the log start offset if the next records to read have been deleted.
     fn skip_deleted(
         &self,
         client: &mut Client,
@@ -519,10 +520,10 @@ impl Reader {
     }
 }
 
-/// Which producers' records do not count at a place in the log (KIP-98): from the first offset of
-/// an aborted transaction to the marker that ends it.
+/// Tracks which producers have an aborted transaction at the current log position (KIP-98). A transaction spans from
+/// its first offset to its abort marker.
 pub(super) struct AbortedTransactions {
-    /// By first offset.
+    /// The producer ids of the transactions not reached yet, by first offset.
     ahead: BTreeMap<i64, Vec<i64>>,
     open: BTreeSet<i64>,
 }
@@ -539,7 +540,7 @@ impl AbortedTransactions {
         }
     }
 
-    /// Whether the next batch of the log is part of one of them.
+    /// Whether the log's next batch belongs to an aborted transaction.
     fn covers(&mut self, batch: &BatchContents) -> bool {
         self.covers_header(&batch.header)
     }
@@ -550,7 +551,7 @@ impl AbortedTransactions {
         self.open.extend(begun.into_values().flatten());
         let producer = header.producer_id.0;
         if header.attributes.is_control() {
-            // The marker that ends its producer's transaction.
+            // A transaction marker ends its producer's transaction.
             return self.open.remove(&producer);
         }
         header.attributes.is_transactional() && self.open.contains(&producer)

@@ -1,4 +1,5 @@
-//! Brokers list only the groups and transactions that they coordinate, and do not say that a coordinator is offline.
+//! Detects incomplete listings: brokers list only the groups and transactions that they coordinate, and do not report
+//! offline coordinators.
 
 use kafka_protocol::ResponseError::TopicAuthorizationFailed;
 
@@ -49,7 +50,7 @@ impl Cluster {
         }
         let mut count = 0;
         for info in &found {
-            // Metadata is not enough: a damaged partition of a node that runs alone keeps its leader.
+            // Metadata is not enough: on a single node, a corrupt partition keeps its leader.
             let partitions: Vec<i32> = info.partitions.iter().map(|it| it.index).collect();
             let starts = self.offsets(info, &partitions, EARLIEST, false)?;
             count += starts.values().filter(|it| it.is_err()).count();

@@ -46,7 +46,7 @@ impl Cluster {
                     }
                 }
             }
-            // A leader change comes first, because only that is retried.
+            // Report a leader change first, because only that error is retried.
             if let Some((partition, code)) =
                 failures.iter().min_by_key(|it| !is_leader_change(it.1))
             {
@@ -67,7 +67,7 @@ impl Cluster {
 }
 
 impl Client {
-    /// Returns partition, new start offset and error code. Ask the leader of the partitions.
+    /// Returns partition, new start offset and error code. Must be sent to the partitions' leader.
     fn delete_records(
         &mut self,
         topic: &str,
@@ -97,7 +97,7 @@ impl Client {
         })
     }
 
-    /// Deletes a group's committed offsets in one topic. Ask its coordinator.
+    /// Deletes a group's committed offsets in one topic. Must be sent to the group's coordinator.
     pub fn delete_offsets(
         &mut self,
         group: &str,
@@ -133,7 +133,7 @@ impl Client {
     }
 }
 
-/// OffsetDelete 0: the group's error code, and each partition with its own.
+/// OffsetDelete 0: the group's error code, and each partition's.
 fn read_offset_delete(body: &[u8]) -> Result<(i16, Vec<(i32, i16)>), WireError> {
     let mut reader = Reader::of_response(body);
     let code = reader.read_i16()?;

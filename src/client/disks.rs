@@ -24,7 +24,7 @@ pub struct DescribedDir {
     pub usable_bytes: Option<u64>,
     /// Sizes in bytes.
     pub replicas: BTreeMap<TopicPartition, u64>,
-    /// Of replicas that are moving here: the bytes that are copied.
+    /// The bytes copied so far for each future replica in this directory.
     pub futures: BTreeMap<TopicPartition, u64>,
     /// Only from Ringmain.
     pub details: Option<DirDetails>,
@@ -47,7 +47,7 @@ impl Client {
         }
     }
 
-    /// Asks for moves of replicas to the directory `path`. Returns the error codes of those that are refused.
+    /// Requests disk moves of replicas to the directory `path`. Returns the error codes of the rejected moves.
     pub fn move_to_dir(
         &mut self,
         path: &str,
@@ -69,7 +69,7 @@ impl Client {
     }
 }
 
-/// DescribeLogDirs 1 to 4, with the error code of the whole.
+/// DescribeLogDirs 1 to 4, with the top-level error code.
 pub(super) fn read_dirs(body: &[u8], version: i16) -> Result<(i16, Vec<DescribedDir>), WireError> {
     let flexible = version >= 2;
     let mut reader = skip_throttle_time(body, true)?;

@@ -1,4 +1,4 @@
-//! What can go wrong between a client and its broker, each as one line that says what to do.
+//! Client errors. Each message is one line and suggests a remedy.
 
 use std::io;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub enum ClientError {
     Refused {
         what: String,
         code: i16,
-        /// The broker's words, or ours for the code.
+        /// The broker's error message, or the client's explanation of the code.
         reason: String,
     },
     #[error(
@@ -79,12 +79,12 @@ pub enum ClientError {
     Encode { api: ApiKey, reason: String },
 }
 
-/// In the source of [`ClientError::Connect`]: TLS or the log-in failed, and would fail again.
+/// The source of a [`ClientError::Connect`] if TLS or authentication failed. A retry would fail again.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct SecurityFailure(String);
 
-/// In the source of [`ClientError::Lost`]: a likely cause.
+/// The source of a [`ClientError::Lost`] that has a likely cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Hint(&'static str);
@@ -143,7 +143,7 @@ impl ClientError {
         }
     }
 
-    /// Whether TLS or the log-in failed. Other brokers would refuse the same credentials.
+    /// Whether TLS or authentication failed. Other brokers would reject the same credentials.
     pub(super) fn is_security_failure(&self) -> bool {
         match self {
             Self::Connect { source, .. } => payload::<SecurityFailure>(source).is_some(),
@@ -152,10 +152,10 @@ impl ClientError {
         }
     }
 
-    /// The broker said no to `what` with a code of its own.
+    /// The broker rejected the operation `what` with an error code.
     pub fn refused(what: impl Into<String>, code: i16, message: Option<&str>) -> Self {
         let (meaning, advice) = explain(code);
-        // One line, whatever the broker says.
+        // Collapse the broker's message to one line.
         let words: Vec<&str> = message.unwrap_or_default().split_whitespace().collect();
         let words = words.join(" ");
         let reason = match words.trim_end_matches('.') {
@@ -189,7 +189,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same may work a moment later, or with another broker.
+    /// Whether a retry may succeed, later or on another broker.
     pub fn is_passing(&self) -> bool {
         match self {
             Self::Refused { code, .. } => is_retriable(*code),
@@ -210,7 +210,7 @@ impl ClientError {
         }
     }
 
-    /// What is said of a broker that was not named by the person but by the cluster.
+    /// Converts a connection error for an address that the cluster advertised, as opposed to one that the user gave.
     pub fn of_advertised(self) -> Self {
         match self {
             _ if self.is_security_failure() => self,
@@ -227,9 +227,9 @@ impl ClientError {
     }
 }
 
-/// Whether a client should try again, by the protocol's word.
+/// Whether the protocol defines the error code as retriable.
 pub fn is_retriable(code: i16) -> bool {
-    const CONCURRENT_TRANSACTIONS: i16 = 51; // the one before is being ended
+    const CONCURRENT_TRANSACTIONS: i16 = 51; // the previous transaction is still completing
     code == CONCURRENT_TRANSACTIONS
         || ResponseError::try_from_code(code).is_some_and(|error| error.is_retriable())
 }
@@ -243,7 +243,7 @@ pub fn error_name(code: i16) -> String {
     }
 }
 
-/// What a code means, for brokers that say no more than the number, and what to do about it.
+/// Returns a code's meaning and a remedy, for responses without an error message.
 fn explain(code: i16) -> (&'static str, &'static str) {
     const DENIED: &str = "this user is not allowed to";
     match code {
@@ -353,7 +353,7 @@ fn explain(code: i16) -> (&'static str, &'static str) {
     }
 }
 
-/// An error of reading or writing in a person's words.
+/// Describes an I/O error for the user.
 pub fn io_reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),

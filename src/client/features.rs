@@ -16,7 +16,7 @@ pub struct Feature {
     pub name: String,
     /// The level that the cluster uses; 0 if the feature is off.
     pub level: i16,
-    /// The range that the node which was asked supports.
+    /// The range that the queried node supports.
     pub level_min: i16,
     pub level_max: i16,
 }
@@ -29,7 +29,7 @@ pub struct LevelChange<'a> {
 }
 
 impl Client {
-    /// In name order.
+    /// Returns the features, sorted by name.
     pub fn features(&mut self) -> Result<Vec<Feature>, ClientError> {
         // Version 3 leaves out the features that can be turned off.
         let version = self.version(ApiKey::ApiVersions, 3, 4)?;
@@ -39,7 +39,7 @@ impl Client {
         Ok(features)
     }
 
-    /// Asks for no downgrade that would lose metadata.
+    /// Never requests an unsafe downgrade, which would lose metadata.
     pub fn update_features(
         &mut self,
         changes: &[LevelChange<'_>],

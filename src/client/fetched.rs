@@ -16,7 +16,7 @@ pub const LEADER_FETCH_VERSION: i16 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FetchAnswer {
-    /// Of the whole request; 0 if there is none.
+    /// The top-level error code, or 0.
     pub error_code: i16,
     pub partitions: Vec<FetchedPartition>,
 }
@@ -31,7 +31,7 @@ pub struct FetchedPartition {
     pub records: Range<usize>,
 }
 
-/// What a response says of the whole request.
+/// The top-level fields of a response.
 #[derive(Debug, Clone, Copy)]
 pub struct FetchHead {
     pub throttle_ms: i32,
@@ -40,17 +40,17 @@ pub struct FetchHead {
     pub session_id: i32,
 }
 
-/// What else a response says of a partition.
+/// A fetched partition's topic and log offsets.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FetchedFrom<'a> {
-    /// Empty in the versions with topic ids, which are zero in the others.
+    /// Empty in the versions with topic ids. In the other versions, `topic_id` is zero.
     pub topic: &'a str,
     pub topic_id: TopicId,
     pub high_watermark: i64,
     pub log_start: i64,
 }
 
-/// Reads a response's body, behind its header.
+/// Parses a response body, without the header.
 pub fn read_fetch_answer(body: &[u8], version: i16) -> Result<FetchAnswer, WireError> {
     let mut partitions = Vec::new();
     let head = read_fetch_with(body, version, |_, partition| partitions.push(partition))?;
@@ -60,7 +60,7 @@ pub fn read_fetch_answer(body: &[u8], version: i16) -> Result<FetchAnswer, WireE
     })
 }
 
-/// Hands out the partitions in the order of the body.
+/// Passes each partition to the callback, in response order.
 pub(crate) fn read_fetch_with<'a>(
     body: &'a [u8],
     version: i16,
@@ -125,8 +125,7 @@ fn read_partition(
     })
 }
 
-/// Cuts records into whole batches. One that is cut off at the end is none: brokers may send one
-/// (KIP-74).
+/// Splits records into whole batches. Drops a partial batch at the end, which brokers may send (KIP-74).
 pub fn whole_batches(mut records: Bytes) -> impl Iterator<Item = Bytes> {
     std::iter::from_fn(move || {
         let length = records.get(8..LOG_OVERHEAD_BYTES)?.try_into().ok()?;

@@ -1,4 +1,4 @@
-//! Consumer groups from outside: which there are, who is in them, how far they have read.
+//! Consumer group administration: listings, members and committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub struct GroupInfo {
     pub state: String,
     /// How partitions are assigned, such as `range`.
     pub assignor: String,
-    /// Of a group of KIP-848; members come into it one by one.
+    /// The epoch of a KIP-848 group. Members reach it one by one.
     pub epoch: Option<i32>,
     pub members: Vec<MemberInfo>,
 }
@@ -47,13 +47,13 @@ pub struct MemberInfo {
     pub id: String,
     pub client_id: String,
     pub host: String,
-    /// Of a member of a group of KIP-848.
+    /// The member epoch, in a KIP-848 group.
     pub epoch: Option<i32>,
     /// Topic and partition.
     pub partitions: Vec<(String, i32)>,
 }
 
-/// What a coordinator may keep; the numbers are those of FindCoordinator.
+/// The coordinator key type, with FindCoordinator's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyType {
     Group = 0,
@@ -64,7 +64,7 @@ pub enum KeyType {
 pub type GroupOffsets = BTreeMap<(String, i32), i64>;
 
 impl Cluster {
-    /// The groups of all brokers, in the order of their names.
+    /// Lists the groups of all brokers, sorted by name.
     pub fn groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
         self.patiently(|cluster| {
             let mut groups = Vec::new();
@@ -78,7 +78,7 @@ impl Cluster {
         })
     }
 
-    /// Asks the broker that keeps a group, once it is ready for it.
+    /// Sends a request to a group's coordinator, and retries until the coordinator is ready.
     pub fn ask_coordinator<T>(
         &mut self,
         group: &str,
@@ -87,7 +87,7 @@ impl Cluster {
         self.ask_coordinator_of(KeyType::Group, group, ask)
     }
 
-    /// Likewise, of a group or a transactional id.
+    /// Like [`Cluster::ask_coordinator`], for a group or a transactional id.
     pub fn ask_coordinator_of<T>(
         &mut self,
         kind: KeyType,
@@ -112,7 +112,7 @@ impl Client {
         Ok(groups)
     }
 
-    /// `HOST:PORT` of the broker that keeps a group or a transactional id.
+    /// Returns the `HOST:PORT` of the coordinator of a group or a transactional id.
     fn find_coordinator(&mut self, kind: KeyType, key: &str) -> Result<String, ClientError> {
         let kind = kind as i8;
         let version = self.version(ApiKey::FindCoordinator, i16::from(kind), 2)?;
@@ -125,7 +125,7 @@ impl Client {
         Ok(address)
     }
 
-    /// All offsets that a group has committed. Ask its coordinator.
+    /// Returns all of a group's committed offsets. Must be sent to the group's coordinator.
     pub fn group_offsets(&mut self, group: &str) -> Result<GroupOffsets, ClientError> {
         let version = self.version(ApiKey::OffsetFetch, 2, 5)?;
         let request = OffsetFetchRequest::default()
@@ -137,8 +137,8 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Commits offsets for a group. `member` is its member id and generation, or empty and -1 from
-    /// outside, which only a group without members takes. Ask its coordinator.
+    /// Commits offsets for a group. `member` is the member id and generation. A non-member passes an empty id and -1,
+    /// which only an empty group accepts. Must be sent to the group's coordinator.
     pub fn commit_offsets(
         &mut self,
         group: &str,
@@ -169,7 +169,7 @@ impl Client {
         ClientError::check(what, code, None)
     }
 
-    /// Deletes a group with its offsets. Ask its coordinator.
+    /// Deletes a group and its offsets. Must be sent to the group's coordinator.
     pub fn delete_group(&mut self, group: &str) -> Result<(), ClientError> {
         let version = self.version(ApiKey::DeleteGroups, 0, 1)?;
         let request = DeleteGroupsRequest::default().with_groups_names(vec![id(group)]);
@@ -221,7 +221,7 @@ fn read_coordinator(body: &[u8], version: i16) -> Result<(i16, Option<String>, S
     Ok((code, message, address(host, reader.read_i32()?)))
 }
 
-/// What a consumer was assigned: version, then topics with their partitions.
+/// Parses a consumer's assignment: a version, then topics with their partitions.
 pub fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
     let mut reader = Reader::of_response(bytes);
     let mut partitions = Vec::new();

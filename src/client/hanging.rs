@@ -29,7 +29,7 @@ pub enum FindError {
     Coordinators(MissingCoordinators),
 }
 
-/// Those with no write since `before`. `warn` is told of each partition that is left out.
+/// Finds the hanging transactions with no write since `before`. Calls `warn` for each skipped partition.
 pub fn find(
     cluster: &mut Cluster,
     topics: &[TopicInfo],
@@ -48,7 +48,7 @@ pub fn find(
     }
 }
 
-/// Those of the open transactions, each with its topic, that hang. Fails unless every broker responds.
+/// Returns the transactions in `open` that are hanging. Fails unless every broker responds.
 pub fn select(
     cluster: &mut Cluster,
     mut open: Vec<(String, OpenWriter)>,
@@ -67,7 +67,7 @@ pub fn select(
     Ok(hanging.collect())
 }
 
-/// A transaction that ended while the coordinators were asked is unknown to them as well.
+/// Checks the partitions again, because a transaction that completed meanwhile is also unknown to the coordinators.
 fn still_open(
     cluster: &mut Cluster,
     open: Vec<(String, OpenWriter)>,
@@ -114,7 +114,7 @@ fn open_writers(
     if let Ok(writers) = cluster.open_writers(topic, &partitions) {
         return Ok(writers);
     }
-    // One of them cannot be asked; the others can.
+    // At least one partition failed, so query them one by one.
     let mut writers = Vec::new();
     for partition in partitions {
         match cluster.open_writers(topic, &[partition]) {

@@ -1,4 +1,4 @@
-//! How many records a group has not read.
+//! Computes consumer group lag.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ pub struct PartitionLag {
     pub committed: Option<i64>,
     /// Start and end offset; none if the partition is offline or deleted.
     pub range: Option<(i64, i64)>,
-    /// What a share group's coordinator has counted.
+    /// The lag that a share group's coordinator reports.
     share_lag: Option<i64>,
 }
 
@@ -33,7 +33,7 @@ impl PartitionLag {
     }
 }
 
-/// Has the partitions of a share group show the lags of its [`Positions`].
+/// Sets the lag of a share group's partitions from its [`Positions`].
 pub fn with_share_lags(
     mut partitions: Vec<PartitionLag>,
     positions: &Positions,
@@ -123,7 +123,7 @@ impl LagReader {
         self.topics.contains_key(topic)
     }
 
-    /// [`Self::partitions`] in the topics that were looked up.
+    /// Like [`Self::partitions`], but only for the topics that were already looked up.
     pub fn known_partitions(
         &self,
         members: &[MemberInfo],

@@ -1,20 +1,20 @@
 //! A small blocking Kafka client for the command line, the HTTP API and the load generator.
 //!
-//! Reading order: [`error`] (what a person is told), [`connection`] (one connection, versions
-//! agreed), what it can be asked ([`metadata`], [`topics`], [`configs`]), [`cluster`] (all brokers
-//! behind one value), then records: [`producer`] with [`partitioner`] and [`produced`],
-//! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`], `share_member`.
-//! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
-//! `acls`, `quotas` and `tokens` administer security. `retry` has the deadline and backoff of every retry loop.
+//! Reading order: [`error`] (messages for the user), [`connection`] (one connection, version negotiation), its requests
+//! ([`metadata`], [`topics`], [`configs`]), [`cluster`] (routing to all brokers), then records: [`producer`] with
+//! [`partitioner`] and [`produced`], [`consumer`] with [`fetched`], and consumer groups: [`groups`] (administration),
+//! [`member`], `share_member`. [`transactions`] has administration only. `connector` and `stream` add TLS and SASL;
+//! `users`, `acls`, `quotas` and `tokens` administer security. `retry` has the deadline and backoff of every retry
+//! loop.
 //!
 //! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description`,
-//! `reassignment_progress` and `record_json`. `survey` asks all brokers at once without retries, and `scan` reads pages of records.
+//! `reassignment_progress` and `record_json`. `survey` queries all brokers at once without retries, and `scan` reads
+//! pages of records.
 //!
-//! Requests are encoded by the crate `kafka-protocol`. Responses are read by our own code, which
-//! bounds every count by the bytes behind it: a hostile broker must not be able to exhaust memory
-//! or panic a client.
+//! The `kafka-protocol` crate encodes requests. This crate parses responses itself, and checks every count against the
+//! remaining bytes: a hostile broker must not be able to exhaust memory or panic a client.
 //!
-//! Deliberately absent: an asynchronous runtime, and transactions of our own.
+//! Deliberately absent: an asynchronous runtime, and a transactional producer.
 
 pub(crate) mod acls;
 pub mod broker_configs;

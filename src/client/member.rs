@@ -1,8 +1,8 @@
-//! A member of a consumer group, by the protocol that every broker has (JoinGroup, SyncGroup): joins,
-//! learns its partitions, and stays while a thread of its own sends heartbeats.
+//! A consumer group member that uses the classic protocol (JoinGroup, SyncGroup), which every broker supports. A
+//! background thread sends its heartbeats.
 //!
-//! Whoever is the group's leader deals out partitions as Kafka's range assignor does, so that a
-//! group may have other clients in it.
+//! As group leader, the member assigns partitions like Kafka's range assignor, so that other clients can join the same
+//! group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 const SESSION_TIMEOUT_MS: i32 = 45_000;
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
-/// How long a rebalance may take: Kafka's clients give each other five minutes to join.
+/// How long a rebalance may take. Kafka's clients allow members five minutes to rejoin.
 const REBALANCE_PATIENCE: Duration = Duration::from_secs(6 * 60);
-/// Heartbeats notice the end of the membership within this time.
+/// The heartbeat thread notices the end of the membership within this time.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 const ASSIGNOR: &str = "range";
 
@@ -41,19 +41,19 @@ const UNKNOWN_MEMBER_ID: i16 = 25;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const MEMBER_ID_REQUIRED: i16 = 79;
 
-/// One membership: from joining to the group's next rebalance.
+/// Membership in one generation of a group: from the join to the next rebalance.
 #[derive(Debug)]
 pub struct Membership {
     group: String,
     member_id: String,
     generation: i32,
     pub partitions: Vec<(String, i32)>,
-    /// Cleared by the heartbeats when the group rebalances, and by us at the end.
+    /// Cleared by the heartbeat thread when the group rebalances, and when the membership ends.
     is_stable: Arc<AtomicBool>,
 }
 
 impl Membership {
-    /// Joins a group; `member_id` is empty, or that of the membership before. Waits for the other members.
+    /// Joins a group, and waits for the other members. `member_id` is empty, or the id from the previous generation.
     pub fn join_topics(
         cluster: &mut Cluster,
         group: &str,
@@ -78,8 +78,8 @@ impl Membership {
         }
     }
 
-    /// Deals out the partitions if it is our turn, and learns which are ours; none if the group
-    /// rebalances again.
+    /// Computes the assignment if this member is the leader, and gets its own partitions with SyncGroup. Returns `None`
+    /// if the group rebalances again.
     fn learn(
         cluster: &mut Cluster,
         group: &str,
@@ -115,7 +115,7 @@ impl Membership {
         Ok(Some(membership))
     }
 
-    /// False when it is time to join again.
+    /// False if the member must rejoin.
     pub fn is_stable(&self) -> bool {
         self.is_stable.load(Ordering::Relaxed)
     }
@@ -124,7 +124,7 @@ impl Membership {
         &self.member_id
     }
 
-    /// Commits where to go on. Where the group has gone on without us, others read it again.
+    /// Commits offsets. If the group has rebalanced, nothing is committed and other members read the records again.
     pub fn commit(&self, cluster: &mut Cluster, offsets: &GroupOffsets) -> Result<(), ClientError> {
         if offsets.is_empty() {
             return Ok(());
@@ -145,7 +145,7 @@ impl Membership {
         }
     }
 
-    /// Gives the partitions to the others at once, instead of after the session's timeout.
+    /// Leaves the group, so that its partitions are reassigned at once instead of after the session timeout.
     pub fn leave(self, cluster: &mut Cluster) -> Result<(), ClientError> {
         self.is_stable.store(false, Ordering::Relaxed);
         cluster.ask_coordinator(&self.group, |coordinator| {
@@ -186,7 +186,7 @@ impl Heartbeat {
                 continue;
             }
             waited = Duration::ZERO;
-            // A lost coordinator is looked for by joining again.
+            // Rejoining also rediscovers a lost coordinator.
             if !matches!(self.beat(&mut client), Ok(0)) {
                 self.is_stable.store(false, Ordering::Relaxed);
             }
@@ -209,7 +209,7 @@ impl Heartbeat {
     }
 }
 
-/// The answer to JoinGroup.
+/// The JoinGroup response.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Joined {
     error_code: i16,
@@ -251,7 +251,7 @@ impl Client {
         }
     }
 
-    /// The partitions that are ours; none if the group rebalances again.
+    /// Returns this member's partitions, or `None` if the group rebalances again.
     fn sync_group(
         &mut self,
         group: &str,
@@ -282,7 +282,7 @@ fn id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-/// Version 0 of a consumer's subscription: topics, and no data of the user's.
+/// Encodes version 0 of a consumer's subscription: the topics, without user data.
 fn subscription(topics: &[&str]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -303,7 +303,7 @@ fn read_subscription(bytes: &[u8]) -> Result<Vec<String>, WireError> {
         .collect()
 }
 
-/// Deals out every subscribed topic.
+/// Assigns the partitions of every subscribed topic.
 fn assign(
     cluster: &mut Cluster,
     members: &[(String, Vec<String>)],
@@ -334,8 +334,8 @@ fn assign(
 /// By member: topics with their partitions.
 type Dealt = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
-/// Kafka's range assignor: of each topic, each subscriber gets a stretch, the first ones one
-/// partition more.
+/// Kafka's range assignor: each subscriber gets a contiguous range of each topic's partitions. If they do not divide
+/// evenly, the first subscribers get one extra.
 fn deal(members: &[(String, Vec<String>)], counts: &BTreeMap<String, usize>) -> Dealt {
     let mut dealt: Dealt = members
         .iter()
@@ -401,7 +401,7 @@ fn read_joined(body: &[u8], version: i16) -> Result<Joined, WireError> {
     })
 }
 
-/// SyncGroup 0 to 3: error code and our partitions.
+/// SyncGroup 0 to 3: the error code and the assigned partitions.
 fn read_synced(body: &[u8], version: i16) -> Result<(i16, Vec<(String, i32)>), WireError> {
     let mut reader = skip_throttle_time(body, version >= 1)?;
     let code = reader.read_i16()?;

@@ -1,4 +1,4 @@
-//! What a cluster says of itself: its brokers, its topics, who leads their partitions.
+//! The Metadata request: brokers, topics and partition leaders.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use ringmain_base::TopicId;
 use ringmain_base::compact::SortCompact;
 use ringmain_protocol::wire::{Reader, WireError};
 
-/// More than a DNS name has.
+/// Longer than any DNS name.
 const HOST_BYTES_MAX: usize = 300;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterInfo {
     pub cluster_id: Option<String>,
-    /// The broker that takes changes of topics; none while there is none.
+    /// The broker that accepts topic changes, if there is one.
     pub controller: Option<i32>,
     /// In ascending order.
     pub brokers: Vec<BrokerInfo>,
-    /// In the order of their names.
+    /// Sorted by name.
     pub topics: Vec<TopicInfo>,
 }
 
@@ -38,7 +38,7 @@ pub struct BrokerInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TopicInfo {
     pub name: String,
-    /// Zero where the broker does not tell it.
+    /// Zero if the broker does not report it.
     pub id: TopicId,
     pub error_code: i16,
     pub is_internal: bool,
@@ -67,13 +67,13 @@ impl ClusterInfo {
 }
 
 impl Client {
-    /// The cluster with all topics, or those named; unknown ones come with their error code.
-    /// Creates none.
+    /// Returns the metadata of all topics, or of the named ones. An unknown topic has an error code, and is not
+    /// auto-created.
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
         self.metadata_with_epochs(topics, &mut |_, _, _| ())
     }
 
-    /// [`Self::metadata`], which also tells the topic, number and leader epoch of each partition.
+    /// Like [`Self::metadata`], and also reports each partition's topic, index and leader epoch.
     pub fn metadata_with_epochs(
         &mut self,
         topics: Option<&[&str]>,
@@ -88,7 +88,7 @@ impl Client {
         });
         let request = MetadataRequest::default()
             .with_topics(topics)
-            // Before version 4 it cannot be said, and the encoder refuses anything but the default.
+            // The field does not exist before version 4, where the encoder accepts only its default.
             .with_allow_auto_topic_creation(version < 4);
         let body = self.call(ApiKey::Metadata, version, &request)?;
         read_metadata(&body, version, epochs)
@@ -112,7 +112,7 @@ pub fn read_metadata(
         let port = reader.read_i32()?;
         let rack = reader.read_nullable_string(flexible)?.map(str::to_owned);
         reader.skip_tagged_fields(flexible)?;
-        // Each partition gets a copy.
+        // Limit the host's length, because each partition gets a copy of the address.
         let address = address(
             &ringmain_base::text::shortened_to(host, HOST_BYTES_MAX),
             port,

@@ -21,7 +21,7 @@ pub struct Reset {
 #[derive(Debug, Clone)]
 pub enum Target {
     Place(When),
-    /// From the committed offset, or from the start without one. Stops at the start and at the end.
+    /// Relative to the committed offset, or to the log start if there is none. Clamped to the log's start and end.
     Shift(i64),
     /// By partition.
     Offsets(BTreeMap<i32, i64>),
@@ -40,7 +40,7 @@ impl From<PlaceError> for PlanError {
     }
 }
 
-/// The new offsets in `partitions` of a group that has `committed`. Changes nothing.
+/// Computes the new offsets of `partitions` for a group whose current offsets are `committed`. Changes nothing.
 pub fn plan(
     cluster: &mut Cluster,
     topic: &TopicInfo,
@@ -82,7 +82,7 @@ pub fn plan(
     Ok(resets.collect())
 }
 
-/// Whether the group has committed another offset in one of the partitions since they were planned.
+/// Whether the group has committed a different offset in any of the partitions since the reset was planned.
 pub fn is_outdated(resets: &[Reset], committed: &GroupOffsets) -> bool {
     let now = |it: &Reset| committed.get(&(it.topic.clone(), it.partition)).copied();
     resets.iter().any(|it| it.old_offset != now(it))

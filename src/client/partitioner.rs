@@ -1,5 +1,4 @@
-//! Which partition a record goes to, as Kafka's own producer chooses it: a key has the same
-//! partition whoever sends it.
+//! Kafka's default partitioner, so that a key maps to the same partition with every client.
 
 /// The partition of a key among `count` partitions.
 pub fn partition_of_key(key: &[u8], count: usize) -> usize {
@@ -35,7 +34,7 @@ mod tests {
 
     #[test]
     fn hashes_are_those_of_kafka_s_clients() {
-        // Asked of org.apache.kafka.common.utils.Utils.murmur2 of Kafka 4.1.
+        // Computed with org.apache.kafka.common.utils.Utils.murmur2 of Kafka 4.1.
         let table: [(&str, i32); 6] = [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

@@ -9,22 +9,22 @@ use super::{ClientError, Cluster, TopicInfo};
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::CollectCompact;
 
-/// A place in each partition.
+/// A position in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     Start,
     End,
     Offset(i64),
-    /// The first of so many last records of each partition.
+    /// The first of each partition's last N records.
     Last(i64),
-    /// The first record that is not older.
+    /// The first record at or after this time.
     Time(TimestampMs),
 }
 
-/// First offset, and the one behind the last record, of each partition.
+/// The start offset and the end offset of each partition.
 pub(crate) type Ranges = BTreeMap<i32, (i64, i64)>;
 
-/// Where each partition begins and ends at present. [`all_of`] them are [`Ranges`].
+/// Returns each partition's current start and end offset. [`all_of`] converts the result to [`Ranges`].
 pub fn ranges(
     cluster: &mut Cluster,
     topic: &TopicInfo,
@@ -41,11 +41,11 @@ pub fn ranges(
     Ok(both.collect_compact())
 }
 
-/// The offset of a place in each of the partitions that `ranges` has. With `read_committed`, [`When::Last`] counts no
+/// Resolves a position to an offset in each partition of `ranges`. With `read_committed`, [`When::Last`] does not count
 /// records of aborted and open transactions.
 ///
 /// # Errors
-/// The cluster fails, or a partition has no such offset: then the error says which it has.
+/// A request fails, or the offset is outside a partition. The error then gives the valid range.
 pub fn offsets_at(
     cluster: &mut Cluster,
     topic: &TopicInfo,
@@ -76,7 +76,7 @@ pub fn offsets_at(
                     end,
                 });
             }
-            // -1 where no record is as new.
+            // The offset is -1 if all records are older.
             When::Time(_) | When::Last(_) => match found.get(&partition) {
                 Some(offset) if *offset >= 0 => (*offset).min(end),
                 _ => end,

@@ -4,24 +4,24 @@ use super::responses::skip_throttle_time;
 use ringmain_base::{ProducerEpoch, ProducerId};
 use ringmain_protocol::wire::{Reader, WireError};
 
-/// What became of the batch of one partition.
+/// The result for one partition's batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducedPartition {
     pub partition: i32,
     pub error_code: i16,
-    /// Of the batch's first record; -1 where it is not told.
+    /// The offset of the batch's first record; -1 if the broker does not report it.
     pub base_offset: i64,
-    /// The first record that was found wrong, by its place in the batch, and why.
+    /// The first invalid record's index in the batch, and its error message.
     pub wrong_record: Option<(i32, Option<String>)>,
     pub message: Option<String>,
 }
 
-/// Reads a response's body, behind its header.
+/// Parses a response body, without the header.
 pub fn read_produce_answer(body: &[u8], version: i16) -> Result<Vec<ProducedPartition>, WireError> {
     Ok(read_produce_answer_with_throttle(body, version)?.0)
 }
 
-/// The same, and the throttle time in milliseconds.
+/// Like [`read_produce_answer`], and also returns the throttle time in milliseconds.
 pub fn read_produce_answer_with_throttle(
     body: &[u8],
     version: i16,

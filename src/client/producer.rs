@@ -1,9 +1,8 @@
-//! Sends records to a topic: what came within a few milliseconds goes together, and earlier where it is
-//! much.
+//! A producer for one topic. Records linger for a few milliseconds to form batches, or less if enough bytes accumulate.
 //!
-//! The caller fills one batch a partition; a thread of its own takes what is there and sends it to all
-//! leaders at once. With acks `all` the batches are an idempotent producer's (KIP-98): sent again after a
-//! lost answer, they are stored once. So a few requests may be under way at a time.
+//! The caller fills one batch per partition, and a sender thread sends the batches to all leaders at once. With
+//! `acks=all` the producer is idempotent (KIP-98), so a batch that is resent after a lost response is stored once, and
+//! several requests may be in flight.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -28,45 +27,45 @@ mod sender;
 
 use sender::Sender;
 
-/// Records that were taken and not sent yet, in bytes; beyond it [`Producer::send`] waits.
+/// The most bytes of buffered, unsent records. Beyond it, [`Producer::send`] blocks.
 const UNSENT_BYTES_MAX: usize = 32 << 20;
 /// A batch is closed at this size, in bytes, or at the topic's limit if that is lower.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// So long records wait for others, as in Kafka's clients; nobody who types notices.
+/// The linger time, as in Kafka's clients. It is too short for an interactive user to notice.
 const GATHER_TIME: Duration = Duration::from_millis(5);
-/// So many bytes wait for no others.
+/// Once this many bytes have accumulated, they are sent without lingering.
 const GATHERED_BYTES_ENOUGH: usize = 1 << 20;
-/// The largest record that is tried at all, in bytes: lengths on the wire have 31 bits.
+/// The largest record that the producer accepts, in bytes. Lengths on the wire have 31 bits.
 const RECORD_BYTES_MAX: usize = 512 << 20;
-/// More than the lengths, deltas and attributes of a record take, in bytes.
+/// An upper bound on the bytes of a record's lengths, deltas and attributes.
 const RECORD_OVERHEAD_BYTES: usize = 40;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ProducerOptions {
-    /// -1 is all replicas in sync, 1 the leader, 0 nobody.
+    /// -1 waits for all in-sync replicas, 1 for the leader, and 0 for no response.
     pub acks: i16,
     pub compression: Compression,
-    /// How long a batch is tried before it counts as failed.
+    /// How long a batch is retried before it fails.
     pub patience: Duration,
 }
 
-/// A record on its way.
+/// A record to send.
 #[derive(Debug, Clone, Copy)]
 pub struct OutgoingRecord<'a> {
-    /// None leaves the choice to the key, or to us.
+    /// If `None`, the producer chooses the partition, by the key if there is one.
     pub partition: Option<i32>,
     pub timestamp: TimestampMs,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],
-    /// Where the caller has it from: a report names it so.
+    /// The record's position in the caller's input, which identifies it in the [`Report`].
     pub place: u64,
 }
 
-/// Why a record was not taken.
+/// Why a record was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
-    /// An earlier record failed, or the producer is closing: the report tells.
+    /// An earlier record failed, or the producer is closing. The [`Report`] has the details.
     #[error("the producer takes no more records")]
     Stopped,
     #[error(
@@ -87,15 +86,15 @@ pub enum SendError {
     },
 }
 
-/// What became of all records.
+/// The outcome of all records.
 #[derive(Debug, Default)]
 pub struct Report {
     pub acknowledged: u64,
-    /// Those that got records, in ascending order.
+    /// The partitions that received records, in ascending order.
     pub partitions: Vec<PartitionReport>,
-    /// The places of the records that were taken and not acknowledged, in ascending order.
+    /// The input positions of the records that were accepted but not acknowledged, in ascending order.
     pub unacknowledged: Vec<u64>,
-    /// The place of the last record that was taken; 0 if there was none.
+    /// The input position of the last accepted record; 0 if there was none.
     pub last_place: u64,
     pub failure: Option<Failure>,
 }
@@ -104,18 +103,18 @@ pub struct Report {
 pub struct PartitionReport {
     pub partition: i32,
     pub records: u64,
-    /// None where the broker did not tell.
+    /// `None` if the broker reported no offsets.
     pub offsets: Option<(i64, i64)>,
 }
 
 #[derive(Debug)]
 pub struct Failure {
     pub error: ClientError,
-    /// The one record that was at fault, where that is known.
+    /// The input position of the record that caused the failure, if known.
     pub place: Option<u64>,
 }
 
-/// Takes records of one caller at a time.
+/// Accepts records from one caller at a time.
 #[derive(Debug)]
 pub struct Producer {
     topic: String,
@@ -127,9 +126,9 @@ pub struct Producer {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Something is there to send, or the end has come.
+    /// Signalled when there are records to send, or the producer is closing.
     work: Condvar,
-    /// Something was sent, or the thread has ended.
+    /// Signalled when records were sent, or the sender thread has exited.
     progress: Condvar,
 }
 
@@ -137,10 +136,10 @@ struct Shared {
 struct State {
     queues: Vec<Queue>,
     producer: (ProducerId, ProducerEpoch),
-    /// The partition for records without a key: another with each batch.
+    /// The sticky partition for records without a key. It changes with each batch.
     keyless: usize,
     unsent_bytes: usize,
-    /// What the sender has not taken yet, and since when the first of it is there.
+    /// The bytes that the sender has not taken yet, and when the first of them was added.
     gathered_bytes: usize,
     gathered_since: Option<Instant>,
     is_sender_waiting: bool,
@@ -151,7 +150,7 @@ struct State {
     last_place: u64,
 }
 
-/// What is to be sent to one partition.
+/// The batches queued for one partition.
 #[derive(Debug)]
 struct Queue {
     partition: i32,
@@ -162,7 +161,7 @@ struct Queue {
     offsets: Option<(i64, i64)>,
 }
 
-/// A batch with the places of its records.
+/// A batch with the input positions of its records.
 #[derive(Debug)]
 struct Filled {
     builder: BatchBuilder,
@@ -177,13 +176,13 @@ impl Filled {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Whoever panicked holding it has ended the command.
+        // Poisoning can be ignored, because a panic under the lock ends the command.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Producer {
-    /// Gets a producer id and starts to send. `topic` has a leader for each of its partitions.
+    /// Gets a producer id and starts the sender thread. Every partition of `topic` must have a leader.
     pub fn start(
         mut cluster: Cluster,
         topic: &TopicInfo,
@@ -204,7 +203,7 @@ impl Producer {
         };
         let queues: Vec<Queue> = topic.partitions.iter().map(|it| queue(it.index)).collect();
         let state = State {
-            // Somewhere, so that many short runs do not all fill the first partition.
+            // Start at a random partition, so that many short runs do not all fill the first one.
             keyless: rand::random_range(0..queues.len().max(1)),
             queues,
             producer,
@@ -229,13 +228,13 @@ impl Producer {
         let batch_bytes_max = message_bytes_max.min(BATCH_BYTES_MAX);
         Ok(Self {
             topic: topic.name.clone(),
-            // Whether a compressed record fits only the broker can say.
+            // Only the broker can determine whether a compressed record fits.
             record_bytes_max: if is_packed {
                 RECORD_BYTES_MAX
             } else {
                 message_bytes_max.min(RECORD_BYTES_MAX)
             },
-            // What cannot be compressed grows a little by it.
+            // Compression slightly expands incompressible data.
             batch_bytes_max: match is_packed {
                 true => batch_bytes_max - batch_bytes_max / 64,
                 false => batch_bytes_max,
@@ -244,7 +243,7 @@ impl Producer {
         })
     }
 
-    /// Takes a record; waits while too much is unsent.
+    /// Queues a record. Blocks while the buffer is full.
     pub fn send(&self, record: &OutgoingRecord<'_>) -> Result<(), SendError> {
         let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
         let headers = record.headers.iter();
@@ -286,17 +285,17 @@ impl Producer {
         Ok(())
     }
 
-    /// Records that were acknowledged so far.
+    /// Returns the number of records acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.shared.lock().acknowledged()
     }
 
-    /// Whether it takes no more records, since one has failed for good.
+    /// Whether the producer has stopped accepting records, as it does after a permanent failure.
     pub fn has_failed(&self) -> bool {
         self.shared.lock().is_over()
     }
 
-    /// Takes no more records, sends what is there and tells what became of all.
+    /// Stops accepting records, flushes the buffered ones, and returns the outcome.
     pub fn close(&self) -> Report {
         let mut state = self.shared.lock();
         state.is_closing = true;
@@ -340,7 +339,7 @@ impl State {
         self.queues.iter().map(|queue| queue.acknowledged).sum()
     }
 
-    /// The place of the record's partition among the queues.
+    /// Returns the index of the queue for the record's partition.
     fn choose(&self, record: &OutgoingRecord<'_>) -> Option<usize> {
         match (record.partition, record.key) {
             (Some(wanted), _) => self.queues.iter().position(|it| it.partition == wanted),
@@ -362,7 +361,7 @@ impl State {
         if queue.open.as_ref().is_some_and(is_full) {
             queue.full.extend(queue.open.take());
             if at == self.keyless && record.partition.is_none() && record.key.is_none() {
-                // The batch after this record's goes elsewhere.
+                // Later records without a key go to the next partition.
                 self.keyless = (at + 1) % self.queues.len();
             }
         }
@@ -392,7 +391,7 @@ impl State {
     }
 }
 
-/// What a topic takes as one batch, in bytes. Kafka's default where we may not ask.
+/// Returns the topic's `max.message.bytes`, or Kafka's default if the config cannot be described.
 fn message_bytes_max(client: &mut Client, topic: &str) -> usize {
     const NAME: &str = "max.message.bytes";
     const DEFAULT: usize = 1_048_588;

@@ -1,4 +1,4 @@
-//! The metadata quorum: who votes, and changes of that.
+//! Describes the metadata quorum, and adds and removes voters.
 
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{

@@ -32,7 +32,7 @@ pub fn check_new_entity(entity: &Entity) -> Result<(), String> {
 }
 
 impl Cluster {
-    /// As [`Client::alter_quotas`], and gives the brokers a moment to show the change.
+    /// Like [`Client::alter_quotas`], and waits briefly for the change to propagate to the brokers.
     pub fn change_quotas(
         &mut self,
         entity: &Entity,

@@ -10,7 +10,7 @@ use super::topics::PartitionSizes;
 use super::{BrokerInfo, Cluster};
 use ringmain_base::compact::CollectCompact;
 
-/// Sizes only show progress, so a broker that is slow to tell them is skipped.
+/// Sizes serve only to show progress, so a broker that responds slowly is skipped.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]

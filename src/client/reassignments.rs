@@ -44,7 +44,7 @@ impl Reassignment {
     }
 }
 
-/// With the protocol's codes.
+/// The election type, with the protocol's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
     Preferred = 0,

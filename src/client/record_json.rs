@@ -4,9 +4,9 @@
 //! {"topic":"orders","partition":0,"offset":7,"timestamp":1796119200000,"key":"a",
 //!  "value":{"base64":"/wA="},"headers":[{"key":"origin","value":"web"}]}
 //! ```
-//! Bytes that are UTF-8 are a string, all others an object with their base64, and null is null. So
-//! whatever a record holds comes back as it was. On input, any other JSON value stands for its own
-//! text, and headers can also be a map. `kcat` reads the lines of that tool, and `schemas` has what a registry adds.
+//! Valid UTF-8 is written as a string, other bytes as an object with their base64, and null as null, so every record
+//! round-trips. On input, any other JSON value stands for its own text, and headers can also be a map. `kcat` parses
+//! that tool's output, and `schemas` has the fields that a schema registry adds.
 
 mod kcat;
 mod schemas;
@@ -28,7 +28,7 @@ pub use self::schemas::{DecodedPart, DecodedRecord, SchemaTag, WrittenParts};
 use ringmain_base::object::Object;
 use ringmain_protocol::contents::RecordContents;
 
-/// A record with its place.
+/// A record with its topic, partition and offset.
 #[derive(Debug, Serialize)]
 pub struct PrintedRecord<'a> {
     topic: &'a str,
@@ -39,7 +39,7 @@ pub struct PrintedRecord<'a> {
     key: PrintedPart<'a>,
     value: PrintedPart<'a>,
     headers: Vec<PrintedHeader<'a>>,
-    /// These two only with a registry.
+    /// `key_schema` and `value_schema` are present only with a schema registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_schema: Option<Option<&'a SchemaTag>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -101,7 +101,7 @@ impl<'a> PrintedRecord<'a> {
     }
 }
 
-/// A record as it is read: whatever is missing is up to the producer.
+/// A parsed input record. The producer chooses the values of missing fields.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReadRecord<'a> {
@@ -122,7 +122,7 @@ pub struct ReadRecord<'a> {
     /// See [`PrintedRecord::maybe_aborted`].
     #[serde(default)]
     pub maybe_aborted: bool,
-    /// Where it was read from, which does not count.
+    /// The source topic and offset are accepted and ignored.
     #[serde(default, rename = "topic")]
     _topic: serde::de::IgnoredAny,
     #[serde(default, rename = "offset")]
@@ -130,7 +130,7 @@ pub struct ReadRecord<'a> {
 }
 
 impl<'a> ReadRecord<'a> {
-    /// From a line of ours or of `kcat -J`.
+    /// Parses a line of `consume --json` or `kcat -J`.
     pub fn parse(line: &'a [u8]) -> serde_json::Result<Self> {
         let has = |field: &[u8]| memchr::memmem::find(line, field).is_some();
         match serde_json::from_slice(line).map(|Object(record)| record) {
@@ -142,10 +142,10 @@ impl<'a> ReadRecord<'a> {
     }
 }
 
-/// What an error about an integer starts with.
+/// The prefix of the error message for an invalid integer.
 pub const NO_INTEGER: &str = "expected an integer";
 
-/// With or without quotes, which converters from CSV put around everything.
+/// Accepts a quoted integer too, because CSV converters quote every value.
 fn integer<'de, D: Deserializer<'de>, T: FromStr>(deserializer: D) -> Result<Option<T>, D::Error> {
     let json = Option::<&RawValue>::deserialize(deserializer)?;
     let number = json.map(|it| it.get().trim_matches('"').parse());

@@ -17,7 +17,7 @@ impl Status {
         ))
     }
 
-    /// The first of `results`. A response that lacks it is no success.
+    /// Returns the first of `results`, or an error status if there is none.
     pub fn first(results: impl IntoIterator<Item = Self>) -> Self {
         results.into_iter().next().unwrap_or_else(|| {
             let message = "the response has no result".to_owned();
@@ -37,7 +37,7 @@ impl Status {
     }
 }
 
-/// A reader behind the throttle time, with which a response begins in all but its oldest versions.
+/// Returns a reader positioned after the throttle time, which starts a response in all but the oldest versions.
 pub(super) fn skip_throttle_time(body: &[u8], has_one: bool) -> Result<Reader<'_>, WireError> {
     let mut reader = Reader::of_response(body);
     if has_one {
@@ -46,7 +46,7 @@ pub(super) fn skip_throttle_time(body: &[u8], has_one: bool) -> Result<Reader<'_
     Ok(reader)
 }
 
-/// An array of structs. It grows with the elements that were read, not by its count.
+/// Reads an array of structs. Allocates as elements are read, not by the declared count.
 pub(super) fn read_structs<'a, T>(
     reader: &mut Reader<'a>,
     mut read: impl FnMut(&mut Reader<'a>) -> Result<T, WireError>,

@@ -47,7 +47,7 @@ impl Retry {
         std::thread::sleep(self.backoff);
     }
 
-    /// True once, when the attempts have lasted for `delay`: time to tell the user.
+    /// Returns true once, when the attempts have lasted for `delay`, so that the caller can notify the user.
     pub fn take_notice(&mut self, delay: Duration) -> bool {
         self.started.elapsed() >= delay && !std::mem::replace(&mut self.has_notified, true)
     }

@@ -1,9 +1,9 @@
 //! Reads one page of a topic's committed records, within limits on time and bytes.
 //!
-//! A scan fetches from all partitions in rounds and offers the matching records to a [`Page`], which keeps those that
-//! come first. It leaves a partition as soon as that has nothing more to offer. `forward` reads on from a [`Cursor`],
-//! and `latest` reads backwards from the end. `decoding` adds the text of keys and values that have a schema.
-//! `export` reads chosen records whole, and `count` counts records, both without a page.
+//! A scan fetches from all partitions in rounds and offers the matching records to a [`Page`], which keeps those of the
+//! lowest rank. It stops reading a partition once no further record could enter the page. `forward` continues from a
+//! [`Cursor`], and `latest` reads backwards from the end. `decoding` adds the text of keys and values that have a
+//! schema. `export` reads chosen records whole, and `count` counts records, both without a page.
 
 mod count;
 mod decoding;
@@ -37,23 +37,23 @@ pub use forward::{Cursor, Origin};
 pub use page::{Field, ScannedRecord};
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
-/// Fetched, decompressed and decoded bytes together.
+/// Limits the sum of fetched, decompressed and decoded bytes.
 const SCAN_BYTES_MAX: usize = 64 << 20;
 const ROUNDS_MAX: usize = 256;
-/// A batch that expands to more is skipped.
+/// A batch that decompresses to more than this is skipped.
 const DECOMPRESSED_BYTES_MAX: u64 = 32 << 20;
-/// A batch that expands to more reserves memory, in steps of this factor.
+/// A batch that decompresses to more than this must reserve memory, in steps of `RESERVATION_GROWTH`.
 const UNRESERVED_BYTES_MAX: u64 = 2 << 20;
 const RESERVATION_GROWTH: u64 = 2;
 const PARTITIONS_PER_ROUND_MAX: usize = 1024;
-/// A partition's share of a fetch starts within these bounds, and grows while it is too small.
+/// The bounds of a partition's initial fetch size, which grows while it is too small.
 const FIRST_FETCH_BYTES: (i32, i32) = (8 << 10, 256 << 10);
-/// After so many empty responses in a row, compaction has left nothing between the position and the end.
+/// After this many consecutive empty responses, the scan assumes that compaction removed all records up to the end.
 const EMPTY_FETCHES_MAX: u32 = 3;
 
 #[derive(Debug)]
 pub struct Scanned {
-    /// Each partition's in the order of their offsets, merged by timestamp.
+    /// Merged by timestamp. Each partition's records stay in offset order.
     pub records: Vec<ScannedRecord>,
     /// Records that were compared with the filter.
     pub scanned: u64,
@@ -61,20 +61,20 @@ pub struct Scanned {
     pub at_end: bool,
     /// Whether a limit on time or bytes ended the scan.
     pub is_limited: bool,
-    /// Partitions that may have matches, but for which a page of the newest records has no room.
+    /// The number of partitions that may have matches, but did not fit in a page of the newest records.
     pub unlisted_partitions: usize,
-    /// By partition, why it was not read, or not all of it.
+    /// The errors of partitions that were not read completely.
     pub errors: BTreeMap<i32, String>,
 }
 
 pub struct Scan<'a> {
     survey: Survey<'a>,
-    /// Only the partitions that it lists are read.
+    /// Only the partitions listed here are read.
     topic: &'a TopicInfo,
     filter: Option<Finder<'a>>,
     decoder: Option<&'a mut dyn Decode>,
     memory: &'a dyn Reservation,
-    /// What a batch may expand to without more memory.
+    /// The decompressed batch size that the current reservation covers.
     batch_bytes_max: u64,
     page: Page,
     budget: Budget,
@@ -109,7 +109,7 @@ struct Span {
     empty_fetches: u32,
     /// Bytes of the batches that were read.
     bytes: usize,
-    /// It has failed, or has nothing more for the page.
+    /// Whether the partition has failed, or has no more records for the page.
     is_closed: bool,
 }
 
@@ -159,18 +159,18 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// For large batches and for an export.
+    /// Sets the memory budget for large batches and exports.
     pub fn reserve_from(&mut self, memory: &'a dyn Reservation) {
         self.memory = memory;
     }
 
-    /// An export's lines are joined in the end.
+    /// Exported bytes count twice, because the lines are concatenated at the end.
     fn reserve(&self, batch_bytes: u64, exported_bytes: usize) -> Result<(), Shortage> {
         let batch_bytes = (batch_bytes - UNRESERVED_BYTES_MAX) as usize;
         self.memory.ensure(batch_bytes + 2 * exported_bytes)
     }
 
-    /// Whether only a tiered topic's object store has the position.
+    /// Whether the position is only in a tiered topic's object store.
     fn is_remote(&mut self, position: FetchPosition) -> bool {
         let topics = slice::from_ref(self.topic);
         let starts = (self.local_starts)
@@ -179,7 +179,7 @@ impl<'a> Scan<'a> {
         matches!(start, Some(Ok((_, start))) if position.offset < *start)
     }
 
-    /// The start and the last stable offset of each partition. The others are noted in `errors`.
+    /// Returns each partition's start offset and last stable offset. Records failures in `errors`.
     fn ranges(&mut self) -> Vec<Option<(i64, i64)>> {
         let ranges = self.survey.ranges(slice::from_ref(self.topic), true);
         self.note_gaps(ranges)
@@ -241,7 +241,7 @@ impl<'a> Scan<'a> {
         both.is_some_and(|(filter, field)| filter.find(field).is_some())
     }
 
-    /// One fetch for all `visitors`. Returns for each whether it got a batch.
+    /// Sends one round of fetches for all `visitors`. Returns whether each received a batch.
     fn round(&mut self, visitors: &mut [impl Visitor]) -> Result<Vec<bool>, ClientError> {
         self.budget.rounds += 1;
         let positions: Vec<_> = visitors.iter_mut().map(|it| it.span().position).collect();

@@ -1,4 +1,4 @@
-//! A member of a share group, without threads: it sends its heartbeats between fetches, and asks one leader at a time.
+//! A share group member without threads: it sends heartbeats between fetches, and fetches from one leader at a time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ pub struct ShareMember {
     assigned: BTreeSet<Place>,
     /// By the leader's address.
     sessions: BTreeMap<String, Session>,
-    /// The leaders that this round has not asked yet, with their partitions.
+    /// The leaders not yet fetched from in this round, with their partitions.
     round: VecDeque<(String, BTreeSet<Place>)>,
     wait_ms: i32,
     is_stale: bool,
@@ -47,10 +47,10 @@ struct Session {
 
 /// The records of one partition that are locked for this member.
 pub struct Delivery {
-    /// Among the member's topics.
+    /// An index into the member's topics.
     pub topic_index: usize,
     pub partition: i32,
-    /// Whole batches, which may have other records too.
+    /// Whole batches, which may include records that were not acquired.
     pub records: Bytes,
     pub acquired: Vec<AcquiredRange>,
     leader: String,
@@ -66,7 +66,7 @@ impl Delivery {
 }
 
 impl ShareMember {
-    /// It joins with its first fetch.
+    /// The member joins the group on its first fetch.
     pub fn new(group: &str, topics: Vec<TopicInfo>) -> Self {
         Self {
             group: group.to_owned(),
@@ -82,8 +82,8 @@ impl ShareMember {
         }
     }
 
-    /// Asks the leaders in turn until one has records. `None` while the member has no partitions; empty after a whole
-    /// round without records. After a passing error it may be called again.
+    /// Fetches from each leader in turn until one has records. Returns `None` while the member has no partitions, and
+    /// an empty list after a round without records. May be called again after a transient error.
     pub fn fetch(
         &mut self,
         cluster: &mut Cluster,
@@ -238,7 +238,7 @@ impl ShareMember {
         statuses.try_for_each(|it| check(it, || "cannot acknowledge records".to_owned()))
     }
 
-    /// Whether the coordinator knows all records of the member's partitions to be finished.
+    /// Whether the coordinator reports all records of the member's partitions as completed.
     pub fn is_drained(&self, cluster: &mut Cluster) -> Result<bool, ClientError> {
         let positions =
             cluster.ask_coordinator(&self.group, |it| it.group_positions(&self.group))?;
@@ -248,7 +248,7 @@ impl ShareMember {
         }))
     }
 
-    /// Releases what is not accepted, and leaves the group.
+    /// Releases the records that were not accepted, and leaves the group.
     pub fn leave(mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         for mut session in std::mem::take(&mut self.sessions).into_values() {
             session.epoch = CLOSES_SESSION;
@@ -261,7 +261,7 @@ impl ShareMember {
         }
     }
 
-    /// After an error the session is of no more use.
+    /// After an error, the session is unusable.
     fn call(
         &self,
         session: &mut Session,
@@ -315,7 +315,7 @@ impl ShareMember {
         };
         self.epoch = epoch;
         if let Some(assigned) = assigned {
-            // It may name partitions that were added since.
+            // The assignment may include partitions that the cached metadata lacks.
             (self.assigned, self.is_stale) = (assigned, true);
             self.round.clear();
         }

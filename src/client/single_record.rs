@@ -14,8 +14,8 @@ use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 
 impl Cluster {
-    /// Returns the record's partition and offset. It is sent once: a leader that reports a failure, even the loss of
-    /// its leadership, may have stored it.
+    /// Returns the record's partition and offset. Never retries: a leader that reports a failure, even the loss of its
+    /// leadership, may have stored the record.
     pub fn produce_one(
         &mut self,
         topic: &TopicInfo,
@@ -32,7 +32,7 @@ impl Cluster {
         ))
     }
 
-    /// Returns the batch's first offset. It is sent once too.
+    /// Returns the batch's first offset. Like [`Cluster::produce_one`], never resends the batch.
     pub fn produce_batch(
         &mut self,
         topic: &TopicInfo,
@@ -51,7 +51,7 @@ impl Cluster {
             .with_acks(-1)
             .with_timeout_ms(timeout_ms)
             .with_topic_data(vec![data]);
-        // This request can be repeated until a new leader is ready.
+        // Unlike Produce, ListOffsets can safely be retried until a new leader is ready.
         self.offsets(topic, &[partition], EARLIEST, false)?;
         let topic = self.topic(&topic.name)?;
         self.send_to_leader(&topic, partition, &request)
@@ -90,7 +90,7 @@ impl Cluster {
     }
 }
 
-/// By the key, as Kafka's producer does. Without one, any partition that has a leader.
+/// Partitions by key, as Kafka's producer does. Without a key, picks any partition that has a leader.
 fn choose_partition(topic: &TopicInfo, record: &OutgoingRecord<'_>) -> i32 {
     if let Some(partition) = record.partition {
         return partition;

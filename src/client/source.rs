@@ -1,4 +1,4 @@
-//! What a link asks a broker of its source, about many topics at once. None of these requests changes anything there.
+//! The read-only requests that a cluster link sends to its source brokers. Each covers many topics.
 
 pub mod session;
 
@@ -57,12 +57,12 @@ pub struct SourceFetched {
 pub struct SourceOffset {
     pub topic: String,
     pub partition: i32,
-    /// `None` while an open transaction has committed one.
+    /// `None` while an open transaction has a pending offset commit.
     pub offset: Option<i64>,
     pub metadata: String,
 }
 
-/// All that a group has committed, or an error code.
+/// All of a group's committed offsets, or an error code.
 pub type Committed = Result<Vec<SourceOffset>, i16>;
 
 impl Client {
@@ -77,7 +77,8 @@ impl Client {
         Ok(self.send_fetch(&request, version, wanted)?.1)
     }
 
-    /// Like [`Self::fetch_from_source`], and partitions without news cost no bytes.
+    /// Like [`Self::fetch_from_source`], but in an incremental fetch session, which omits unchanged partitions on the
+    /// wire.
     pub fn fetch_in_session(
         &mut self,
         session: &mut FetchSession,
@@ -125,7 +126,8 @@ impl Client {
         }
     }
 
-    /// The offset or the error code of each partition, at a time such as [`super::topics::LATEST`]. Ask their leader.
+    /// Returns each partition's offset or error code for a timestamp such as [`super::topics::LATEST`]. Must be sent to
+    /// the partitions' leader.
     pub fn source_offsets(
         &mut self,
         wanted: &[(&str, i32)],
@@ -154,7 +156,8 @@ impl Client {
         })
     }
 
-    /// One result for each group. With `must_be_stable`, offsets of open transactions are told apart. Ask their coordinator.
+    /// Returns one result for each group. With `must_be_stable`, offsets with a pending transactional commit are
+    /// `None`. Must be sent to the groups' coordinator.
     pub fn source_group_offsets(
         &mut self,
         groups: &[&str],
@@ -182,7 +185,7 @@ impl Client {
     }
 }
 
-/// Without a session.
+/// Builds a sessionless request.
 fn fetch_request(wanted: &[SourceFetch<'_>], limits: FetchLimits, version: i16) -> FetchRequest {
     let topics = wanted.chunk_by(|a, b| a.topic == b.topic).map(|run| {
         let partitions = run.iter().map(|it| {
@@ -205,7 +208,7 @@ fn fetch_request(wanted: &[SourceFetch<'_>], limits: FetchLimits, version: i16) 
         .with_topics(topics.collect())
 }
 
-/// With a result for each of `wanted`.
+/// Returns a result for each of `wanted`.
 pub fn read_source_fetch(
     mut body: BytesMut,
     version: i16,
@@ -243,7 +246,7 @@ pub fn read_source_fetch(
     Ok((head, results))
 }
 
-/// ListOffsets 2, behind the throttle time.
+/// ListOffsets 2, after the throttle time.
 pub fn read_offsets(
     reader: &mut Reader<'_>,
     wanted: &[(&str, i32)],
@@ -269,7 +272,7 @@ pub fn read_offsets(
     Ok(wanted.iter().map(|it| found[it]).collect())
 }
 
-/// OffsetFetch 8, behind the throttle time: one result for each of `groups`.
+/// OffsetFetch 8, after the throttle time: one result for each of `groups`.
 pub fn read_group_offsets(
     reader: &mut Reader<'_>,
     groups: &[&str],
@@ -283,7 +286,7 @@ pub fn read_group_offsets(
         .collect())
 }
 
-/// OffsetFetch 7 behind the throttle time, or a group of version 8 behind its name.
+/// OffsetFetch 7 after the throttle time, or one group of version 8 after its name.
 fn read_group(reader: &mut Reader<'_>) -> Result<Committed, WireError> {
     let (mut offsets, mut first_code) = (Vec::new(), 0);
     for _ in 0..reader.read_count(true, 3)? {
@@ -298,7 +301,7 @@ fn read_group(reader: &mut Reader<'_>) -> Result<Committed, WireError> {
             if first_code == 0 && is_stable {
                 first_code = code;
             }
-            // Each offset gets a copy of the name.
+            // Limit the topic name's length, because each offset gets a copy.
             if (offset >= 0 || !is_stable)
                 && topic.len() <= ringmain_base::limits::TOPIC_NAME_CHARS_MAX
             {

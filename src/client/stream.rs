@@ -10,7 +10,7 @@ use rustls::ClientConnection;
 /// Bytes per system call with TLS. By itself, rustls reads 4 KiB and writes 64 KiB at a time.
 const TLS_BUFFER_BYTES: usize = 256 << 10;
 
-/// What is written over TLS is only certain to be sent after a `flush`.
+/// With TLS, written data may stay buffered until `flush`.
 #[derive(Debug)]
 pub enum Stream {
     Plain(TcpStream),
@@ -49,7 +49,7 @@ impl Stream {
         }
     }
 
-    /// Whether there is input that has left the socket, so that `poll` does not report it.
+    /// Whether input is buffered in user space, where `poll` does not report it.
     pub fn has_buffered_input(&self) -> bool {
         matches!(self, Self::Tls(tls) if !tls.connection.wants_read() || !tls.socket.buffer().is_empty())
     }
@@ -64,7 +64,7 @@ impl Stream {
         self.wait_for_input(Duration::ZERO)
     }
 
-    /// Whether input, or the end of the connection, has come within `timeout`.
+    /// Returns whether input or EOF arrives within `timeout`.
     pub fn wait_for_input(&self, timeout: Duration) -> bool {
         let timeout = Timespec::try_from(timeout).unwrap_or_default();
         let mut descriptors = [PollFd::new(self.socket(), PollFlags::IN)];
@@ -86,7 +86,7 @@ impl TlsStream {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return result,
             }
-            // After the end of the socket, the reader above reports it.
+            // If the socket is at EOF, the reader above reports it on the next iteration.
             self.connection.read_tls(&mut self.socket)?;
             self.connection
                 .process_new_packets()
@@ -94,7 +94,7 @@ impl TlsStream {
         }
     }
 
-    /// Sends earlier output first, so that an error means that nothing of `slices` was taken.
+    /// Flushes earlier output first, so that an error means that no byte of `slices` was consumed.
     fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush()?;
         self.connection.writer().write_vectored(slices)

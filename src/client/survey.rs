@@ -1,4 +1,4 @@
-//! Asks all brokers at once, one time each, and keeps what comes back.
+//! Best-effort queries: sends one request to every broker at once, without retries.
 //!
 //! [`Cluster`] retries until it has everything. A survey is for callers that must respond while a node is down: it
 //! has a [`Gap`] for what is missing, and its round trips do not grow with the number of topics.
@@ -20,7 +20,7 @@ use ringmain_protocol::wire::WireError;
 pub use groups::{GROUPS_PER_REQUEST_MAX, SurveyedGroup};
 pub use partitions::{FETCH_BYTES_MAX, FetchPosition, Fetched, PerTopic};
 
-/// Why something is not known.
+/// Why a result is missing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Gap {
     #[error("node {0} does not respond; try again, or see `ringmain cluster status`")]
@@ -36,7 +36,7 @@ pub enum Gap {
 }
 
 impl Gap {
-    /// `value` if the error code is 0.
+    /// Returns `value` if the error code is 0.
     pub(super) fn check<T>(code: i16, value: T) -> Found<T> {
         match code {
             0 => Ok(value),
@@ -45,7 +45,7 @@ impl Gap {
         }
     }
 
-    /// Whether the user may not use the topic in that way.
+    /// Whether the cause is an authorization failure.
     pub fn is_denied(&self) -> bool {
         *self == Self::Refused(ResponseError::TopicAuthorizationFailed.code())
     }
@@ -70,7 +70,7 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Whether a quota has held back a fetch. Another request would have to wait.
+    /// Whether a fetch was throttled, so that another request would have to wait.
     pub fn is_throttled(&self) -> bool {
         self.is_throttled
     }

@@ -20,14 +20,14 @@ pub struct Token {
     pub renewers: Vec<String>,
     pub issued_at_ms: i64,
     pub expires_at_ms: i64,
-    /// No renewal goes beyond it.
+    /// The maximum expiry time, which no renewal can exceed.
     pub renewable_until_ms: i64,
     /// The token's password.
     pub hmac: Vec<u8>,
 }
 
 impl Client {
-    /// `None` stands for the caller as the owner, and for the broker's longest lifetime. Each call makes another token.
+    /// Creates a new token on each call. The owner defaults to the caller, and the lifetime to the broker's maximum.
     pub fn create_token(
         &mut self,
         owner: Option<&str>,
@@ -54,14 +54,14 @@ impl Client {
         })
     }
 
-    /// All that the caller may see, in no order.
+    /// Returns the tokens that the caller may describe, unordered.
     pub fn tokens(&mut self) -> Result<Vec<Token>, ClientError> {
         let request = DescribeDelegationTokenRequest::default().with_owners(None);
         let (api, what) = (ApiKey::DescribeDelegationToken, "cannot list tokens");
         self.token_call(api, 3, &request, what, read_tokens)
     }
 
-    /// Returns the new expiry time. `None` stands for the broker's period.
+    /// Returns the new expiry time. `None` uses the broker's default renewal period.
     pub fn renew_token(
         &mut self,
         token: &Token,
@@ -91,7 +91,7 @@ impl Client {
         })
     }
 
-    /// `read` gets what follows the error code. An error begins with `what`.
+    /// `read` parses what follows the error code. `what` is the prefix of the error message.
     fn token_call<T>(
         &mut self,
         api: ApiKey,

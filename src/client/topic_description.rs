@@ -9,15 +9,15 @@ use super::{ClientError, Cluster, PartitionInfo, TopicInfo};
 #[derive(Debug, Serialize)]
 pub struct DescribedPartition {
     pub partition: i32,
-    /// None while it has no leader.
+    /// `None` while the partition has no leader.
     pub leader: Option<i32>,
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
     pub offline: Vec<i32>,
-    /// None where the leader does not serve it.
+    /// `None` if the leader does not serve the partition.
     pub start_offset: Option<i64>,
     pub end_offset: Option<i64>,
-    /// On the leader's disk; none where the broker does not tell.
+    /// The size on the leader's disk; `None` if the broker does not report it.
     pub size_bytes: Option<u64>,
 }
 
@@ -70,7 +70,7 @@ pub fn survey_partitions(
     described.collect()
 }
 
-/// That of the partition with the most replicas.
+/// Returns the highest replica count among the topic's partitions.
 pub fn replication_factor(topic: &TopicInfo) -> usize {
     let replicas = topic.partitions.iter().map(|it| it.replicas.len());
     replicas.max().unwrap_or(0)

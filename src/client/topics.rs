@@ -1,4 +1,4 @@
-//! Topics: made, changed and deleted; where their partitions begin and end.
+//! Creates, grows and deletes topics, and lists their offsets and log directories.
 
 use std::collections::BTreeMap;
 
@@ -19,20 +19,20 @@ use super::responses::{read_structs, skip_throttle_time};
 use ringmain_base::compact::CollectCompact;
 use ringmain_protocol::wire::{Reader, WireError};
 
-/// The offset at which a partition begins, as a time of ListOffsets.
+/// The ListOffsets timestamp for the log start offset.
 pub const EARLIEST: i64 = -2;
-/// The first offset that is not only in an object store, and the version of ListOffsets that has it (KIP-405).
+/// The ListOffsets timestamp for the local log start offset, and the version that introduced it (KIP-405).
 pub(super) const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
-/// The offset behind the last record that consumers may read.
+/// The ListOffsets timestamp for the offset after the last record that consumers may read.
 pub const LATEST: i64 = -1;
 
-/// By partition, what was found; or why not, as of one that is offline.
+/// A result for each partition. An offline partition, for example, has an error.
 pub type PerPartition<T> = BTreeMap<i32, Result<T, ClientError>>;
 
-/// What was found of all partitions.
+/// Collects the results of all partitions.
 ///
 /// # Errors
-/// The first partition of which nothing was found.
+/// Returns the first partition's error, if any has failed.
 pub fn all_of<T>(partitions: PerPartition<T>) -> Result<BTreeMap<i32, T>, ClientError> {
     let partitions = partitions.into_iter();
     partitions
@@ -40,7 +40,6 @@ pub fn all_of<T>(partitions: PerPartition<T>) -> Result<BTreeMap<i32, T>, Client
         .collect()
 }
 
-/// What a new topic shall be.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTopic<'a> {
     pub name: &'a str,
@@ -52,7 +51,7 @@ pub struct NewTopic<'a> {
 }
 
 impl Client {
-    /// Creates a topic. Ask the controller.
+    /// Creates a topic. Must be sent to the controller.
     pub fn create_topic(
         &mut self,
         topic: &NewTopic<'_>,
@@ -78,7 +77,7 @@ impl Client {
         })
     }
 
-    /// Deletes a topic with all its records. Ask the controller.
+    /// Deletes a topic with all its records. Must be sent to the controller.
     pub fn delete_topic(&mut self, name: &str, timeout_ms: i32) -> Result<(), ClientError> {
         let version = self.version(ApiKey::DeleteTopics, 1, 5)?;
         let request = DeleteTopicsRequest::default()
@@ -90,7 +89,7 @@ impl Client {
         })
     }
 
-    /// Gives a topic more partitions, `count` in all. Ask the controller.
+    /// Increases a topic's partition count to `count`. Must be sent to the controller.
     pub fn create_partitions(
         &mut self,
         name: &str,
@@ -122,7 +121,7 @@ impl Client {
         })
     }
 
-    /// Sends a change of one topic, whose result is the only one.
+    /// Sends a request that changes one topic, and checks its single result.
     fn change(
         &mut self,
         api: ApiKey,
@@ -141,8 +140,8 @@ impl Client {
         }
     }
 
-    /// The offset of each partition at a time in milliseconds, [`EARLIEST`] or [`LATEST`]; -1 where
-    /// no record is as new. Ask the leader of the partitions.
+    /// Returns each partition's offset for a timestamp in milliseconds, [`EARLIEST`] or [`LATEST`]; -1 if all records
+    /// are older. Must be sent to the partitions' leader.
     pub fn list_offsets(
         &mut self,
         topic: &str,
@@ -179,7 +178,7 @@ impl Client {
         Ok(found.collect_compact())
     }
 
-    /// Where the broker has its partitions, and how large they are; none where it does not tell.
+    /// Returns the broker's log directories and partition sizes, or `None` if the broker does not report them.
     pub fn log_dirs(&mut self) -> Result<Option<LogDirs>, ClientError> {
         Ok(self.log_dirs_and_fullness()?.map(|(dirs, _)| dirs))
     }
@@ -202,8 +201,8 @@ impl Client {
         Ok(found.map(|(dirs, usable)| (dirs, is_full(&usable))))
     }
 
-    /// The directories without their partitions, and the usable bytes of each: -1 if it is offline, and
-    /// no list before Kafka 3.3.
+    /// Returns the directories without their partitions, and each directory's usable bytes (-1 if offline). The list of
+    /// usable bytes is empty before Kafka 3.3.
     pub fn log_dir_space(&mut self) -> Result<Option<(LogDirs, Vec<i64>)>, ClientError> {
         self.describe_log_dirs(Some(Vec::new()))
     }
@@ -234,7 +233,7 @@ pub struct LogDirs {
 /// Bytes on the disk, by topic and partition.
 pub type PartitionSizes = BTreeMap<(String, i32), u64>;
 
-/// Error code and the broker's words.
+/// An error code and the broker's error message.
 type TopicResult = (i16, Option<String>);
 
 pub(super) fn topic_name(name: &str) -> TopicName {
@@ -293,7 +292,7 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
     Ok(rows)
 }
 
-/// DescribeLogDirs 1 to 4. A folder with an error has no partitions.
+/// DescribeLogDirs 1 to 4. A directory with an error has no partitions.
 pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, Vec<i64>), WireError> {
     read_log_dirs_with(body, version, |_| {})
 }

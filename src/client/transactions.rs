@@ -1,5 +1,4 @@
-//! Transactions from outside: which there are, who writes in them, and how to end those that nobody
-//! ends.
+//! Transaction administration: lists and describes transactions and their producers, and aborts hanging transactions.
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -36,9 +35,9 @@ pub struct TransactionInfo {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub timeout_ms: i32,
-    /// In milliseconds since 1970; -1 before the first.
+    /// In milliseconds since 1970; -1 before the first transaction.
     pub started_at_ms: i64,
-    /// Topic and partition, while the transaction is open there.
+    /// The topics and partitions in which the transaction is open.
     pub partitions: Vec<(String, i32)>,
 }
 
@@ -54,8 +53,7 @@ pub struct OpenWriter {
 }
 
 impl Cluster {
-    /// The transactional ids of all brokers, in their order. An empty filter lets all through; so does
-    /// a duration below 0.
+    /// Lists the transactional ids of all brokers, sorted. An empty state filter or a negative duration matches all.
     pub fn transactions(
         &mut self,
         states: &[String],
@@ -97,7 +95,7 @@ impl Cluster {
         Ok(transactions)
     }
 
-    /// The last transaction of an id; none if the id is not known.
+    /// Describes an id's last transaction; `None` if the id is unknown.
     pub fn transaction(&mut self, id: &str) -> Result<Option<TransactionInfo>, ClientError> {
         self.ask_coordinator_of(KeyType::Transaction, id, |coordinator| {
             let version = coordinator.version(ApiKey::DescribeTransactions, 0, 0)?;
@@ -119,7 +117,7 @@ impl Cluster {
 
     /// Ends the open transaction of an id, and fences its producer.
     pub fn fence(&mut self, id: &str) -> Result<(), ClientError> {
-        const TIMEOUT_MS: i32 = 1; // nobody will write in it
+        const TIMEOUT_MS: i32 = 1; // this producer never writes
         self.ask_coordinator_of(KeyType::Transaction, id, |coordinator| {
             let version = coordinator.version(ApiKey::InitProducerId, 0, 1)?;
             let request = InitProducerIdRequest::default()
@@ -178,7 +176,7 @@ impl Cluster {
         Ok(writers)
     }
 
-    /// Aborts a transaction in one partition, whatever its coordinator knows.
+    /// Aborts a transaction in one partition, bypassing its coordinator.
     pub fn abort_writer(
         &mut self,
         topic: &TopicInfo,
@@ -197,7 +195,7 @@ impl Cluster {
             .with_producer_id(writer.producer_id.into())
             .with_producer_epoch(writer.producer_epoch)
             .with_transaction_result(false)
-            // A transaction that no other went before has none yet.
+            // A producer's first transaction has no coordinator epoch yet.
             .with_coordinator_epoch(writer.coordinator_epoch.max(0))
             .with_topics(vec![marked]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
@@ -209,7 +207,7 @@ impl Cluster {
     }
 }
 
-/// ListTransactions 0 and 1: error code, states that nobody knows, transactions.
+/// ListTransactions 0 and 1: error code, unknown state filters, transactions.
 fn read_transactions(
     body: &[u8],
 ) -> Result<(i16, Vec<String>, Vec<TransactionListing>), WireError> {

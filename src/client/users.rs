@@ -23,11 +23,11 @@ const SALT_BYTES: usize = 32;
 /// The iterations of each of a user's credentials.
 pub type Credentials = BTreeMap<ScramMechanism, u32>;
 
-/// Each mechanism takes a request of its own, so a failure may follow a success.
+/// Each mechanism needs a separate request, so a password change can partly succeed.
 #[derive(Debug)]
 pub struct PasswordError {
     pub source: ClientError,
-    /// The mechanism that has the new password nevertheless.
+    /// The mechanism whose password was changed before the failure.
     pub changed: Option<ScramMechanism>,
 }
 
@@ -41,8 +41,8 @@ impl PasswordError {
 }
 
 impl Cluster {
-    /// Sets the password for `mechanism` and for all that the user has in `stored`, so that the old one stops working.
-    /// A new user without `mechanism` gets all. Returns the user's credentials.
+    /// Sets the password for `mechanism` and for every mechanism in `stored`, so that the old password stops working.
+    /// Without `mechanism`, a new user gets all mechanisms. Returns the user's credentials.
     pub fn set_password(
         &mut self,
         user: &str,
@@ -148,7 +148,7 @@ impl Client {
             .check(&what, &[ResponseError::ResourceNotFound])
     }
 
-    /// Brokers take only one change of a user per request.
+    /// Brokers accept only one change per user in a request.
     fn alter_credential(
         &mut self,
         request: &AlterUserScramCredentialsRequest,

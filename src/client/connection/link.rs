@@ -11,7 +11,7 @@ use ringmain_protocol::link::{LINK_API_KEY, LINK_API_VERSION};
 use ringmain_protocol::wire::Writer;
 
 impl Client {
-    /// Returns the response's body. The broker has `patience` for it, or the usual timeout if that is longer.
+    /// Returns the response body. The timeout is `patience`, or the connection's timeout if that is longer.
     pub fn call_links(&mut self, body: &[u8], patience: Duration) -> Result<Bytes, ClientError> {
         if self.must_reauthenticate() {
             self.reauthenticate()?;

@@ -1,4 +1,4 @@
-//! SASL on a connection: the log-in, and its renewal before the session ends (KIP-368).
+//! SASL authentication, and re-authentication before the session expires (KIP-368).
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use ringmain_protocol::wire::{Reader, WireError};
 
 /// Kafka refuses a second re-authentication within one second.
 const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_millis(1100);
-/// The timeout of each step when asking a listener whether it wants SASL.
+/// The timeout of each step when probing whether a listener requires SASL.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -92,8 +92,8 @@ impl Client {
         Ok(())
     }
 
-    /// A SASL listener closes the connection at the first request of a client that has not logged in, as a
-    /// broker that stops does. A handshake on a new connection tells the two apart.
+    /// A SASL listener closes the connection on an unauthenticated client's first request, and so does a broker that is
+    /// stopping. A handshake on a new connection distinguishes the two.
     pub(super) fn detect_missing_login(&self) -> Option<ClientError> {
         if self.connector.sasl().is_some() || !self.offers(ApiKey::SaslHandshake) {
             return None;
@@ -114,7 +114,7 @@ impl Client {
         })
     }
 
-    /// The error code, and the listener's mechanisms for a message.
+    /// Returns the error code, and the listener's mechanisms formatted for an error message.
     fn sasl_handshake(&mut self, mechanism: &'static str) -> Result<(i16, String), ClientError> {
         let api = ApiKey::SaslHandshake;
         let request =
@@ -123,7 +123,7 @@ impl Client {
         read_handshake(&body).map_err(|source| self.unreadable(api, source))
     }
 
-    /// A call that keeps the responses to earlier requests for [`Self::answer`].
+    /// Sends a request and reads its response, buffering responses to earlier requests for [`Self::answer`].
     fn call_ahead(
         &mut self,
         api: ApiKey,

@@ -6,10 +6,10 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What a server does with one connection.
+/// The mock server's handler for one connection.
 type Script = fn(TcpStream);
 
-/// A server for one test: for each connection it runs the next of the scripts.
+/// Starts a mock server that runs the next script for each connection.
 fn serve(scripts: Vec<Script>) -> (String, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -21,7 +21,7 @@ fn serve(scripts: Vec<Script>) -> (String, JoinHandle<()>) {
     (address, thread)
 }
 
-/// Reads a request and gives its version.
+/// Reads a request and returns its version.
 fn read_request(stream: &mut TcpStream) -> i16 {
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
@@ -30,7 +30,6 @@ fn read_request(stream: &mut TcpStream) -> i16 {
     i16::from_be_bytes([frame[2], frame[3]])
 }
 
-/// Answers with a correlation id and a body.
 fn answer(stream: &mut TcpStream, correlation_id: i32, body: &[u8]) {
     let mut frame = (body.len() as u32 + 4).to_be_bytes().to_vec();
     frame.extend_from_slice(&correlation_id.to_be_bytes());

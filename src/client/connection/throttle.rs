@@ -1,5 +1,5 @@
-//! Quotas as a client sees them (KIP-219): the broker responds at once with a throttle time, and then reads
-//! nothing from the connection for that long. That silence does not count towards a timeout.
+//! Client-side throttling (KIP-219): the broker responds at once with a throttle time, and then mutes the connection
+//! for that long. The throttle time does not count towards a timeout.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use crate::error::ClientError;
 use crate::produced::read_produce_answer_with_throttle;
 use ringmain_protocol::wire::Reader;
 
-/// More than any caller has in flight.
+/// Exceeds the number of requests that any caller has in flight.
 const EARLY_RESPONSES_MAX: usize = 16;
 
 impl Client {
-    /// The end of the throttle time that the last Produce or Fetch response had. It may be in the past.
+    /// When the throttle time of the last Produce or Fetch response ends. May be in the past.
     pub fn throttled_until(&self) -> Option<Instant> {
         self.throttled_until
     }
@@ -31,7 +31,7 @@ impl Client {
         }
     }
 
-    /// Only byte rates cause throttle times that come near a timeout.
+    /// Handles only Produce and Fetch, because only byte-rate quotas cause throttle times that approach a timeout.
     pub(super) fn note_throttle(&mut self, asked: &Asked, body: &[u8]) {
         let throttle_ms = match asked.api {
             ApiKey::Produce => {
@@ -43,7 +43,7 @@ impl Client {
         self.set_throttle(throttle_ms.unwrap_or(0));
     }
 
-    /// Keeps a response that was read before [`Self::answer`] asks for it.
+    /// Buffers a response until [`Self::answer`] reads it.
     pub(super) fn keep_early(&mut self, frame: Bytes) -> Result<(), ClientError> {
         let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
         let (Some(correlation_id), Some((api, version)), true) = (
@@ -54,7 +54,7 @@ impl Client {
             let address = self.address.clone();
             return Err(ClientError::Correlation { address });
         };
-        // Requests that are in flight together are of one kind.
+        // All in-flight requests have the same API and version.
         let asked = Asked {
             api,
             version,

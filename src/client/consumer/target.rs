@@ -16,7 +16,8 @@ use ringmain_base::TopicId;
 pub(super) struct Target {
     pub version: i16,
     topic: FetchTopic,
-    /// Followers serve the versions with ids too. With its leader epoch, a fetch fails once the leader has changed.
+    /// Leader epochs by partition. Followers also serve the Fetch versions with topic ids, so the epoch is needed to
+    /// fail a fetch after a leader change.
     epochs: BTreeMap<i32, i32>,
 }
 
@@ -41,7 +42,7 @@ impl Target {
         let info = client.metadata_with_epochs(Some(&[name]), &mut |_, partition, epoch| {
             epochs.insert(partition, epoch);
         })?;
-        // The fetch itself reports a topic that is forbidden.
+        // The fetch itself reports an authorization failure.
         let forbidden = ResponseError::TopicAuthorizationFailed.code();
         let is_forbidden = info.topics.iter().any(|it| it.error_code == forbidden);
         let partitions = info.topics.iter().flat_map(|it| &it.partitions);

@@ -1,4 +1,4 @@
-//! A group's state and members, in the classic protocol, in the consumer protocol (KIP-848), and of share groups.
+//! Describes the state and members of classic groups, consumer groups (KIP-848) and share groups.
 
 use kafka_protocol::messages::{
     ApiKey, ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
@@ -37,7 +37,7 @@ impl GroupResult {
 }
 
 impl Client {
-    /// A group and its members; none if it does not exist. Ask its coordinator.
+    /// Describes a group and its members; `None` if it does not exist. Must be sent to the group's coordinator.
     pub fn group(&mut self, group: &str) -> Result<Option<GroupInfo>, ClientError> {
         Ok(self.describe_group(group)?.map(|it| it.info))
     }
@@ -73,7 +73,7 @@ impl Client {
             return Ok(None);
         };
         match result.code {
-            // Before version 6 a missing group is a dead one.
+            // Before version 6, a missing group is reported as `Dead`.
             0 if result.group.info.state != "Dead" => Ok(Some(result.group)),
             0 | GROUP_ID_NOT_FOUND => self.describe_share_group(group),
             _ => Err(result.refusal(group)),
@@ -161,7 +161,7 @@ fn read_classic_member(
         client_id,
         host: host.trim_start_matches('/').to_owned(),
         epoch: None,
-        // Other kinds of groups, Kafka Connect's for one, have other assignments.
+        // Other protocol types, such as Kafka Connect's, have other assignment formats.
         partitions: read_assignment(assignment).unwrap_or_default(),
     });
     reader.skip_tagged_fields(flexible)

@@ -1,4 +1,4 @@
-//! Share groups from outside. Ask the group's coordinator.
+//! Share group administration. These requests must be sent to the group's coordinator.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +24,12 @@ use ringmain_protocol::wire::{Reader, WireError};
 #[derive(Debug, Default)]
 pub struct Positions {
     pub offsets: GroupOffsets,
-    /// Of a share group, whose lag leaves out the finished records above the start offset.
+    /// Only for a share group, whose lag excludes the completed records above the start offset.
     pub lags: GroupOffsets,
 }
 
 impl Client {
-    /// Of a group of any type.
+    /// Works for groups of any type.
     pub fn group_positions(&mut self, group: &str) -> Result<Positions, ClientError> {
         const API: ApiKey = ApiKey::DescribeShareGroupOffsets;
         let offsets = self.group_offsets(group)?;
@@ -103,7 +103,7 @@ impl Client {
     }
 }
 
-/// The response's own, and those that `read` finds behind each topic's name and id.
+/// Returns the top-level status, followed by the statuses that `read` parses after each topic's name and id.
 fn read_statuses<'a>(
     reader: &mut Reader<'a>,
     read: impl Fn(&mut Reader<'a>) -> Result<Vec<Status>, WireError>,

@@ -13,7 +13,8 @@ use crate::topics::{LATEST, all_of};
 use crate::{ClientError, Cluster, TopicInfo};
 use ringmain_base::compact::CollectCompact;
 
-/// A window has this many offsets more than records are missing. Each further round multiplies it.
+/// A window spans this many offsets more than the number of records still needed. Each further round multiplies the
+/// slack.
 const FIRST_SLACK: i64 = 16;
 const SLACK_GROWTH: i64 = 8;
 
@@ -22,7 +23,7 @@ const SLACK_GROWTH: i64 = 8;
 struct Search {
     /// The offsets that no finished window has covered.
     unread: Range<i64>,
-    /// Records that the finished windows lack.
+    /// The records still needed after the finished windows.
     missing: i64,
     /// The offsets of the current window's last records, as runs without gaps.
     runs: VecDeque<Range<i64>>,
@@ -45,7 +46,7 @@ impl Search {
         (self.unread.end.saturating_sub(length)).max(self.unread.start)..self.unread.end
     }
 
-    /// Takes the window's records in order.
+    /// The caller must add the window's records in offset order.
     fn add(&mut self, offset: i64) {
         match self.runs.back_mut() {
             Some(run) if run.end == offset => run.end += 1,

@@ -1,9 +1,8 @@
-//! The thread that sends, with a few requests under way.
+//! The producer's sender thread, which keeps several requests in flight.
 //!
-//! A batch that must be sent again is never overtaken by the next of its partition: an idempotent
-//! producer's are refused as long as one before them is missing, and of another one's only one is under
-//! way. After a failure all answers are taken first; then what is missing goes again, one batch a partition
-//! at a time.
+//! A retried batch is never overtaken by its partition's next batch: the broker rejects an idempotent producer's
+//! batches after a sequence gap, and other producers have only one request in flight. After a failure, the sender first
+//! reads all outstanding responses, and then resends the failed batches, one per partition at a time.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -31,7 +30,7 @@ use ringmain_protocol::batch::Compression;
 
 /// The versions of Produce that name topics by name.
 const PRODUCE_VERSIONS: (i16, i16) = (3, 12);
-/// Batches that are taken together, in bytes, before compression.
+/// The most bytes of batches sent in one round, before compression.
 const ROUND_BYTES_MAX: usize = 16 << 20;
 
 const UNKNOWN_SERVER_ERROR: i16 = -1;
@@ -52,16 +51,16 @@ pub(super) struct Sender {
     connections: BTreeMap<String, Client>,
     /// Oldest first.
     under_way: VecDeque<Request>,
-    /// What must be sent again, before anything else: by partition and number.
+    /// Batches to resend before any new batch, by partition and batch number.
     again: BTreeMap<(i32, u64), Batch>,
-    /// Something failed since the last pause.
+    /// Whether a batch has failed since the last backoff.
     has_failed: bool,
     /// The leader of the last batch that failed; its metadata may be stale.
     suspect: String,
     next_number: u64,
 }
 
-/// A request whose answer is due.
+/// An in-flight request.
 #[derive(Debug)]
 struct Request {
     leader: String,
@@ -75,22 +74,22 @@ struct Sent {
     version: i16,
 }
 
-/// What is to be done next.
+/// The sender's next action.
 enum Step {
     Send(Vec<(i32, Filled)>),
     TakeAnswer,
     SendAgain,
 }
 
-/// A batch as it is sent.
+/// An encoded batch.
 #[derive(Debug)]
 struct Batch {
     partition: i32,
-    /// Greater than that of any batch before it.
+    /// Increases with each batch.
     number: u64,
     bytes: Bytes,
     places: Vec<u64>,
-    /// What it counts among the unsent bytes.
+    /// The batch's contribution to `unsent_bytes`.
     filled_bytes: usize,
     retry: Retry,
 }
@@ -121,7 +120,7 @@ impl Sender {
         })
     }
 
-    /// Sends until the producer closes and all is sent, or until a batch has failed for good.
+    /// Runs until the producer is closed and flushed, or until a batch fails permanently.
     pub(super) fn run(mut self) {
         while let Some(step) = self.next_step() {
             match step {
@@ -143,7 +142,7 @@ impl Sender {
         self.shared.progress.notify_all();
     }
 
-    /// Waits until there is something to do; nothing is left at the end.
+    /// Waits for the next step. Returns `None` when the sender should exit.
     fn next_step(&self) -> Option<Step> {
         let mut state = self.shared.lock();
         loop {
@@ -180,7 +179,8 @@ impl Sender {
         }
     }
 
-    /// The broker knows the last few batches of an idempotent producer, and so those that come again.
+    /// The broker detects duplicates only among an idempotent producer's last few batches, which limits the requests in
+    /// flight.
     fn requests_max(&self) -> usize {
         // Requests behind a throttled one would only wait in the socket.
         let is_throttled = |client: &Client| client.throttled_until().is_some();
@@ -190,8 +190,8 @@ impl Sender {
         }
     }
 
-    /// Whether a partition's next batch may be sent. The broker takes any sequence of a producer that it
-    /// does not know: so the first batch has to be there before the second is sent.
+    /// Whether a partition's next batch may be sent. The broker accepts any sequence number from an unknown producer,
+    /// so the first batch must be acknowledged before the second is sent.
     fn may_send(&self, queue: &Queue) -> bool {
         let mut under_way = self.under_way.iter().flat_map(|request| &request.batches);
         queue.acknowledged > 0 || !under_way.any(|batch| batch.partition == queue.partition)
@@ -230,7 +230,7 @@ impl Sender {
                     batches,
                     sent,
                 }),
-                // Nobody was asked for an answer.
+                // With acks=0 there is no response.
                 Ok(None) => batches.iter().for_each(|batch| self.acknowledge(batch, -1)),
                 Err(error) => self.lose(&leader, batches, error),
             }
@@ -247,7 +247,7 @@ impl Sender {
         }
     }
 
-    /// Sends the first missing batch of each partition.
+    /// Resends the oldest failed batch of each partition.
     fn send_again(&mut self) {
         if std::mem::take(&mut self.has_failed) {
             std::thread::sleep(BACKOFF);
@@ -272,7 +272,7 @@ impl Sender {
         }
     }
 
-    /// Sends a request; gives what its answer is known by, if there will be one.
+    /// Sends a request. Returns a handle for reading the response, or `None` with acks=0.
     fn ask(&mut self, leader: &str, batches: &[Batch]) -> Result<Option<Sent>, ClientError> {
         let acks = self.options.acks;
         let partitions = batches.iter().map(|batch| {
@@ -290,7 +290,7 @@ impl Sender {
             .with_acks(acks)
             .with_timeout_ms(timeout_ms)
             .with_topic_data(vec![topic]);
-        // Brokers take zstd from version 7 on (KIP-110).
+        // Brokers accept zstd from version 7 on (KIP-110).
         let oldest = match self.options.compression {
             Compression::Zstd => 7,
             _ => PRODUCE_VERSIONS.0,
@@ -357,13 +357,13 @@ impl Sender {
         queue.acknowledged += count;
         if first >= 0 {
             let last = first.saturating_add_unsigned(count).saturating_sub(1);
-            // One that was sent again may be answered after those behind it.
+            // A retried batch may be acknowledged after later batches.
             let (begin, end) = queue.offsets.unwrap_or((first, last));
             queue.offsets = Some((begin.min(first), end.max(last)));
         }
     }
 
-    /// The connection is of no use any more, nor are the answers that were due on it.
+    /// Drops a failed connection, and fails all batches that are in flight on it.
     fn lose(&mut self, leader: &str, mut batches: Vec<Batch>, error: ClientError) {
         self.connections.remove(leader);
         let requests = std::mem::take(&mut self.under_way).into_iter();
@@ -374,7 +374,7 @@ impl Sender {
         self.fail(batches, error, None);
     }
 
-    /// Puts batches aside to be sent again, or gives them up where that is of no use.
+    /// Queues batches for a retry, or fails them permanently if a retry cannot help.
     fn fail(&mut self, batches: Vec<Batch>, error: ClientError, place: Option<u64>) {
         self.has_failed = true;
         if let Some(leader) = batches
@@ -398,7 +398,7 @@ impl Sender {
         }
     }
 
-    /// Looks who leads the partitions now. Without an answer all stays as it is.
+    /// Refreshes the partition leaders. If that fails, keeps the current ones.
     fn find_leaders(&mut self) {
         let found = Cluster::connect_avoiding(&self.addresses, &self.suspect, &self.connect)
             .and_then(|mut cluster| cluster.find_topic(&self.topic));
@@ -409,7 +409,7 @@ impl Sender {
 }
 
 impl State {
-    /// How long what is there should wait for more; none where nothing is there.
+    /// Returns the remaining linger time, or `None` if no records are waiting.
     fn time_to_gather(&self) -> Option<Duration> {
         let since = self.gathered_since?;
         let is_enough = self.gathered_bytes >= GATHERED_BYTES_ENOUGH || self.is_closing;
@@ -419,7 +419,7 @@ impl State {
         })
     }
 
-    /// A batch of each partition that `is_free`, up to a request's size.
+    /// Takes one batch from each partition that `is_free` accepts, up to the size of a request.
     fn take_batches(&mut self, is_free: impl Fn(&Queue) -> bool) -> Vec<(i32, Filled)> {
         let mut taken = Vec::new();
         let mut taken_bytes = 0;

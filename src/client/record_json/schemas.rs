@@ -3,14 +3,15 @@
 //! ```json
 //! {"key":"a","value":{"total":7},"key_schema":null,"value_schema":{"id":3,"type":"AVRO"}}
 //! ```
-//! A part with a schema is the JSON of its content. A part whose schema is null is bytes, as without a registry.
+//! A key or value with a schema is shown as decoded JSON. If its schema is null, it is shown as bytes, as without a
+//! registry.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use ringmain_schema::Format;
 
-/// With which schema a key or a value was written.
+/// Identifies the schema that a key or value was written with.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SchemaTag {
@@ -23,10 +24,11 @@ pub struct SchemaTag {
     /// A Protobuf message other than the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Whether Avro's logical types are as people write them. Release 0.4.0 printed their stored values, and lacked this field.
+    /// Whether Avro's logical types are in human-readable form. Release 0.4.0 printed their stored values, and lacked
+    /// this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logical_types: Option<bool>,
-    /// The payload in base64, if encoding the JSON does not give it back.
+    /// The payload in base64, if encoding the JSON does not reproduce it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored: Option<String>,
     /// Whether `stored` has Protobuf fields that the JSON lacks.
@@ -35,7 +37,7 @@ pub struct SchemaTag {
 }
 
 impl SchemaTag {
-    /// Without what differs from record to record.
+    /// Returns the tag without its per-record fields.
     pub fn schema_only(&self) -> Self {
         Self {
             id: self.id,
@@ -59,7 +61,7 @@ pub struct DecodedPart {
     pub schema: SchemaTag,
 }
 
-/// A line's key and value as they are written, with the quotes of a string.
+/// A line's key and value as raw JSON, including a string's quotes.
 #[derive(Debug, Deserialize)]
 pub struct WrittenParts<'a> {
     #[serde(default, borrow, deserialize_with = "present")]
@@ -69,7 +71,7 @@ pub struct WrittenParts<'a> {
     pub offset: Option<serde::de::IgnoredAny>,
 }
 
-/// Tells a null from a missing field.
+/// Distinguishes a null from a missing field.
 pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

@@ -15,7 +15,7 @@ use ringmain_protocol::contents::RecordContents;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordCount {
     pub records: u64,
-    /// Otherwise `records` is an upper bound: each offset that was not read counts as a record.
+    /// If false, `records` is an upper bound: each unread offset counts as a record.
     pub is_exact: bool,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Display for RecordCount {
     }
 }
 
-/// The committed records at these offsets, by partition. What cannot be read only makes a count inexact.
+/// Counts the committed records at these offsets, by partition. A read failure only makes a count inexact.
 pub fn count_records(
     cluster: &mut Cluster,
     topic: &TopicInfo,

@@ -1,4 +1,4 @@
-//! The text of keys and values that have a schema. The caller brings the decoder, since that needs a registry.
+//! Decodes keys and values that have a schema. The caller supplies the decoder, which needs a schema registry.
 
 use std::time::Duration;
 
@@ -7,14 +7,15 @@ use ringmain_base::schema_ids::SchemaId;
 use ringmain_protocol::contents::RecordContents;
 
 pub trait Decode {
-    /// `None` if the key, or else the value, names no schema. The error says why there is no text.
+    /// Decodes a key or a value. Returns `None` if it refers to no schema, and an error message if decoding fails.
     fn decode(
         &mut self,
         record: &RecordContents<'_>,
         is_key: bool,
     ) -> Option<Result<Decoded, String>>;
 
-    /// For how long it has waited for schemas so far. That does not count against a scan's time, so it must be limited.
+    /// The total time spent waiting for schemas. It does not count against a scan's time limit, so the decoder must
+    /// bound it.
     fn waited(&self) -> Duration;
 }
 
@@ -22,17 +23,17 @@ pub trait Decode {
 pub struct Decoded {
     pub id: SchemaId,
     pub format: &'static str,
-    /// A page keeps only its start.
+    /// A page keeps only a prefix of the text.
     pub text: String,
-    /// Of the whole text.
+    /// The size before truncation.
     pub size: usize,
 }
 
-/// Of the key, then of the value.
+/// The decoded key and the decoded value.
 pub(super) type Decodings = [Option<Result<Decoded, String>>; 2];
 
 impl<'a> Scan<'a> {
-    /// The filter is then also looked for in the decoded text.
+    /// The filter then also matches the decoded text.
     pub fn decode_with(&mut self, decoder: &'a mut dyn Decode) {
         self.decoder = Some(decoder);
     }

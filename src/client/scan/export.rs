@@ -1,4 +1,4 @@
-//! Reads chosen records whole, as the JSON lines of `consume --json`. It gives all of them or fails.
+//! Reads chosen records whole, as the JSON lines of `consume --json`. Returns all of them or fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ use ringmain_base::memory::Shortage;
 use ringmain_protocol::contents::RecordContents;
 
 const EXPORT_TIME_MAX: Duration = Duration::from_secs(20);
-/// Of all lines together.
+/// Limits the total size of all lines.
 const EXPORT_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -80,9 +80,9 @@ fn line_within(record: &PrintedRecord<'_>, bytes_max: usize) -> io::Result<Vec<u
 }
 
 impl Scan<'_> {
-    /// A line for each partition and offset. One that is repeated counts once. The filter does not apply.
+    /// Returns a line for each distinct partition and offset. The filter does not apply.
     ///
-    /// The partitions take turns as in `records`, but each one's lines are in the order of their offsets, so that a copy
+    /// The partitions are interleaved as in `records`, but each partition's lines are in offset order, so that a copy
     /// ends with the same value for each key.
     pub fn export(mut self, records: &[(i32, i64)]) -> Result<Vec<u8>, ExportError> {
         let deadline = Instant::now() + EXPORT_TIME_MAX;

@@ -1,4 +1,4 @@
-//! Reads on from a position in each partition, and merges the partitions by timestamp.
+//! Reads forward from a position in each partition, and merges the partitions by timestamp.
 
 use std::collections::VecDeque;
 use std::slice;
@@ -10,7 +10,7 @@ use crate::ClientError;
 use ringmain_base::TimestampMs;
 use ringmain_protocol::contents::RecordContents;
 
-/// Fetches that wait would all have to return before any could be used, so the ends are polled.
+/// End offsets are polled, because with long-polling fetches, all would have to return before any could be used.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Where a scan begins in each partition.
@@ -35,7 +35,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Makes the end mean the present one, also for a partition whose leader responds only later.
+    /// Fixes the origin at the current end, even for a partition whose leader responds only later.
     pub(super) fn pin_end(&mut self) {
         if self.from == Origin::End {
             self.from = Origin::Time(TimestampMs::now().0);
@@ -78,7 +78,7 @@ impl Visitor for Forward {
 }
 
 impl Scan<'_> {
-    /// The next matching records, and a cursor past what was scanned. Waits at most `wait` for one.
+    /// Returns the next matching records, and a cursor past the scanned ones. Waits at most `wait` for a record.
     pub fn forward(
         mut self,
         mut cursor: Cursor,
@@ -86,7 +86,7 @@ impl Scan<'_> {
     ) -> Result<(Scanned, Cursor), ClientError> {
         let count = self.topic.partitions.len();
         if cursor.offsets.len() < count {
-            // All records of a partition that was added since are new.
+            // A partition added after the cursor was created is read from offset 0.
             cursor.offsets.resize(count, Some(0));
         }
         let wait_end = Instant::now() + wait;
@@ -101,7 +101,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns whether it got there, and whether a limit prevented that.
+    /// Returns whether the end was reached, and whether a limit stopped the scan.
     fn read_to_end(&mut self, cursor: &mut Cursor) -> Result<(bool, bool), ClientError> {
         let mut queue = self.resolve(cursor);
         cursor.pin_end();
@@ -136,14 +136,14 @@ impl Scan<'_> {
             let dropped = self.page.first_dropped(partition);
             let next = dropped.unwrap_or(span.position.offset);
             cursor.offsets[span.place] = Some(next);
-            // A partition that failed has not moved, and would not in another scan.
+            // A failed partition counts as finished: it has not advanced, and would not in another scan.
             let has_failed = span.is_closed && span.bytes == 0;
             at_end &= next >= span.end || has_failed;
         }
         Ok((at_end, !queue.is_empty()))
     }
 
-    /// Gives each partition that responds an offset in `cursor`, and returns those that have records there.
+    /// Sets the offset in `cursor` for each partition that responds, and returns the partitions with records to read.
     fn resolve(&mut self, cursor: &mut Cursor) -> VecDeque<Forward> {
         let ranges = self.ranges();
         let mut at_time = Vec::new();

@@ -1,7 +1,7 @@
 //! Finds the newest records. A fetch only reads forward, so each partition is read in growing windows from its end.
 //!
-//! Producers choose the timestamps, so these do not say what was written last. A page therefore has the end of each
-//! partition: a guaranteed share of its last records, and as many more as their timestamps earn.
+//! Producers choose the timestamps, so timestamps do not show what was written last. A page therefore has the tail of
+//! each partition: a guaranteed number of its last records, plus more if their timestamps rank high enough.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::slice;
@@ -11,11 +11,11 @@ use super::{Cursor, Origin, PARTITIONS_PER_ROUND_MAX, Scan, Scanned, Span, Visit
 use crate::ClientError;
 use ringmain_protocol::contents::RecordContents;
 
-/// The time of ListOffsets that finds the record with the highest timestamp (KIP-734).
+/// The ListOffsets timestamp that finds the record with the highest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
-/// With more partitions, their highest timestamps decide which are read at all.
+/// With more partitions than this, their highest timestamps decide which are read.
 const UNRANKED_PARTITIONS_MAX: usize = 32;
-/// One part in so many of a page is divided equally among the partitions.
+/// 1/N of a page is divided equally among the partitions.
 const GUARANTEED_PART: usize = 3;
 const WINDOW_GROWTH: i64 = 8;
 /// A window that a limit interrupts is discarded, so it should be a small part of a scan.
@@ -26,11 +26,11 @@ struct Backward {
     span: Span,
     window_start: i64,
     log_start: i64,
-    /// No unread record ranks as newer.
+    /// An upper bound on the ranking timestamp of unread records.
     newest_ms: i64,
-    /// The times by which the window's first and latest record rank.
+    /// The ranking timestamps of the window's first and most recently read record.
     window_ms: Option<(i64, i64)>,
-    /// What the finished windows have left of the partition's share.
+    /// The partition's guaranteed slots in the page that finished windows have not used.
     share: usize,
     /// The window's last matches, at most `share`.
     guaranteed: VecDeque<Rank>,
@@ -74,7 +74,7 @@ impl Visitor for Backward {
         &mut self.span
     }
 
-    /// Extends the window to the start of its first batch, which need then not be fetched again.
+    /// Extends the window to the start of its first batch, so that the batch is not fetched again.
     fn enter_batch(&mut self, base_offset: i64) {
         if base_offset < self.window_start && self.span.position.offset == self.window_start {
             self.window_start = base_offset.max(self.log_start);
@@ -83,7 +83,8 @@ impl Visitor for Backward {
     }
 
     fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
-        // This time never falls as the offset grows, so a partition's records stay in order and have no holes.
+        // The ranking timestamp never decreases with the offset, so a partition's records stay in order and have no
+        // gaps.
         let time_ms = record.timestamp.0.min(self.newest_ms);
         let (first_ms, latest_ms) = self.window_ms.unwrap_or((time_ms, time_ms));
         let time_ms = time_ms.max(latest_ms);
@@ -108,7 +109,7 @@ impl Visitor for Backward {
 }
 
 impl Scan<'_> {
-    /// The newest matching records, and a cursor for those that follow.
+    /// Returns the newest matching records, and a cursor for later records.
     pub fn latest(mut self) -> Result<(Scanned, Cursor), ClientError> {
         let ranges = self.ranges();
         let mut cursor = Cursor::new(Origin::End, 0);
@@ -131,7 +132,7 @@ impl Scan<'_> {
                 !it.span.is_closed && !is_crowded_out
             });
         }
-        // The records of a window that was not read to its end are followed by newer ones that are missing.
+        // Discard the records of partly read windows, because newer records after them are missing.
         let ends = pending
             .iter()
             .map(|it| (it.span.position.partition, it.span.end));

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use super::decoding::{Decoded, Decodings};
 use ringmain_protocol::contents::RecordContents;
 
-/// Of a key, of a value, of the text of either, and of a record's header values together.
+/// Applies separately to a key, a value, the decoded text of either, and the sum of a record's header values.
 const FIELD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 256;
 const HEADER_NAME_BYTES_MAX: usize = 256;
-/// More than one record can take.
+/// Larger than any single truncated record.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// About what a header takes in a response beside its name and value.
+/// The approximate size of a header in a response, excluding its name and value.
 const HEADER_OVERHEAD_BYTES: usize = 48;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// False for a record within its partition's guaranteed share of the page.
+    /// False for a record in one of its partition's guaranteed slots in the page.
     pub is_optional: bool,
     /// Timestamp, offset and partition.
     pub order: (i64, i64, i32),
@@ -26,7 +26,7 @@ pub(super) struct Rank {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Field {
     pub bytes: Vec<u8>,
-    /// Of the whole.
+    /// The size before truncation.
     pub size: usize,
     pub decoded: Option<Result<Decoded, String>>,
 }
@@ -61,7 +61,7 @@ pub struct ScannedRecord {
     pub timestamp_ms: i64,
     pub key: Option<Field>,
     pub value: Option<Field>,
-    /// The first of `header_count`.
+    /// The first headers; the record has `header_count` in total.
     pub headers: Vec<(String, Option<Field>)>,
     pub header_count: usize,
 }
@@ -110,9 +110,9 @@ pub(super) struct Page {
     limit: usize,
     records: BTreeMap<Rank, ScannedRecord>,
     bytes: usize,
-    /// Nothing of this rank or a higher one is taken any more, so the page has no holes.
+    /// Records of this rank or higher are rejected, so that the page has no gaps.
     cutoff: Option<Rank>,
-    /// By partition, the lowest offset that was taken and then had to make room.
+    /// The lowest offset that was evicted from the page, by partition.
     dropped: BTreeMap<i32, i64>,
 }
 
@@ -190,7 +190,7 @@ impl Page {
         self.dropped.get(&partition).copied()
     }
 
-    /// By [`Rank::order`].
+    /// Sorted by [`Rank::order`].
     pub fn into_records(self) -> Vec<ScannedRecord> {
         let mut records = Vec::from_iter(self.records);
         records.sort_by_key(|(rank, _)| rank.order);

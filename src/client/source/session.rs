@@ -1,5 +1,6 @@
-//! The client's side of a fetch session (KIP-227). A request names only the partitions whose position has changed, and a
-//! response only those with news. The caller sees neither: it asks for all partitions, and gets a result for each.
+//! The client side of a fetch session (KIP-227). A request lists only the partitions whose position has changed, and a
+//! response only those with new data or offsets. The session hides this: the caller passes all partitions, and gets a
+//! result for each.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,11 @@ use super::{FetchLimits, SourceFetch, SourceFetched, fetch_request};
 use crate::fetched::{FetchHead, TOPIC_IDS_FROM};
 use ringmain_base::TopicId;
 
-/// What one broker remembers of a fetcher. If the broker grants no session, each request is a full one.
+/// The client's copy of one broker's session state. If the broker grants no session, every request is a full fetch.
 #[derive(Debug, Default)]
 pub struct FetchSession {
     id: i32,
-    /// Of the next request. 0 makes it a full one, which replaces the session `id`.
+    /// The next request's epoch. 0 makes it a full fetch, which replaces the session `id`.
     epoch: i32,
     topics: BTreeMap<String, BTreeMap<(TopicId, i32), Remembered>>,
 }
@@ -26,12 +27,12 @@ struct Remembered {
     asked: Option<(i64, i32, i32)>,
     /// The log start and the high watermark. `None` after an error.
     range: Option<(i64, i64)>,
-    /// Set only while a request is made.
+    /// Set only while a request is being built.
     is_wanted: bool,
 }
 
 impl FetchSession {
-    /// Follow it with [`Self::handle_response`]. Without that, the next request is a full one.
+    /// The caller must then call [`Self::handle_response`]. Otherwise the next request is a full fetch.
     pub(super) fn request(
         &mut self,
         wanted: &[SourceFetch<'_>],
@@ -57,7 +58,7 @@ impl FetchSession {
             }
         }
         let forgotten = self.forget_unwanted();
-        // Where topics go by name, the broker would take a topic that was created again for the forgotten one.
+        // Without topic ids, the broker would confuse a recreated topic with the forgotten one.
         if version < TOPIC_IDS_FROM && !forgotten.is_empty() {
             self.epoch = 0;
             return self.request(wanted, limits, version);
@@ -87,7 +88,7 @@ impl FetchSession {
         topics.collect()
     }
 
-    /// For a response without an error of its own. Fills in the `results` that it has left out as unchanged.
+    /// Handles a response without a top-level error. Fills in the `results` that the response omitted as unchanged.
     pub(super) fn handle_response(
         &mut self,
         request: &FetchRequest,

@@ -1,4 +1,4 @@
-//! What coordinators know about their groups.
+//! Surveys the group coordinators.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub struct SurveyedGroup {
     /// Like `offsets`, `None` until the coordinator has described it.
     pub members: Option<Vec<MemberInfo>>,
     pub offsets: Option<GroupOffsets>,
-    /// Of a share group, by partition.
+    /// A share group's lag, by partition.
     pub share_lags: GroupOffsets,
 }
 
@@ -40,7 +40,7 @@ impl SurveyedGroup {
 }
 
 impl Survey<'_> {
-    /// The groups that `is_wanted` picks by id, in order, and why those of some nodes are missing.
+    /// Returns the groups whose id `is_wanted` accepts, sorted, and the errors of the nodes that could not be listed.
     pub fn list_groups(
         &mut self,
         is_wanted: impl Fn(&str) -> bool,
@@ -75,7 +75,7 @@ impl Survey<'_> {
         (groups, gaps)
     }
 
-    /// Adds the members and offsets of listed groups, which are in order.
+    /// Adds the members and offsets to `groups`, which must be sorted by id.
     pub fn describe_groups(&mut self, groups: &mut [SurveyedGroup]) {
         self.add_members(groups);
         self.add_offsets(groups);

@@ -1,4 +1,4 @@
-//! What leaders know about their partitions: offsets, sizes, open transactions and records.
+//! Surveys the partition leaders: offsets, sizes, open transactions and records.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::transactions::{OpenWriter, read_producers};
 use ringmain_base::compact::CollectCompact;
 use ringmain_protocol::wire::WireError;
 
-/// What one node sends for one fetch, apart from a first batch that is larger.
+/// The fetch size limit per node. A larger first batch is still returned whole.
 pub const FETCH_BYTES_MAX: i32 = 4 << 20;
 
 const LOG_DIRS_VERSION: i16 = 4;
@@ -167,8 +167,8 @@ impl Survey<'_> {
         })
     }
 
-    /// Committed records, without waiting for any. The results are in the order of `positions`, and so is the
-    /// priority where they do not all fit.
+    /// Fetches committed records without waiting. The results are in the order of `positions`, and earlier positions
+    /// have priority if the response is full.
     pub fn fetch(&mut self, topic: &str, positions: &[FetchPosition]) -> Vec<Found<Fetched>> {
         let mut wanted: BTreeMap<i32, Vec<FetchPartition>> = BTreeMap::new();
         for position in positions {
