@@ -1,4 +1,4 @@
-//! Whom a message between controller listeners is for, and whether a connection leads there.
+//! The destination of a message between controller listeners, and the check that a connection reaches that node.
 //!
 //! An address does not identify a node: after a restart another node may have its IP address, and DNS follows later.
 
@@ -14,11 +14,11 @@ pub struct Destination {
     pub node: Option<NodeId>,
 }
 
-/// Who a node is. From peer protocol version 3, its controller listener says so on each connection.
+/// A node's identity. From peer protocol version 3, its controller listener sends this on each connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
     pub node: NodeId,
-    /// `None` until it has joined a cluster.
+    /// `None` until the node has joined a cluster.
     pub cluster_id: Option<String>,
     /// The advertised address of its controller listener. `None` on a single node.
     pub address: Option<Endpoint>,
@@ -32,14 +32,14 @@ impl Destination {
         }
     }
 
-    /// The error says why a connection on which `answered` has greeted must not be used.
+    /// Checks the peer's greeting, `answered`. The error says why the connection must not be used.
     pub fn check(&self, own: &Greeting, answered: &Greeting) -> Result<(), String> {
         let foreign = answered
             .cluster_id
             .as_ref()
             .filter(|theirs| own.cluster_id.as_ref().is_some_and(|ours| ours != *theirs));
         let is_other_node = self.node.is_some_and(|it| it != answered.node);
-        // If it advertises this very address, the configuration names another cluster. The quorum refuses that.
+        // If the peer advertises this very address, the configuration names another cluster. The quorum rejects that.
         let is_named = answered.address.as_ref() == Some(&self.address);
         match foreign {
             Some(id) if is_other_node || !is_named => Err(format!(
@@ -52,7 +52,7 @@ impl Destination {
     }
 }
 
-/// Whichever node is at that address.
+/// Accepts any node at the address.
 impl From<Endpoint> for Destination {
     fn from(address: Endpoint) -> Self {
         Self {

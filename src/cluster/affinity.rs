@@ -1,32 +1,34 @@
-//! Which core should serve a client's connection. Pure; times are monotonic.
+//! Chooses the core that serves a client's connection. Pure; times are monotonic.
 //!
 //! A connection moves to the core that owns most of its produce and fetch bytes, which saves a call between cores for
 //! each request. Many connections of one partition can overload its owner with their sockets and TLS, so a connection
 //! avoids a busy core, and returns from a saturated one to the core that accepted it.
 //!
-//! On a [packed](super::packing) node, a new connection starts on the host of the core that accepted it, and an older one
-//! with several owners goes there. Both go back when the node spreads. Only packing judges a host's load.
+//! On a [packed](super::packing) node, a new connection starts on the host core of the core that accepted it, and an
+//! existing connection with several owners moves there. Both move back when the node spreads. Only packing judges a
+//! host core's load.
 //!
-//! All of that happens within a core pool, or among the ordinary cores. A pooled listener's connections never leave their
-//! pool. Any other connection is a *guest* of a pool for as long as all of its bytes are that pool's.
+//! All these moves stay within a core pool, or among the ordinary cores. A pooled listener's connections never leave
+//! their pool. Any other connection runs in a pool for as long as all of its bytes belong to that pool's partitions.
 
 use std::time::Duration;
 
 use super::pools::{CoreLayout, PoolIndex};
 use ringmain_base::ShardId;
 
-/// Traffic is judged in windows that last this long and have this many requests with records, at least. With fewer
-/// requests, a producer that picks partitions at random would seem to have one owner.
+/// The minimum duration of a traffic window, and its minimum number of requests with records. With fewer requests, a
+/// producer that picks partitions at random would seem to have one owner.
 const WINDOW_MIN: Duration = Duration::from_millis(250);
 const WINDOW_REQUESTS_MIN: u32 = 32;
 
-/// A window whose bytes are all one pool's is also complete after this long, so that slow clients reach their pool.
+/// A window whose bytes all belong to one pool is also complete after this long, so that slow clients reach their pool.
 const POOL_WINDOW_MAX: Duration = Duration::from_secs(1);
 
-/// Between two attempts to take a connection off a core that it may not use. Each one drains its pipeline.
+/// The pause between two attempts to move a connection off a core that it may not use. Each attempt drains its
+/// pipeline.
 const EVICTION_PAUSE: Duration = Duration::from_secs(1);
 
-/// The share of a window's bytes that makes a core the connection's owner.
+/// The percentage of a window's bytes that makes a core the connection's owner.
 const OWNED_PERCENT_MIN: u128 = 80;
 
 /// Consecutive windows that must agree on a move. For a move to an owner, each earlier attempt doubles the number.
@@ -43,7 +45,7 @@ const EVEN_GAP_PERCENT: u8 = 20;
 const SATURATED_PERCENT: u8 = 90;
 const RETURN_GAP_PERCENT: u8 = 40;
 
-/// Where a connection is.
+/// A connection's current core and its listener's pool.
 #[derive(Clone, Copy)]
 pub struct Position<'a> {
     pub layout: &'a CoreLayout,
@@ -61,7 +63,7 @@ impl Position<'_> {
         owners.map(move |(_, shard)| self.layout.pool_of_shard(ShardId(shard)))
     }
 
-    /// The pool that a connection on an ordinary core would be a guest of.
+    /// Returns the pool that owns all the bytes, if the connection is on an ordinary core.
     fn host_pool(self, bytes: &[u64]) -> PoolIndex {
         if self.layout.pools().is_empty() || self.pool().is_some() {
             return None;
@@ -72,7 +74,7 @@ impl Position<'_> {
     }
 }
 
-/// The state of one connection. It moves with it.
+/// The affinity state of one connection, which moves with the connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Affinity {
     accepted_by: ShardId,
@@ -82,11 +84,11 @@ pub struct Affinity {
     attempts: u32,
     attempted_at: Duration,
     is_guest: bool,
-    /// Where packing has put it.
+    /// The host core on which packing has put the connection.
     packed_on: Option<ShardId>,
-    /// It is there because the accepting core was that one's guest.
+    /// Whether the connection is on `packed_on` because the accepting core was packed onto that core.
     is_on_host: bool,
-    /// In the last window.
+    /// The number of packed cores during the last window.
     packed_cores: usize,
     evicted_at: Option<Duration>,
 }
@@ -107,7 +109,7 @@ impl Affinity {
         }
     }
 
-    /// For a connection that a packed core has passed to its host.
+    /// For a connection that a packed core has passed to its host core.
     pub fn on_host(accepted_by: ShardId, host: ShardId, now: Duration) -> Self {
         Self {
             packed_on: Some(host),
@@ -116,7 +118,8 @@ impl Affinity {
         }
     }
 
-    /// Asked before each request. Once the accepting core has left this host, so does the connection: the budgets go too.
+    /// Called before each request. If the accepting core is no longer packed onto this core, returns the core to move
+    /// to, because the accepting core takes its budgets with it.
     pub fn follow_guest(&mut self, at: Position<'_>) -> Option<ShardId> {
         if !self.is_on_host {
             return None;
@@ -135,7 +138,7 @@ impl Affinity {
         Some(to)
     }
 
-    /// Asked before each request, with the window's bytes so far by owner.
+    /// Called before each request. `bytes` has the current window's bytes for each owner.
     pub fn may_stay(&mut self, at: Position<'_>, bytes: &[u64]) -> bool {
         let pool = at.pool();
         let is_at_home = pool == at.listener_pool;
@@ -146,7 +149,7 @@ impl Affinity {
         is_at_home || self.is_guest
     }
 
-    /// Where a connection that may not stay should move now. `spread` differs between connections.
+    /// Returns the destination of a connection that may not stay. `spread` must differ between connections.
     pub fn evict(&mut self, at: Position<'_>, spread: usize, now: Duration) -> Option<ShardId> {
         if self.evicted_at.is_some_and(|at| now < at + EVICTION_PAUSE) {
             return None;
@@ -168,8 +171,8 @@ impl Affinity {
             || (now >= self.window_start + POOL_WINDOW_MAX && at.host_pool(bytes).is_some())
     }
 
-    /// Ends a window, whose `bytes` are by owner. Returns where the connection should move now; that counts as an
-    /// attempt, whatever comes of it.
+    /// Ends a window, with its `bytes` for each owner. Returns the core to which the connection should move now. That
+    /// counts as an attempt, whether or not the move succeeds.
     pub fn end_window(
         &mut self,
         at: Position<'_>,
@@ -206,7 +209,7 @@ impl Affinity {
         Some(to)
     }
 
-    /// Where one window would put the connection, and how many have to agree.
+    /// Returns the core that this window favours, and how many consecutive windows must agree.
     fn destination(
         &self,
         at: Position<'_>,
@@ -222,7 +225,7 @@ impl Affinity {
         let is_in_reach = |shard| at.layout.pool_of_shard(shard) == at.pool();
         let busy_here = busy_percent(at.here);
         if busy_here >= SATURATED_PERCENT && !at.layout.has_guests(at.here) {
-            // A guest was accepted outside its pool.
+            // A connection that moved into a pool was accepted outside it.
             let shards = at.layout.shards_of(at.pool()).iter().copied();
             let back = Some(self.accepted_by).filter(|it| is_in_reach(*it));
             let back = back.or_else(|| shards.min_by_key(|it| busy_percent(*it)))?;
@@ -301,7 +304,7 @@ mod tests {
         for mut it in [older, Affinity::on_host(guest, host, Duration::ZERO)] {
             assert_eq!(it.follow_guest(at(&packed, host)), None);
             assert_eq!(it.follow_guest(at(&spread, host)), Some(guest));
-            // A move that fails is not tried at each request.
+            // A failed move is not retried at each request.
             assert_eq!(it.follow_guest(at(&spread, host)), None);
         }
     }
@@ -351,7 +354,7 @@ mod tests {
         assert!(is_complete(WINDOW_REQUESTS_MIN, &[1], WINDOW_MIN));
         assert!(!is_complete(WINDOW_REQUESTS_MIN - 1, &[1], BACKOFF_RESET));
         assert!(!is_complete(u32::MAX, &[1], WINDOW_MIN / 2));
-        // But for one whose bytes are a pool's.
+        // Except a window whose bytes all belong to one pool.
         assert!(is_complete(1, &[0, 0, 0, 1], POOL_WINDOW_MAX));
         assert!(!is_complete(2, &[1, 0, 0, 1], POOL_WINDOW_MAX));
     }

@@ -1,37 +1,37 @@
-//! Which partition should move to which core: because it may not run where it is, or to even out the load. Pure.
+//! Plans core moves, for partitions that may not run on their current core and to even out the load. Pure.
 //!
-//! Both take the shards that each partition may run on as given; see [`pools`](super::pools).
+//! The shards that each partition may run on are an input; see [`pools`](super::pools).
 
 use super::pools::ShardSet;
 use ringmain_base::ShardId;
 use ringmain_base::compact::SortCompact;
 
-/// A core with less to do than this part of its time keeps its partitions.
+/// A core that is busy for less than this fraction of its time keeps its partitions.
 const BUSY_MIN: f64 = 0.5;
 
-/// Cores whose load differs by less are even.
+/// Cores whose loads differ by less than this count as balanced.
 const GAP_MIN: f64 = 0.2;
 
-/// A move must lessen the difference by as much.
+/// A move must reduce the difference by at least this much.
 const GAIN_MIN: f64 = 0.02;
 
-/// What is planned at a time: the cost of the next ones is measured anew.
+/// The maximum number of moves in one plan. The load is measured again before the next plan.
 const MOVES_MAX: usize = 8;
 
-/// What a core did within some time.
+/// A core's load during one interval.
 #[derive(Debug, Clone)]
 pub struct CoreLoad<Partition> {
-    /// The part of its time in which there was work.
+    /// The fraction of the time in which the core had work.
     pub busy: f64,
-    /// The partitions that may leave it, each with its part of the core's time.
+    /// The movable partitions, each with its fraction of the core's time.
     pub partitions: Vec<(Partition, f64)>,
 }
 
-/// A partition that should move. Cores are named by their places.
+/// A recommended core move. `from` and `to` are indexes into the list of cores.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Advice<Partition> {
     pub partition: Partition,
-    /// Its part of the core's time.
+    /// The partition's fraction of the core's time.
     pub share: f64,
     pub from: usize,
     pub to: usize,
@@ -47,17 +47,17 @@ pub struct Placed<Partition> {
     pub displaced: Option<Displaced>,
 }
 
-/// Of a partition that a pool has moved.
+/// The placement history of a partition that was moved because of a pool.
 #[derive(Debug, Clone)]
 pub struct Displaced {
-    /// It returns there when it may.
+    /// The original owner, to which the partition returns when allowed.
     pub origin: ShardId,
-    /// Among which its owner was chosen. When they change, it is chosen again.
+    /// The shards among which the owner was chosen. When the allowed shards change, the owner is chosen again.
     pub among: ShardSet,
 }
 
 impl<Partition> Placed<Partition> {
-    /// Whether [`place`] leaves it alone.
+    /// Whether [`place`] leaves the partition where it is.
     pub fn is_settled(&self) -> bool {
         let is_current = |it: &Displaced| it.among == self.allowed;
         self.allowed.contains(&self.owner) && self.displaced.as_ref().is_none_or(is_current)
@@ -109,7 +109,7 @@ pub fn place<Partition>(
     chosen
 }
 
-/// The moves that are worth it, each for the load as it is after the ones before. `may_run` takes a core's place.
+/// Returns the worthwhile moves, each planned for the load after the previous moves. `may_run` takes a core's index.
 pub fn even_out<Partition: Copy>(
     mut cores: Vec<CoreLoad<Partition>>,
     may_run: impl Fn(&Partition, usize) -> bool,
@@ -118,7 +118,7 @@ pub fn even_out<Partition: Copy>(
     while moves.len() < MOVES_MAX
         && let Some((advice, place)) = advise(&cores, &may_run)
     {
-        // Where it comes to it may not leave again at once.
+        // The partition is not added to the target's list, so it cannot move twice in one plan.
         cores[advice.from].partitions.swap_remove(place);
         cores[advice.from].busy -= advice.share;
         cores[advice.to].busy += advice.share;
@@ -127,8 +127,8 @@ pub fn even_out<Partition: Copy>(
     moves
 }
 
-/// The best move off the busiest core that has one, to the idlest core that the partition may run on, and the
-/// partition's place.
+/// Returns the best move off the busiest core that has one, to the idlest core that the partition may run on. Also
+/// returns the partition's index in the source core's list.
 fn advise<Partition: Copy>(
     cores: &[CoreLoad<Partition>],
     may_run: &impl Fn(&Partition, usize) -> bool,
@@ -180,7 +180,7 @@ mod tests {
                 vec![core(0.4, &[0.2; 2]), core(0.0, &[])],
                 &[],
             ),
-            // It would only make the other core the busy one.
+            // Moving it would only make the other core the busy one.
             (
                 "one partition",
                 vec![core(0.9, &[0.9]), core(0.0, &[])],
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn partitions_spread_over_their_shards_and_return_when_they_may() {
         let set = |shards: &[u16]| -> ShardSet { shards.iter().copied().map(ShardId).collect() };
-        // Four partitions that began on the shards 0 to 3, and were last placed `among` some.
+        // Four partitions that started on shards 0 to 3, and were last placed `among` these shards.
         for (what, owners, among, allowed, expected) in [
             (
                 "no pool",

@@ -5,9 +5,8 @@
 //!   ControlHandle --(bounded)--> decide -> commit -> apply -> publish -> reply
 //! ```
 //!
-//! A reply is sent when the records are durable *and* every shard has the image that holds them:
-//! who was told that a topic exists finds it on any connection. Commands that queued up meanwhile
-//! share one append.
+//! A reply is sent when the records are durable *and* every shard has the image that contains them, so a client that
+//! has created a topic finds it on any connection. Commands that queue up meanwhile share one append.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +33,7 @@ mod batch;
 
 pub use batch::{Batch, Request};
 
-/// The commands that may wait. Beyond it, [`ControlHandle::submit`] waits.
+/// The capacity of the command queue. When it is full, [`ControlHandle::submit`] waits.
 pub(super) const QUEUED_COMMANDS_MAX: usize = 1024;
 
 type Answer<T = Reply> = Result<T, ControllerError>;
@@ -52,15 +51,14 @@ impl ControlReceiver {
 #[derive(Debug, Clone)]
 pub struct ControlHandle(flume::Sender<Request>);
 
-/// A handle and its receiver.
 pub fn control_channel() -> (ControlHandle, ControlReceiver) {
     let (sender, receiver) = flume::bounded(QUEUED_COMMANDS_MAX);
     (ControlHandle(sender), ControlReceiver(receiver))
 }
 
 impl ControlHandle {
-    /// Resolves when the command's records are durable and all shards know them. Once accepted, a
-    /// command is carried out even if the future is dropped.
+    /// Resolves when the command's records are durable and all shards have applied them. Once accepted, a command is
+    /// executed even if the future is dropped.
     pub async fn submit(&self, command: Command) -> Answer {
         self.call(|reply| Request::Command(command, reply)).await
     }
@@ -81,8 +79,8 @@ impl ControlHandle {
         .await
     }
 
-    /// Changes ACLs, credentials or quotas. Resolves as [`ControlHandle::submit`] does. A change that is in effect already
-    /// succeeds, so a batch that is decided again after an unknown outcome gives the same answer.
+    /// Changes ACLs, credentials or quotas. Resolves as [`ControlHandle::submit`] does. A change that is already in
+    /// effect succeeds, so a batch that is decided again after an unknown outcome gives the same response.
     pub async fn alter_security(
         &self,
         changes: Vec<SecurityChange>,
@@ -106,8 +104,8 @@ impl ControlHandle {
         self.alter_security(Vec::new(), false).await.map(drop)
     }
 
-    /// Stores the users that have no credential yet, once in a cluster's life. An empty list does not count as that once.
-    /// Resolves as [`ControlHandle::submit`] does.
+    /// Stores the users that have no credential yet. This takes effect only once per cluster, and a call with an empty
+    /// list does not count. Resolves as [`ControlHandle::submit`] does.
     pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
         self.call(|reply| Request::StoreInitialUsers(users, reply))
             .await
@@ -118,7 +116,7 @@ impl ControlHandle {
         self.call(|reply| Request::Tokens(command, reply)).await
     }
 
-    /// `None` asks for all partitions. Resolves as [`ControlHandle::submit`] does.
+    /// `None` selects all partitions. Resolves as [`ControlHandle::submit`] does.
     pub async fn elect_leaders(
         &self,
         kind: ElectionType,
@@ -132,13 +130,13 @@ impl ControlHandle {
         .await
     }
 
-    /// Due before these replicas are opened empty. Resolves as [`ControlHandle::submit`] does.
+    /// Must be called before these replicas are opened empty. Resolves as [`ControlHandle::submit`] does.
     pub async fn give_up_sole_replicas(&self, keys: Vec<PartitionKey>) -> Answer<()> {
         self.call(|reply| Request::GiveUpSoleReplicas(keys, reply))
             .await
     }
 
-    /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
+    /// Resolves when the reassignments have started. An empty request resolves when the shards' image is current.
     pub async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
         self.call(|reply| Request::Reassign(request, reply)).await
     }
@@ -157,7 +155,7 @@ impl ControlHandle {
         self.call(|reply| Request::Unregister(node, reply)).await
     }
 
-    /// A node that is no registered controller gets `BrokerIdNotRegistered`.
+    /// Returns `BrokerIdNotRegistered` if the node is not a registered controller.
     pub async fn unregister_controller(&self, node: NodeId) -> Answer<()> {
         self.call(|reply| Request::UnregisterController(node, reply))
             .await
@@ -182,7 +180,7 @@ impl ControlHandle {
             .map_err(|_| stopping())?
     }
 
-    /// Resolves with the leader's view after the request. A change is committed by then.
+    /// Returns the leader's view of the quorum after the request. Any change is committed by then.
     pub async fn ask_quorum(&self, request: QuorumRequest) -> Answer<QuorumDescription> {
         self.call(|reply| Request::Quorum(request, reply)).await
     }

@@ -64,7 +64,7 @@ pub fn check_directory(path: &Path) -> Result<(), DataDirectoryError> {
     inspect(path).map_err(|refusal| refusal.of(path))
 }
 
-/// The same for one of several directories, which need not have the metadata.
+/// Like [`check_directory`], for one of several directories, which need not have the metadata.
 pub fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
     match inspect(path) {
         Ok(()) | Err(Refusal::NoMetadata(_)) => Ok(()),
@@ -72,7 +72,7 @@ pub fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
     }
 }
 
-/// The same for a directory whose identity or metadata is to be rebuilt.
+/// Like [`check_directory`], for a directory whose identity or metadata is to be rebuilt.
 pub(crate) fn check_incomplete_directory(path: &Path) -> Result<(), DataDirectoryError> {
     match inspect(path) {
         Ok(()) | Err(Refusal::NoIdentity(_) | Refusal::NoMetadata(_)) => Ok(()),

@@ -39,19 +39,19 @@ pub enum MetadataEntry {
         group: String,
         overrides: Overrides,
     },
-    /// All configs of a subscription to client metrics. An empty map removes it.
+    /// All configs of a client metrics subscription. An empty map removes it.
     ClientSubscriptionReplaced {
         name: String,
         overrides: Overrides,
     },
-    /// A link, or one of its mirrors.
+    /// A change of a cluster link, or of one of its mirrors.
     Link(Box<LinkChange>),
     /// A process has registered, or has begun its controlled shutdown.
     RegistrationReplaced {
         node: NodeId,
         registration: Box<Registration>,
     },
-    /// A broker has left for good, with its dynamic configs. Replica lists may still name it.
+    /// A broker was removed permanently, with its dynamic configs. Replica lists may still name it.
     BrokerUnregistered(NodeId),
     /// From now on, entries may use the formats up to this level.
     MetadataLevelSet(u16),
@@ -63,8 +63,8 @@ pub enum MetadataEntry {
         id: TopicId,
         changes: Vec<PartitionChange>,
     },
-    /// The static settings that elections depend on, which hold for all nodes from now on. It also
-    /// carries what older releases must preserve without knowing it, such as the permit to stop.
+    /// The static settings that elections depend on, which apply to all nodes from now on. The map also has keys that
+    /// older releases must preserve without knowing them, such as the stop permit.
     ElectionDefaultsSet(Overrides),
     /// An ACL, a SCRAM credential, a quota or a delegation token.
     Security(Box<SecurityChange>),

@@ -60,7 +60,7 @@ enum Event {
 }
 
 impl Events {
-    /// Those of topics and configs. `image` is the one that the entries were decided on.
+    /// The events for topics and configs. `image` must be the image on which the entries were decided.
     pub fn of_entries(image: &MetadataImage, entries: &[MetadataEntry]) -> Self {
         let mut events = Self::default();
         for entry in entries {
@@ -83,7 +83,7 @@ impl Events {
         self.0.append(&mut other.0);
     }
 
-    /// Those of a decision of the active controller.
+    /// The events for a decision of the active controller.
     pub fn of_decision(image: &MetadataImage, entries: &[MetadataEntry], changes: Changes) -> Self {
         let mut events = Self::of_entries(image, entries);
         for (node, change) in changes.brokers {
@@ -93,7 +93,7 @@ impl Events {
         events
     }
 
-    /// `image` is the one that the drafts were decided on.
+    /// `image` must be the image on which the drafts were decided.
     pub fn add_partitions(&mut self, image: &MetadataImage, drafts: Drafts) {
         let outcomes = drafts.into_outcomes(image).map(Box::new);
         self.0.extend(outcomes.map(Event::Partition));

@@ -1,4 +1,4 @@
-//! Whose data directory it is: `ringmain.json` and the lock.
+//! A data directory's identity, `ringmain.json`, and its lock.
 //!
 //! ```json
 //! {
@@ -27,14 +27,14 @@ use super::store::{is_disk_full, remedy_for};
 
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
-/// Format 2 with backlog files. A directory gets it before its first one.
+/// Format 2 with backlog files. A directory is raised to this format before its first backlog file is written.
 pub const BACKLOG_FORMAT_VERSION: u32 = 3;
 /// Format 3 for one of a node's several directories, of which only one has the metadata.
 pub const SEVERAL_DIRS_FORMAT_VERSION: u32 = 4;
 pub const IDENTITY_FILE_NAME: &str = "ringmain.json";
 pub const LOCK_FILE_NAME: &str = ".lock";
 
-/// Who lives in the directory. Made at the first start, never changed.
+/// The node and cluster that own the directory. Written at the first start, and never changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub node_id: NodeId,
@@ -95,8 +95,8 @@ pub enum DataDirectoryError {
     },
 }
 
-/// Creates the directory where it is missing and locks it; the lock goes with the file. Another broker's directory, or
-/// one whose identity or metadata is lost, is refused unchanged.
+/// Creates the directory if it is missing, and locks it until the returned file is closed. Another broker's directory,
+/// or one whose identity or metadata is lost, is rejected without being changed.
 pub fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDirectoryError> {
     check_directory(path)?;
     if path.is_dir() {
@@ -108,7 +108,7 @@ pub fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDirectory
     Ok(lock)
 }
 
-/// What [`lock_for_node`] refuses by reading alone.
+/// Runs the read-only checks of [`lock_for_node`].
 pub fn check_for_node(path: &Path, node_id: NodeId) -> Result<(), DataDirectoryError> {
     check_directory(path)?;
     match path.is_dir() {
@@ -144,19 +144,19 @@ fn create_directory(path: &Path) -> Result<(), DataDirectoryError> {
         path: path.to_owned(),
         error,
     })?;
-    // The new entry must survive a crash as what is put into the directory will. Every missing
-    // parent would need this; the one above is what people have.
+    // Fsyncs the parent, so that the new entry is as durable as the directory's contents. Only the direct parent is
+    // fsynced: any other new ancestor would need it too, but normally there is none.
     let parent = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());
     if let Ok(parent) = File::open(parent.unwrap_or(Path::new("."))) {
-        // A parent that may be searched but not opened is no reason to refuse.
+        // A parent that can be searched but not opened is not an error.
         let _ = parent.sync_all();
     }
     Ok(())
 }
 
-/// Takes the lock and writes the process id into it, for the message of whoever comes second.
+/// Takes the lock and writes the process id into the lock file, for the error message of a second process.
 fn lock_directory(directory: &Path) -> Result<File, DataDirectoryError> {
     let path = directory.join(LOCK_FILE_NAME);
     let mut options = OpenOptions::new();
@@ -171,7 +171,7 @@ fn lock_directory(directory: &Path) -> Result<File, DataDirectoryError> {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // Only for the message: without the number it is still right.
+            // The process id is only for the message, which is also correct without it.
             let _ = lock.take(32).read_to_string(&mut holder);
             return Err(DataDirectoryError::Held {
                 path: directory.to_owned(),
@@ -186,7 +186,7 @@ fn lock_directory(directory: &Path) -> Result<File, DataDirectoryError> {
             });
         }
     }
-    // Overwritten in place, so that it keeps its block. On a full disk the lock holds without the number.
+    // Overwrites in place, so that the file keeps its block. On a full disk the lock works without the process id.
     let holder = format!("{}\n", std::process::id());
     match (lock.write_all(holder.as_bytes())).and_then(|()| lock.set_len(holder.len() as u64)) {
         Err(error) if !is_disk_full(&error) => Err(DataDirectoryError::NotWritable {
@@ -209,10 +209,10 @@ struct IdentityFile {
     directory_id: String,
 }
 
-/// Who lives in a directory, without holding it; none where nobody ever did.
+/// Reads a directory's identity without locking it. Returns `None` if it has none.
 ///
 /// # Errors
-/// `ringmain.json` is there and cannot be read.
+/// `ringmain.json` exists and cannot be read.
 pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectoryError> {
     Ok(read_identity_on(&RealFiles, directory)?.map(|(identity, _)| identity))
 }
@@ -225,18 +225,19 @@ pub fn is_one_of_several(directory: &Path) -> bool {
     )
 }
 
-/// Makes releases that know no backlog refuse the directory. Blocks.
+/// Raises the format, so that releases without backlog support reject the directory. Blocks.
 pub fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
-    // It had that format before its shards started. The lock below must not tie disks together.
+    // Format 4 is set before the shards start. Returning early keeps the mutex below from making one disk wait for
+    // another.
     let found = read_identity_file(&RealFiles, directory).map_err(io::Error::other)?;
     if matches!(found, Some((_, SEVERAL_DIRS_FORMAT_VERSION))) {
         return Ok(());
     }
-    // Several cores may ask at once.
+    // Several cores may call this at once.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     match found {
-        // Also if it has that format: a killed process may have left it unflushed.
+        // Rewrites the file even if it has format 3: a killed process may have left it unflushed.
         Some((identity, DATA_FORMAT_VERSION..)) => {
             write_identity(&RealFiles, directory, &identity, BACKLOG_FORMAT_VERSION)
                 .map_err(io::Error::other)
@@ -245,7 +246,8 @@ pub fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The way back. The caller holds the lock, and has durably removed all markers and backlog files.
+/// Reverts [`raise_format_for_backlog`]. The caller must hold the lock, and have durably removed all backlog markers
+/// and backlog files.
 pub fn lower_format_without_backlog(directory: &Path) -> io::Result<()> {
     match read_identity_file(&RealFiles, directory).map_err(io::Error::other)? {
         Some((identity, BACKLOG_FORMAT_VERSION)) => {
@@ -256,7 +258,7 @@ pub fn lower_format_without_backlog(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// With the format of the directory's metadata, which a backlog does not change.
+/// Also returns the format of the directory's metadata, which a backlog does not change.
 pub(super) fn read_identity_on(
     files: &impl MetadataFiles,
     directory: &Path,
@@ -285,7 +287,7 @@ pub fn read_identity_file(
         path: path.to_owned(),
         reason,
     };
-    // The format first: what else there is depends on it.
+    // Checks the format first, because the other fields depend on it.
     let value: serde_json::Value =
         serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
@@ -380,7 +382,7 @@ mod tests {
         std::fs::write(&file, "").unwrap();
         let text = message(lock_for_node(&file.join("below"), NodeId(1)));
         assert!(text.contains("cannot be created"), "{text}");
-        // Permission bits do not hold root back; a directory in the lock's place holds everybody.
+        // Permission bits do not stop root; a directory at the lock file's path stops every user.
         std::fs::create_dir(directory.path().join(LOCK_FILE_NAME)).unwrap();
         let text = message(lock_for_node(directory.path(), NodeId(1)));
         assert!(text.contains("is not writable"), "{text}");

@@ -37,7 +37,7 @@ pub use replication::{
     NUM_PARTITIONS, PartitionChange, Registration, ReplicaStates,
 };
 
-/// Settings that somebody set, by Kafka's name. Defaults are not among them.
+/// Explicitly set configs, by Kafka's name. Defaults are not included.
 pub type Overrides = BTreeMap<String, String>;
 
 /// One version of the cluster's metadata.
@@ -82,7 +82,7 @@ pub struct TopicImage {
     pub id: TopicId,
     pub name: Arc<str>,
     pub partitions: Vec<PartitionImage>,
-    /// The topic's own settings; what is not here has its default.
+    /// The topic's own settings; all others have their defaults.
     pub overrides: Overrides,
 }
 
@@ -111,7 +111,7 @@ impl TopicImage {
     }
 }
 
-/// Who holds a partition and who leads it.
+/// A partition's replicas, leader and ISR.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "PartitionRow", into = "PartitionRow")]
 pub struct PartitionImage {
@@ -167,7 +167,7 @@ impl From<PartitionImage> for PartitionRow {
     }
 }
 
-/// A record that does not fit the image it was applied to.
+/// A record that cannot be applied to the image.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     #[error("topic `{0}` is created twice")]
@@ -183,7 +183,7 @@ pub enum ApplyError {
 }
 
 impl MetadataImage {
-    /// The image before the first record: version 0, nothing in it.
+    /// The empty image before the first record, at version 0.
     pub fn empty(cluster_id: &str) -> Self {
         Self {
             version: 0,
@@ -230,7 +230,7 @@ impl MetadataImage {
         self.metadata_level
     }
 
-    /// Whether the cluster has that level, or all registered nodes support it.
+    /// Whether the cluster has reached `level`, or all registered nodes support it.
     pub(crate) fn supports_metadata_level(&self, level: u16) -> bool {
         let supports = |node: NodeId| {
             self.registration(node)
@@ -294,12 +294,12 @@ impl MetadataImage {
         groups.map(|(group, overrides)| (&**group, &**overrides))
     }
 
-    /// The configs of each subscription to client metrics, by its name.
+    /// The configs of each client metrics subscription, by its name.
     pub fn client_subscriptions(&self) -> &Arc<BTreeMap<String, Overrides>> {
         &self.client_subscriptions
     }
 
-    /// The first producer id that no block holds yet.
+    /// The first producer id that has not been allocated yet.
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
@@ -312,7 +312,8 @@ impl MetadataImage {
 
     /// The level of a feature; 0 where it has none.
     pub fn feature_level(&self, name: &str) -> i16 {
-        // Offered without being stored, so that a cluster without share groups can return to the former release.
+        // This level is advertised without being stored, so that a cluster without share groups can roll back to the
+        // previous release.
         let is_offered = || name == SHARE_VERSION.name && self.supports_metadata_level(SHARE_LEVEL);
         let stored = self.feature_levels.get(name).copied();
         stored.unwrap_or_else(|| if is_offered() { SHARE_VERSION.max } else { 0 })
@@ -322,7 +323,7 @@ impl MetadataImage {
         self.feature_levels.contains_key(name)
     }
 
-    /// The image after the records, or the first one that does not fit.
+    /// Returns the image after the records, or the error of the first record that does not apply.
     pub fn with<'a>(
         &self,
         records: impl IntoIterator<Item = &'a MetadataRecord>,
@@ -341,14 +342,14 @@ impl MetadataImage {
         Ok(next)
     }
 
-    /// In place, without copying the tables; an error leaves the entries before it applied.
+    /// Applies the entries in place, without copying the tables. After an error, the preceding entries stay applied.
     pub(super) fn apply_entries(&mut self, entries: &[MetadataEntry]) -> Result<(), ApplyError> {
         for entry in entries {
             match entry {
                 MetadataEntry::Record(record) => self.apply(record)?,
                 MetadataEntry::Link(change) => {
                     if let LinkChange::MirrorReplaced { id, .. } = &**change {
-                        // The shards look only at topics that have changed.
+                        // Marks the topic as changed, because the shards look only at changed topics.
                         self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
                     }
                     self.links.apply(change);
@@ -485,7 +486,7 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Entries that lead from the empty image to this one's contents (its version aside).
+    /// Entries that rebuild this image's contents, except its version, from the empty image.
     pub fn to_entries(&self) -> Vec<MetadataEntry> {
         let groups = self.configured_groups().map(|(group, overrides)| {
             MetadataEntry::GroupConfigsReplaced {
@@ -555,8 +556,7 @@ impl MetadataImage {
             .collect()
     }
 
-    /// The same contents under another version: a snapshot's records are fewer than those it
-    /// stands for.
+    /// Sets the version, because a snapshot has fewer records than the log that it replaces.
     pub(super) fn at_version(mut self, version: i64) -> Self {
         self.version = version;
         self

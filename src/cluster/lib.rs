@@ -1,4 +1,4 @@
-//! What the cluster knows of itself: topics, partitions, brokers, settings, producer ids.
+//! The cluster's metadata: topics, partitions, brokers, settings, producer ids.
 //!
 //! In reading order: the image and the records that change it; the controller, which decides;
 //! the quorum, which makes decisions durable; the control plane, which ties them together. [`tier`] is the object store

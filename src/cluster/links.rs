@@ -1,4 +1,4 @@
-//! Links and their mirrors, as the metadata image has them.
+//! Cluster links and their mirrors in the metadata image.
 //!
 //! ```text
 //!   Copying --promote--> Draining --caught up--> Sealed --all leaders have reported--> Promoted
@@ -15,11 +15,11 @@ use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ringmain_config::client::SentProperties;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Promotion raises a partition's leader epoch to this, and no mirror gets there by elections. So a batch tells by
-/// itself whether a link or a client wrote it, to every replica and in every recovery.
+/// Promotion raises a partition's leader epoch to this value, which no mirror reaches by elections. So a batch's epoch
+/// alone shows, on every replica and in every recovery, whether a link or a client wrote it.
 pub const PROMOTED_EPOCH: LeaderEpoch = LeaderEpoch(1_000_000_000);
 
-/// What the user has asked for.
+/// The user's configuration of a link.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LinkSpec {
@@ -76,17 +76,17 @@ impl NameFilter {
 pub struct Link {
     pub spec: LinkSpec,
     pub source_cluster_id: String,
-    /// All topics were to be promoted, so the link ends with its last mirror.
+    /// Promotion of all topics was requested, so the link ends with its last mirror.
     pub is_closing: bool,
-    /// Topics that were promoted or aborted, and get no mirror again.
+    /// Topics that were promoted or aborted, and are not mirrored again.
     pub released: BTreeSet<String>,
-    /// Digests of the ACLs and quota entities that follow the source; the link removes no others. From the first copy
-    /// of ACLs on, it also has the digest of the source's cluster id.
+    /// Digests of the ACLs and quota entities that were copied from the source; the link removes no others. Once ACLs
+    /// have been copied, the set also has the digest of the source's cluster id.
     pub copied_security: BTreeSet<u64>,
 }
 
 impl Link {
-    /// Its topic filter after [`NameFilter::alter`]. Aborted topics stay excluded.
+    /// Returns the topic filter after [`NameFilter::alter`]. Aborted topics stay excluded.
     pub fn altered_topics(&self, changes: NameFilter) -> NameFilter {
         let mut filter = self.spec.topics.clone();
         filter.alter(changes);
@@ -98,7 +98,7 @@ impl Link {
     }
 }
 
-/// A topic that a link has created. It stays for as long as the topic.
+/// A topic that a link has created. This state lasts as long as the topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mirror {
@@ -107,24 +107,24 @@ pub struct Mirror {
     /// Zero if the source has no topic ids.
     pub source_id: TopicId,
     pub phase: Phase,
-    /// What the source had compacted by then is not missed: the creation, or a later
-    /// time whose records all partitions have committed.
+    /// The mirror's creation time, or a later time up to which all partitions have committed the source's records.
+    /// Records that the source had compacted by then do not count as missed.
     pub since_ms: i64,
     pub stops: BTreeMap<PartitionIndex, Stop>,
     pub skipping: Skipping,
     pub seals: BTreeMap<PartitionIndex, Seal>,
 }
 
-/// The partitions that may go on behind what they have missed.
+/// The partitions that may skip records that they have missed.
 ///
-/// It is stored as one list: the indexes of `once`, -1 if `first_copy` is known, and `-2 - index` for each in that.
-/// Release 0.2.0 refuses a new field, but keeps negative numbers and ignores them.
+/// It is stored as one list: the indexes of `once`, -1 if `first_copy` is known, and `-2 - index` for each partition in
+/// `first_copy`. Release 0.2.0 rejects a new field, but preserves and ignores negative numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<i32>", into = "Vec<i32>")]
 pub struct Skipping {
-    /// After `link resume --skip`.
+    /// Set by `link resume --skip`.
     pub once: BTreeSet<PartitionIndex>,
-    /// Those that have never been caught up. They skip deleted records, but no missed tombstone.
+    /// The partitions that have never caught up. They skip deleted records, but not a missed tombstone.
     /// `None` in a mirror that 0.2.0 has created.
     pub first_copy: Option<BTreeSet<PartitionIndex>>,
 }
@@ -132,10 +132,10 @@ pub struct Skipping {
 /// Whether a partition has yet to catch up for the first time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FirstCopy {
-    /// It counts as running while the log has never had a record.
+    /// Treated as `Running` while the log has never had a record.
     #[default]
     Unknown,
-    /// What the source deletes meanwhile, a link that was created later would lack too.
+    /// Records that the source deletes meanwhile are skipped, since a link created later would lack them too.
     Running,
     Done,
 }
@@ -183,7 +183,7 @@ pub enum Phase {
     /// Mirrors of one `request` are sealed together.
     Draining {
         request: i64,
-        /// Groups that are in use here need not have the source's offsets.
+        /// Groups that are active in this cluster need not have the source's offsets.
         #[serde(default)]
         keeps_local_offsets: bool,
     },
@@ -216,12 +216,12 @@ pub enum Stop {
     Compacted { offset: Offset },
 }
 
-/// A leader's word that a partition takes no more batches, and that all of it is committed.
+/// A leader's confirmation that a partition accepts no more batches, and that its whole log is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seal {
     pub leader_epoch: LeaderEpoch,
-    /// Of what was copied. The markers of the aborted transactions follow.
+    /// The end offset of the copied records. The transaction markers of the aborted transactions follow it.
     pub end: Offset,
     pub aborted_transactions: u32,
     /// The source's high watermark, as the leader last saw it.
@@ -241,12 +241,12 @@ impl Mirror {
         }
     }
 
-    /// Whether it takes batches from the source.
+    /// Whether the mirror accepts batches from the source.
     pub fn is_fetching(&self) -> bool {
         matches!(self.phase, Phase::Copying | Phase::Draining { .. })
     }
 
-    /// The request for which it drains.
+    /// The id of the drain request, if the mirror is draining.
     pub fn drain_request(&self) -> Option<i64> {
         match self.phase {
             Phase::Draining { request, .. } => Some(request),
@@ -280,7 +280,7 @@ impl Links {
         self.links.get(name)
     }
 
-    /// By name.
+    /// Ordered by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &Arc<Link>)> {
         self.links.iter()
     }
@@ -329,7 +329,7 @@ impl Links {
         self.mirrors.remove(&id);
     }
 
-    /// The changes that lead here from an image with the same topics and no links.
+    /// The changes that rebuild these links on an image with the same topics and no links.
     pub(super) fn to_changes(&self) -> impl Iterator<Item = LinkChange> {
         let links = self.iter().map(|(name, link)| LinkChange::LinkReplaced {
             name: name.clone(),

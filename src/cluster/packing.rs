@@ -1,10 +1,11 @@
-//! How many of a node's cores are in use. Pure; times are monotonic.
+//! Decides how many of a node's cores are in use. Pure; times are monotonic.
 //!
-//! Each core that a request touches adds a wakeup, a write and an fsync. So a lightly loaded core becomes the *guest* of
-//! another, its *host*, which runs the guest's partitions too. A node starts spread, packs after a whole window of low
-//! load, and spreads at once. If it has to spread again and again, the window grows until it contains the bursts.
+//! Each core that a request touches adds a wakeup, a write and an fsync. So a lightly loaded core is *packed* onto a
+//! *host core*, which also runs its partitions. A node starts spread, packs after a whole window of low load, and
+//! spreads without delay. If it has to spread repeatedly, the window grows until it contains the bursts.
 //!
-//! A host gets its guests' budgets, but not their CPUs, commit logs or disk threads. So those make up a [`Load`].
+//! A host core gets the budgets of its packed cores, but not their CPUs, commit logs or disk threads. So those make up
+//! a [`Load`].
 
 #[cfg(test)]
 mod tests;
@@ -17,25 +18,25 @@ use ringmain_base::ShardId;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::limits::COMMIT_WIDTH_MAX;
 
-/// Between two [probes](Packing::probe) of a host.
+/// The interval between [probes](Packing::probe) of a host core.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// Between two [rounds](Packing::round).
+/// The interval between [rounds](Packing::round).
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 const WINDOW_MAX: Duration = Duration::from_secs(20 * 60);
-/// It can take so many windows to pack a node, since each pack lowers the load.
+/// Packing a node can take this many windows, since each step lowers the load.
 const PACKING_WINDOWS: u32 = 4;
-/// Two spreads that are further apart, not counting those windows, are unrelated.
+/// Two spreads that are further apart than this, not counting the packing windows, are unrelated.
 const RECURRENCE_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// Cores are packed if their peaks add up to no more than this. Packed, they need less than their sum.
+/// Cores are packed if their peaks add up to no more than this. Once packed, they need less than that sum.
 const PACKED_MAX: Limit = Limit {
     cpu: 0.6,
     memory: 0.25,
     disk: 0.25,
     recycling: 0.1,
 };
-/// Above this, a host and its guests are split.
+/// A packed group is split above this load.
 const KEPT_MAX: Limit = Limit {
     cpu: 0.75,
     memory: 0.5,
@@ -44,32 +45,35 @@ const KEPT_MAX: Limit = Limit {
 };
 /// The last two groups of a class are packed on trial up to this CPU time, since one group has no messages between cores.
 const TRIED_CPU_MAX: f64 = 0.8;
-/// At the end of its first window, the trial fails above this. Nearer to [`KEPT_MAX`], noise would end it some day.
+/// The trial fails if CPU time exceeds this at the end of its first window. Closer to [`KEPT_MAX`], noise would
+/// eventually split the group.
 const PASSED_CPU_MAX: f64 = 0.68;
 /// After a group was too busy, the next trial needs a load that is lower by this factor.
 const RETRY_FACTOR: f64 = 0.9;
 
-/// A host that waits for its CPU for this share of the time is contended, if other processes use that CPU more than a
-/// guest's by [`NEIGHBOURS_GAP`].
+/// A host core that waits for its CPU for this fraction of the time is contended, if other processes use that CPU more
+/// than a packed core's CPU by [`NEIGHBOURS_GAP`].
 const CONTENDED_DELAY: f64 = 0.1;
 const NEIGHBOURS_GAP: f64 = 0.3;
 
-/// With fewer commits a second, recycling is compared with this rate: a few fsyncs cost nothing.
+/// The minimum commit rate, per second, that recycling is compared with, because a few fsyncs cost nothing.
 const COMMITS_MIN: f64 = 10.0;
 /// At the limit of [`KEPT_MAX`], recycling may spend four fifths of the fsyncs that packing saves.
 const SAVED_WEIGHT: f64 = 4.0;
 
-/// A host with so many saturated probes in a row gives up all guests: nothing tells how much more load there is.
+/// After this many saturated probes in a row, a host core releases all its packed cores, because the excess load cannot
+/// be measured.
 const SATURATED_PROBES: u32 = 3;
 const SATURATED_CPU: f64 = 0.9;
-/// Batching absorbs load, and other processes take CPU time, so waiting work counts too. Below this much CPU time of its
-/// own, more cores would not shorten that wait.
+/// Batching absorbs load, and other processes take CPU time, so waiting work also counts as saturation. But if the core
+/// uses less CPU time than this, more cores would not shorten the wait.
 const CONTENDED_CPU: f64 = 0.4;
 const WAIT_MAX: Duration = Duration::from_millis(10);
-/// A host that also waits for fsyncs may never reach [`SATURATED_CPU`]. When its load jumps by this factor, [`KEPT_MAX`] applies.
+/// A host core that also waits for fsyncs may never reach [`SATURATED_CPU`]. When its load jumps by this factor,
+/// [`KEPT_MAX`] applies.
 const BURST_FACTOR: f64 = 2.0;
 
-/// Of each part of a [`Load`].
+/// A limit for each component of a [`Load`].
 #[derive(Debug, Clone, Copy)]
 struct Limit {
     cpu: f64,
@@ -78,13 +82,14 @@ struct Limit {
     recycling: f64,
 }
 
-/// Shares of what one core has.
+/// Fractions of one core's resources.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Load {
     pub cpu: f64,
-    /// Of the fullest budget. The tail cache counts as full if it holds one second of writes.
+    /// The used fraction of the fullest budget. The tail cache counts as full if it holds one second of writes.
     pub memory: f64,
-    /// Of the fsyncs that a core can have in flight for large batches. At least 1 if its commit log is behind.
+    /// The used fraction of the fsyncs that a core can have in flight for large batches. At least 1 if its commit log
+    /// is behind.
     pub disk: f64,
     pub log: LogLoad,
 }
@@ -94,23 +99,23 @@ pub struct Load {
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct LogLoad {
     pub partitions: f64,
-    /// Per second, for the entries alone.
+    /// Per second, counting the entries but not the padding.
     pub recyclings: f64,
     /// Per second.
     pub commits: f64,
     /// Per second: the partitions in each commit, counted up to [`COMMIT_WIDTH_MAX`].
     pub widths: f64,
-    /// The cores whose partitions these are.
+    /// The number of cores that these partitions come from.
     pub cores: f64,
-    /// For its padding, at most.
+    /// An upper bound of the recyclings that one commit's padding causes.
     pub recyclings_per_commit: f64,
 }
 
 impl LogLoad {
-    /// The fsyncs of recycling, relative to the commits and to those that packing saves.
+    /// The fsyncs of recycling, relative to the commits and to the fsyncs that packing saves.
     pub fn recycling(self) -> f64 {
         let recyclings = self.recyclings + self.commits * self.recyclings_per_commit;
-        // Spread, a commit would be one on each core that has one of its partitions.
+        // Without packing, a commit would be one commit on each core that has one of its partitions.
         let width = (self.widths / self.commits.max(1.0)).clamp(1.0, COMMIT_WIDTH_MAX as f64);
         let cores = self.cores.max(1.0);
         let touched_cores = cores * (1.0 - (1.0 - 1.0 / cores).powf(width));
@@ -153,7 +158,7 @@ impl Add for Load {
             log: LogLoad {
                 partitions: log.partitions + more.partitions,
                 recyclings: log.recyclings + more.recyclings,
-                // Packed, they are shared.
+                // Packed cores share their commits.
                 commits: log.commits.max(more.commits),
                 widths: log.widths + more.widths,
                 cores: log.cores + more.cores,
@@ -163,17 +168,17 @@ impl Add for Load {
     }
 }
 
-/// A core since its last probe or round.
+/// A core's measurements since its last probe or round.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Probe {
     pub load: Load,
-    /// The share of the time in which it had work, whether or not it had the CPU.
+    /// The fraction of the time in which the core had work, whether or not it had the CPU.
     pub runnable: f64,
     /// How long the probe waited for the core.
     pub wait: Duration,
-    /// The share of the time in which it waited for a CPU.
+    /// The fraction of the time in which the core waited for a CPU.
     pub delay: f64,
-    /// The share of its CPU that others have used. Known only in a round, and only for a pinned core.
+    /// The fraction of its CPU that other processes have used. Known only in a round, and only for a pinned core.
     pub neighbours: f64,
 }
 
@@ -182,10 +187,10 @@ pub struct Probe {
 pub enum Change {
     /// With the sum of the cores' peaks.
     Packed(Load),
-    /// With the load of the host and its guests.
+    /// With the load of the host core and its packed cores.
     Split(ShardId, Load),
     Saturated(ShardId),
-    /// Other processes delay the host, while a guest's CPU has time.
+    /// Other processes delay the host core, while a packed core's CPU has idle time.
     Contended(ShardId),
 }
 
@@ -195,22 +200,23 @@ pub struct Limits {
     pub classes: Vec<usize>,
     pub in_use_min: usize,
     pub window_min: Duration,
-    /// Among equal cores, the first from this one on becomes the host. Nodes that may share a machine differ in it.
+    /// Among equal cores, the first from this index on becomes the host core. Nodes that may share a machine use
+    /// different values.
     pub first_host: usize,
 }
 
-/// A host, which comes first, and its guests.
+/// A host core, followed by the cores that are packed onto it.
 #[derive(Debug)]
 struct Group {
     cores: Vec<ShardId>,
-    /// In this window.
+    /// The peak in the current window.
     peak: Load,
-    /// In the last round.
+    /// The CPU load in the last round.
     cpu: f64,
-    /// Of the host, likewise.
+    /// Other processes' use of the host core's CPU in the last round.
     neighbours: f64,
     saturated_probes: u32,
-    /// The sum of its parts' peaks, if it is on trial.
+    /// If the group is on trial, the sum of the peaks of the groups that were merged into it.
     tried_cpu: Option<f64>,
 }
 
@@ -232,30 +238,31 @@ impl Group {
     }
 }
 
-/// What a round has led to.
+/// The result of a round.
 #[derive(Debug, Default)]
 pub struct Round {
     pub change: Option<Change>,
-    /// A window has ended without a spread, or the shortest one since the node was packed. So the guests' partitions may go to their hosts.
+    /// A window has ended without a spread, or the minimum window has passed on a packed node. Partitions of packed
+    /// cores may now move to their host cores.
     pub is_calm: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Packing {
     limits: Limits,
-    /// By host.
+    /// By host core.
     groups: BTreeMap<ShardId, Group>,
     window: Duration,
     window_start: Duration,
     calm_at: Duration,
-    /// Of the last spread that followed a pack.
+    /// The time of the last spread that followed a pack.
     spread_at: Option<Duration>,
     has_packed: bool,
     tried_cpu_max: f64,
 }
 
 impl Packing {
-    /// With all cores in use.
+    /// Starts with all cores in use.
     pub fn new(limits: Limits, now: Duration) -> Self {
         let shards = (0..).map(ShardId).take(limits.classes.len());
         Self {
@@ -276,7 +283,7 @@ impl Packing {
         self.limits.in_use_min < self.limits.classes.len()
     }
 
-    /// By shard. A core that is in use is its own.
+    /// The host core of each shard. A core that is in use is its own host.
     pub fn hosts(&self) -> Vec<ShardId> {
         let mut hosts = vec![ShardId(0); self.limits.classes.len()];
         for (host, group) in &self.groups {
@@ -315,11 +322,11 @@ impl Packing {
         Some(change)
     }
 
-    /// `cores` are by shard, since the last round.
+    /// `cores` has each shard's measurements since the last round.
     pub fn round(&mut self, cores: &[Probe], now: Duration) -> Round {
         let of = |it: &ShardId| {
             let mut core = cores[usize::from(it.0)];
-            // However little of a CPU it got, it wanted all. Unpinned cores may have no other CPU to go to.
+            // The core wanted a whole CPU, however little it got. Unpinned cores may have no other CPU to move to.
             if core.neighbours > 0.0 && core.load.cpu + core.delay >= SATURATED_CPU {
                 core.load.cpu = core.load.cpu.max(SATURATED_CPU);
             }
@@ -328,7 +335,7 @@ impl Packing {
         let (mut overloaded, mut contended) = (Vec::new(), Vec::new());
         for (host, group) in &mut self.groups {
             let loads = group.cores.iter().map(|it| of(it).load);
-            // The guests' logs still count partitions that have left.
+            // The commit logs of the packed cores still count partitions that have left.
             let load = Load {
                 log: LogLoad {
                     cores: group.cores.len() as f64,
@@ -363,7 +370,8 @@ impl Packing {
                 self.tried_cpu_max = self.tried_cpu_max.min(RETRY_FACTOR * KEPT_MAX.cpu);
             }
             self.split(host, load.over(PACKED_MAX).ceil() as usize, now);
-            // Otherwise the load is of partitions that are still on the guests, and the split costs nothing.
+            // Backs off only if most of the load is on the host core. Otherwise the partitions are still on the packed
+            // cores, and the split costs nothing.
             if of(&host).load.over(KEPT_MAX) > 0.7 * load.over(KEPT_MAX) {
                 self.back_off(now);
             }
@@ -452,7 +460,7 @@ impl Packing {
         self.limits.classes[usize::from(shard.0)]
     }
 
-    /// The groups.
+    /// The number of groups in the shard's class.
     fn count_of_class(&self, shard: ShardId) -> usize {
         let hosts = self.groups.keys();
         hosts
@@ -471,7 +479,7 @@ impl Packing {
         }
     }
 
-    /// The hosts of two groups that fit one core.
+    /// The host cores of two groups that fit on one core.
     fn lightest_pair(&self) -> Option<(ShardId, ShardId)> {
         let mut by_weight: Vec<&Group> = self.groups.values().collect();
         by_weight.sort_compact_by(|a, b| a.weight().total_cmp(&b.weight()));

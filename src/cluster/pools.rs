@@ -2,7 +2,7 @@
 //! shards. Pure.
 //!
 //! A core is in one pool or is *ordinary*. A pool's cores run its topics and listeners, and the ordinary cores run
-//! everything else. Settings for all brokers reach nodes that never checked them, so nothing here fails: a pool or a pin
+//! everything else. Cluster-wide settings reach nodes that never validated them, so nothing here fails: a pool or a pin
 //! that does not fit the node has no effect, and is reported.
 
 #[cfg(test)]
@@ -34,26 +34,26 @@ pub struct Pool {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CoreLayout {
-    /// By shard.
+    /// The CPU core of each shard.
     cores: Vec<usize>,
     pool_by_shard: Vec<PoolIndex>,
-    /// Those in effect, by name.
+    /// The pools in effect, ordered by name.
     pools: Vec<Pool>,
     ordinary: ShardSet,
     pins: BTreeMap<String, BTreeMap<PartitionIndex, ShardId>>,
-    /// By guest; see [`packing`](super::packing).
+    /// The host core of each packed core; see [`packing`](super::packing).
     hosts: BTreeMap<ShardId, ShardId>,
     errors: Vec<String>,
 }
 
 impl CoreLayout {
-    /// On the cores that startup has recorded in the settings.
+    /// Builds the layout for the cores that startup has recorded in the settings.
     pub fn of(config: &BrokerConfig) -> Self {
         let cores = config.settings.running_cores();
         cores.map_or_else(Self::default, |cores| Self::new(config, &cores))
     }
 
-    /// `cores` are by shard.
+    /// `cores` has the CPU core of each shard.
     pub fn new(config: &BrokerConfig, cores: &[usize]) -> Self {
         let (pools, pins) = (config.settings.pools(), &config.placement.pinned);
         let mut layout = Self {
@@ -143,8 +143,9 @@ impl CoreLayout {
         }
     }
 
-    /// The same among `disk`, the shards of the partition's data directory. If it has none of them, the partition runs
-    /// on its pool's cores there, or else on the ordinary ones, or else on any.
+    /// Like [`Self::shards_for`], limited to `disk`, the shards of the partition's data directory. If `disk` has no
+    /// allowed shard, falls back to the pool's cores on that disk, then to its ordinary cores, then to any of its
+    /// cores.
     pub fn shards_on_disk(
         &self,
         topic: &TopicImage,
@@ -177,7 +178,7 @@ impl CoreLayout {
             || (self.shards_for(topic, partition).iter()).any(|it| disk.contains(it))
     }
 
-    /// A pin counts only within the topic's pool.
+    /// A pin applies only within the topic's pool.
     pub fn pin_of(&self, topic: &TopicImage, partition: PartitionIndex) -> Option<ShardId> {
         let shard = *self.pins.get(&*topic.name)?.get(&partition)?;
         (self.pool_of_shard(shard) == self.pool_of_topic(topic)).then_some(shard)
@@ -198,8 +199,9 @@ impl CoreLayout {
         self.pools.iter().position(has_it)
     }
 
-    /// The shard that serves a connection from another node's shard `theirs`, which is in the pool `their_pool` there:
-    /// one of the listener's pool, or else of the pool of that name. If the nodes are alike, it is the partitions' owner.
+    /// Returns the shard that serves a connection from another node's shard `theirs`, which is in the pool `their_pool`
+    /// there. The result is in the listener's pool, or else in the local pool of that name. If the nodes have the same
+    /// layout, it is the partitions' owner.
     pub fn shard_for_peer(
         &self,
         listener: &str,
@@ -224,7 +226,8 @@ impl CoreLayout {
         &self.hosts
     }
 
-    /// The core that does this one's work. A change of the pools may come before that of the hosts.
+    /// The core that runs this shard's work. A host core in another pool is ignored, because pools may change before
+    /// the packing does.
     pub fn host_of(&self, shard: ShardId) -> ShardId {
         let is_in_pool = |host: &ShardId| self.pool_of_shard(*host) == self.pool_of_shard(shard);
         self.hosts
@@ -262,13 +265,14 @@ impl CoreLayout {
         self.pools.is_empty() && self.pins.is_empty()
     }
 
-    /// Why pools and pins have no effect on this node, whatever topics there are. A change that adds one is refused.
+    /// Why pools and pins have no effect on this node, independent of the topics. A change that adds an error is
+    /// rejected.
     pub fn errors(&self) -> &[String] {
         &self.errors
     }
 }
 
-/// Refuses dynamic `entries` that add an error on this node. One that is there already must not block other changes.
+/// Rejects dynamic `entries` that add an error on this node. An existing error must not block other changes.
 pub fn check_change(
     config: &BrokerConfig,
     scope: BrokerScope,

@@ -32,9 +32,9 @@ use ringmain_base::{NodeId, ShardId, TopicId};
 use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::error::is_unreadable;
 
-/// What is to be written. It holds the directories' locks.
+/// The plan of the files to write. It holds the directories' locks.
 pub struct Rebuild {
-    /// The one with the metadata comes first.
+    /// The directory with the metadata comes first.
     dirs: Vec<Dir>,
     map: Option<StoredDirs>,
     metadata: Option<(MetadataImage, Vec<FoundTopic>)>,
@@ -105,7 +105,7 @@ impl Rebuild {
         &self.dirs[0].identity
     }
 
-    /// Those that [`Self::apply`] writes.
+    /// The files that [`Self::apply`] writes.
     pub fn files(&self) -> Vec<PathBuf> {
         let home = &self.dirs[0].path;
         let changed = self.dirs.iter().filter(|it| it.new_format.is_some());
@@ -119,7 +119,7 @@ impl Rebuild {
             .collect()
     }
 
-    /// `None` if `quorum.log` stays.
+    /// `None` if `quorum.log` is not rebuilt.
     pub fn topics(&self) -> Option<&[FoundTopic]> {
         self.metadata.as_ref().map(|(_, topics)| topics.as_slice())
     }
@@ -197,7 +197,7 @@ impl Rebuild {
         let records = topics
             .iter()
             .map(|it| rebuilt_topic(it.id, &it.name, &it.last_epochs, own.node_id));
-        // So that it stays the leader until its registration, which replaces the address.
+        // A placeholder keeps the node the leader until its registration, which replaces the address.
         let broker = MetadataRecord::BrokerRegistered(BrokerImage {
             id: own.node_id,
             host: "localhost".to_owned(),
@@ -352,7 +352,7 @@ fn identify(
     Ok(dirs)
 }
 
-/// `None` if it is missing or damaged.
+/// `None` if the metadata is missing or damaged.
 fn read_metadata(home: &Path, cluster_id: &str) -> Result<Option<MetadataImage>, String> {
     match directory::read_image(&RealFiles, home, cluster_id) {
         Ok(image) => Ok(Some(image)),

@@ -1,17 +1,16 @@
 //! The records that change the metadata image, and their bytes.
 //!
-//! Records travel in *batches*: a batch is what one append makes durable, all of it or nothing.
-//! The store frames it (see [`store`](super::store)); here is the payload, a JSON array of
-//! records in the order of their offsets:
+//! Records are written in *batches*: a batch is what one append makes durable, atomically. The metadata store frames it
+//! (see [`store`](super::store)). This module defines the payload, a JSON array of records in the order of their
+//! offsets:
 //!
 //! ```text
 //! [{"topic-created":{"id":"AAECAwQFBgcICQoLDA0ODw","name":"orders",
 //!                    "partitions":[[1,[1],[1],0,0]],"overrides":{"retention.ms":"1000"}}}, ...]
 //! ```
 //!
-//! JSON, because metadata is small and rare, a stranger can read it with `strings`, and its
-//! parser is at home with hostile bytes. A record type or a field that this version does not know
-//! is an error: silently skipping one would fork the image.
+//! The format is JSON because metadata is small and rarely written, it can be read with `strings`, and the parser is
+//! safe on hostile input. An unknown record type or field is an error: silently skipping one would fork the image.
 
 use std::sync::Arc;
 
@@ -25,10 +24,9 @@ use super::image::{BrokerImage, Overrides, PartitionImage};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MetadataRecord {
-    /// A broker is there, or is there under a new address.
+    /// A broker is new, or has a new address.
     #[serde(with = "as_broker")]
     BrokerRegistered(BrokerImage),
-    /// A topic begins, with its partitions and its settings.
     TopicCreated {
         #[serde(with = "as_topic_id")]
         id: TopicId,
@@ -37,30 +35,30 @@ pub enum MetadataRecord {
         partitions: Vec<PartitionImage>,
         overrides: Overrides,
     },
-    /// A topic and all of its data end.
+    /// A topic is deleted with all of its data.
     TopicDeleted {
         #[serde(with = "as_topic_id")]
         id: TopicId,
     },
-    /// Partitions behind the topic's last one.
+    /// Partitions that follow the topic's last one.
     PartitionsAdded {
         #[serde(with = "as_topic_id")]
         id: TopicId,
         partitions: Vec<PartitionImage>,
     },
-    /// The topic's settings, all of them.
+    /// All settings of the topic.
     TopicConfigsReplaced {
         #[serde(with = "as_topic_id")]
         id: TopicId,
         overrides: Overrides,
     },
-    /// The run-time settings of one broker, or of all brokers (`None`), all of them.
+    /// All dynamic settings of one broker, or of the cluster-wide default (`None`).
     BrokerConfigsReplaced {
         #[serde(with = "as_node_id")]
         broker: Option<NodeId>,
         overrides: Overrides,
     },
-    /// Producer ids below this one are given out.
+    /// Producer ids below this one are allocated.
     ProducerIdsAllocated {
         #[serde(with = "as_producer_id")]
         next_producer_id: ProducerId,
@@ -74,13 +72,11 @@ pub enum MetadataRecord {
 #[error("its metadata records cannot be read: {0}")]
 pub struct DecodeError(#[from] serde_json::Error);
 
-/// The payload of a batch.
 pub fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     // The only failures of serde_json's writer are non-string keys and failing sinks.
     serde_json::to_vec(records).expect("records have string keys and go to memory")
 }
 
-/// The records of a batch's payload.
 pub fn decode_records(payload: &[u8]) -> Result<Vec<MetadataRecord>, DecodeError> {
     Ok(serde_json::from_slice(payload)?)
 }

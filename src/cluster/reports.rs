@@ -1,4 +1,4 @@
-//! What a node's replicas and the control plane tell each other.
+//! The messages between a node's replicas and the control plane.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ pub struct IsrChange {
     pub leader: NodeId,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: i32,
-    /// The leader included.
+    /// Includes the leader.
     pub isr: Vec<(NodeId, BrokerEpoch)>,
 }
 
 /// Where a replica's log ends. The greater one is the more complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
-    /// Of the last record.
+    /// The leader epoch of the last record.
     pub epoch: LeaderEpoch,
     pub offset: Offset,
 }
@@ -41,24 +41,24 @@ pub struct LogEnd {
 /// The replicas of a node that need the controller's attention. Sent with the registration and each heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaReport {
-    /// Could not be opened.
+    /// The replicas that could not be opened.
     pub offline: Vec<PartitionKey>,
-    /// Are open, but have batches that cannot be read.
+    /// The replicas that are open, but have unreadable batches.
     pub damaged: Vec<PartitionKey>,
     pub is_disk_full: bool,
-    /// Had records, but their folder was missing at startup, or the operator has given up their disk. In a heartbeat, it
-    /// counts only for those that are `offline` too.
+    /// The replicas that had records, but whose folder was missing at startup or whose disk the operator has given up.
+    /// In a heartbeat, this applies only to replicas that are also `offline`.
     pub lost: Vec<PartitionKey>,
-    /// Of the partitions without a leader, with the leader epoch in which they have none. Before the node is
-    /// registered, of the logs with a higher epoch than its metadata, with the epoch -1.
+    /// The log ends of the leaderless partitions, each with its leaderless epoch. Before the node is registered: the
+    /// ends of the logs whose epoch is higher than in the node's metadata, each with the epoch -1.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
-    /// On a disk that is full or stalled, while another disk of the node is not. Earlier releases neither send nor read
-    /// it, so only such fields may follow it in a frame.
+    /// The replicas on a disk that is full or stalled, while another disk of the node is not. Earlier releases neither
+    /// send nor read this field, so only such optional fields may follow it in a frame.
     #[serde(deserialize_with = "trailing")]
     pub unwritable: Vec<PartitionKey>,
 }
 
-/// Postcard ignores bytes after a value, and fails for one that is not there.
+/// Decodes an optional trailing field. Postcard ignores extra bytes after a value, but fails on a missing value.
 pub(crate) fn trailing<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -93,14 +93,15 @@ impl LogEnds {
 #[derive(Debug, Default)]
 pub struct SharedReports {
     pub(crate) damaged: DamagedReplicas,
-    /// Of the nodes that were heard just now.
+    /// Only from the nodes that have reported recently.
     pub(crate) log_ends: BTreeMap<NodeId, Arc<LogEnds>>,
 }
 
 /// What a node knows of the metadata quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QuorumContact {
-    /// When it last heard from the quorum. After a session timeout of silence, only a current image renews it.
+    /// The time of the last contact with the quorum. After a session timeout of silence, only a current image renews
+    /// it.
     pub at: Duration,
     /// So many voters refuse connections that no controller can exist.
     pub is_down: bool,

@@ -29,11 +29,11 @@ use ringmain_security::image::SecurityChange;
 use ringmain_security::sasl::credential::UserCredential;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// The commands that share one append, and the bytes of records after which no further one joins.
+/// A batch accepts no more commands once it has this many commands, or this many bytes of records.
 const GROUP_COMMANDS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
-/// Each channel has room for its one answer.
+/// Each channel has capacity for its single response.
 pub enum Request {
     Command(Command, flume::Sender<Answer>),
     Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
@@ -86,23 +86,23 @@ impl Request {
     }
 }
 
-/// Sends a request's answer, or instead the error of its append.
+/// Sends a request's response or, if the append failed, the append's error.
 type Respond = Box<dyn FnOnce(Option<&ControllerError>) + Send>;
 
 fn respond<T: Send + 'static>(reply: &flume::Sender<Answer<T>>, answer: Answer<T>) -> Respond {
     let reply = reply.clone();
     Box::new(move |error| {
-        // Nobody may be waiting any more.
+        // The caller may have stopped waiting.
         let _ = reply.try_send(error.cloned().map_or(answer, Err));
     })
 }
 
-/// Dropping it answers nobody, so its requests can be decided again.
+/// Dropping a batch sends no responses, so its requests can be decided again.
 pub struct Batch {
     /// The image after the entries.
     pub image: MetadataImage,
     pub entries: Vec<MetadataEntry>,
-    /// Of the quorum, which the image does not show.
+    /// The quorum's voters, which are not in the image.
     pub voters: Vec<NodeId>,
     pub reports: SharedReports,
     /// Whether the next block of producer ids is the first of this process.
@@ -130,7 +130,7 @@ impl Batch {
     }
 
     pub fn has_room(&self) -> bool {
-        // A topic that is made anew is to find its former partitions gone.
+        // Ends the batch after a deletion, so that a re-created topic finds its former partitions gone.
         let ends = matches!(
             self.entries.last(),
             Some(MetadataEntry::Record(MetadataRecord::TopicDeleted { .. }))
@@ -141,7 +141,7 @@ impl Batch {
             && !ends
     }
 
-    /// Decides a request on the image that those before it have made.
+    /// Decides a request against the image that results from the batch's earlier requests.
     pub fn decide(&mut self, request: &Request, context: &mut ControllerContext) {
         let answer = match request {
             Request::Quorum(_, reply) => respond(
@@ -270,7 +270,7 @@ impl Batch {
             entries.insert(0, MetadataEntry::MetadataLevelSet(level));
         }
         let len = encode_entries(&entries).len();
-        // Together with those before it, which are below GROUP_BYTES_MAX, it must fit a batch.
+        // The entries must fit one append together with the earlier ones, which are below GROUP_BYTES_MAX.
         if len > BATCH_BYTES_MAX - 2 * GROUP_BYTES_MAX {
             return Err(ControllerErrorKind::PolicyViolation.with(format!(
                 "The change takes {len} bytes of metadata, which is too many for one request."
@@ -300,7 +300,7 @@ impl Batch {
         }
     }
 
-    /// Answers all with the error: who had no records of its own may have seen those of others.
+    /// Fails all requests with the error, because a request without records may have seen those of the others.
     pub fn refuse(self, error: &ControllerError) {
         for respond in self.answers {
             respond(Some(error));

@@ -1,7 +1,7 @@
 //! The active controller: registers, fences and unfences brokers, and elects leaders.
 //!
-//! One exists for each term in which this node leads the quorum. Its inputs only change what it has heard.
-//! [`Controller::decide`] compares that with the image, so a decision that was not applied is simply made again.
+//! One exists for each term in which this node leads the quorum. Its inputs only update its in-memory state.
+//! [`Controller::decide`] compares that state with the image, so a decision that was not applied is simply made again.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +28,10 @@ use ringmain_config::cluster::InternalTopics;
 use ringmain_protocol::versions::FeatureRange;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Registration requests that may wait. Further ones are dropped, and their senders repeat them.
+/// The maximum number of pending registrations. Further requests are dropped, and their senders retry.
 const PENDING_REGISTRATIONS_MAX: usize = 256;
-/// After a scan that changed nothing, news from heartbeats waits a millisecond for so many partitions. Otherwise a new
-/// controller would scan once for each broker's first heartbeat. Fencing never waits.
+/// After a scan that changed nothing, a scan triggered by heartbeats waits one millisecond per this many partitions.
+/// Otherwise a new controller would scan once for each broker's first heartbeat. Fencing never waits.
 const PARTITIONS_PER_PAUSE_MS: usize = 500;
 
 #[derive(Debug, Clone)]
@@ -43,28 +43,28 @@ pub struct ControllerSettings {
     pub election_defaults: Overrides,
     pub internal_topics: InternalTopics,
     pub features: &'static [FeatureRange],
-    /// Whether this node is no broker. It then goes by the [`BrokerDefaults`] that it hears.
+    /// Whether this node is a dedicated controller, which uses the [`BrokerDefaults`] that brokers send.
     pub is_dedicated: bool,
 }
 
 #[derive(Debug)]
 pub struct Controller {
     settings: ControllerSettings,
-    /// On a dedicated controller, those that were heard last.
+    /// On a dedicated controller, the defaults that were received last.
     broker_defaults: Option<BrokerDefaults>,
-    /// Time since it became active, without its own pauses.
+    /// The time since the controller became active, excluding pauses of this process.
     clock: Duration,
     sessions: Sessions,
-    /// The one heard last comes last.
+    /// Ordered by the time of the last request, oldest first.
     pending: Vec<PendingRegistration>,
     isr_changes: BTreeMap<PartitionKey, IsrChange>,
     deadlines: Deadlines,
     /// The nodes that have registered in this term with a restored copy of their directory.
     restored: BTreeSet<NodeId>,
-    /// The image in which no partition needed a failover, and until when that holds without news.
+    /// The last image in which no partition needed a failover, and until when that holds without new input.
     settled: Option<(MetadataImage, Duration)>,
     next_scan_at: Duration,
-    /// The version of the last image whose stored settings needed no change, unless there is news.
+    /// The version of the last image whose stored settings needed no change. New input resets it.
     settings_checked_in: Option<i64>,
     #[cfg(test)]
     pub scans: usize,
@@ -106,7 +106,8 @@ impl Controller {
         }
     }
 
-    /// Lets time pass. A long step means that this process was paused and heard nobody, so little of it counts.
+    /// Advances the clock. A long step means that this process was paused and received no heartbeats, so the step is
+    /// capped.
     pub fn advance(&mut self, elapsed: Duration) {
         let Some(timeout) = self.settings.session_timeout else {
             return;
@@ -123,7 +124,8 @@ impl Controller {
             .retain(|it| self.clock <= it.last_heard_at + timeout);
     }
 
-    /// What a new controller goes by until each broker's first heartbeat. Its first elections may come before that.
+    /// Seeds a new controller with the known damaged replicas, because its first elections may precede the brokers'
+    /// first heartbeats.
     pub fn assume_damaged(&mut self, image: &MetadataImage, damaged: DamagedReplicas) {
         for (node, key) in damaged {
             if !self.sessions.contains_key(&node) {
@@ -185,7 +187,7 @@ impl Controller {
         self.enqueue_registration(image, request, true)
     }
 
-    /// The same for a dedicated controller.
+    /// Like [`Self::handle_registration`], for a dedicated controller.
     pub fn handle_controller_registration(
         &mut self,
         image: &MetadataImage,
@@ -349,7 +351,7 @@ impl Controller {
         }
     }
 
-    /// What a broker's file sets overrides a dedicated controller's.
+    /// Settings from a broker's file override those from a dedicated controller's file.
     fn election_defaults(&self) -> Overrides {
         let mut defaults = self.settings.election_defaults.clone();
         if let Some(of_broker) = &self.broker_defaults {
@@ -358,7 +360,7 @@ impl Controller {
         defaults
     }
 
-    /// `image` has the registrations of this decision, so a node's file counts before it can lead.
+    /// `image` includes this decision's registrations, so a node's file takes effect before the node can lead.
     fn publish_settings(&self, image: &MetadataImage) -> Option<MetadataEntry> {
         let (stored, own) = (image.election_defaults()?, &self.settings.election_defaults);
         let file_of = |node| {
@@ -434,8 +436,8 @@ impl Controller {
             .map(|it| (it.request.node, it))
             .collect_compact();
         let mut restarts = BTreeMap::new();
-        // After all nodes have crashed, those that leave an ISR one by one would make a node that may never return its
-        // last member. So a new controller first learns who is there, and all become eligible together.
+        // After a crash of all nodes, removing replicas from an ISR one by one could leave a node that never returns as
+        // its last member. So a new controller first learns which nodes are running, and all become eligible together.
         let is_unknown = |(node, it): (&NodeId, &Session)| {
             it.is_alive() && !it.is_heard() && image.is_active(*node)
         };

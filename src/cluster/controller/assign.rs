@@ -1,4 +1,4 @@
-//! Which brokers hold the replicas of new partitions.
+//! Assigns the replicas of new partitions to brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use ringmain_base::compact::CollectCompact;
 use super::super::image::{MetadataImage, PartitionImage};
 use super::error::{ControllerError, ControllerErrorKind};
 
-/// Places the partitions of one request. Each topic is even by itself; the partitions that do not divide evenly go to
-/// the brokers with the fewest. Inactive brokers get replicas only where the active ones are too few, and cordoned ones
-/// get none. Spreading a partition over the racks comes before evenness.
+/// Places the partitions of one request. Each topic is balanced by itself; the remainder of its partitions goes to the
+/// brokers with the fewest. Inactive brokers get replicas only if there are too few active ones, and cordoned brokers
+/// get none. Rack spread takes priority over balance.
 pub(super) struct Placer {
     active: Vec<NodeId>,
     inactive: Vec<NodeId>,
-    /// Racks by number; brokers without one share a number. Empty if there is only one.
+    /// Each broker's rack number; brokers without a rack share a number. Empty if there is only one rack.
     racks: BTreeMap<NodeId, usize>,
     cordoned_count: usize,
     cluster: Load,
@@ -74,7 +74,7 @@ impl Placer {
         }
     }
 
-    /// `count` more partitions for a topic that has `present`.
+    /// Places `count` more partitions for a topic that already has `present`.
     pub fn place(
         &mut self,
         present: &[PartitionImage],
@@ -114,7 +114,7 @@ impl Placer {
         Ok(placed.into_iter().map(complete).collect())
     }
 
-    /// `replicas` with further followers, as far as there are brokers for them.
+    /// Returns `replicas` with additional followers, as far as there are brokers for them.
     pub fn extend(&mut self, replicas: &[NodeId], replication_factor: usize) -> Vec<NodeId> {
         let mut replicas = replicas.to_vec();
         while replicas.len() < replication_factor
@@ -149,7 +149,7 @@ impl Placer {
     }
 
     /// In each round every broker leads once. Rounds differ in the distance to the followers, and in their first
-    /// broker: cores take partitions in turn too, and a broker's leaders must not all land on one core.
+    /// broker: partitions are also assigned to cores round-robin, and a broker's leaders must not all land on one core.
     fn stripe(&self, index: usize, replicas: usize) -> Vec<NodeId> {
         let brokers = self.active.len();
         let leader = index + index / brokers;
@@ -216,7 +216,7 @@ fn number_racks(image: &MetadataImage) -> BTreeMap<NodeId, usize> {
 /// Whether these brokers may be the replicas of a partition.
 ///
 /// # Errors
-/// There are none, one is not registered, or one comes twice.
+/// The list is empty, or has an unregistered broker or a duplicate.
 pub fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Result<(), ControllerError> {
     let refuse = |message: String| Err(ControllerErrorKind::InvalidReplicaAssignment.with(message));
     if replicas.is_empty() {
@@ -239,7 +239,7 @@ pub fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Result<(), 
     Ok(())
 }
 
-/// For a broker that is to get a replica which it does not have.
+/// Checks that the broker may be given a new replica.
 pub(super) fn check_uncordoned(
     image: &MetadataImage,
     broker: NodeId,
@@ -252,8 +252,8 @@ pub(super) fn check_uncordoned(
     }
 }
 
-/// A partition whose replicas the client chose. `replication_factor` is what the partitions
-/// before it have, or the topic's; `None` accepts any.
+/// Builds a partition whose replicas the client chose. `replication_factor` is that of the preceding partitions or of
+/// the topic; `None` accepts any.
 pub(super) fn place_as_told(
     image: &MetadataImage,
     partition: i64,

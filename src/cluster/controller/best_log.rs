@@ -7,7 +7,7 @@ use ringmain_base::NodeId;
 /// A replica on a running node.
 pub(super) struct Contender {
     pub node: NodeId,
-    /// `None` until it has reported in the leaderless epoch.
+    /// `None` until the replica has reported its log end in the current, leaderless epoch.
     pub log_end: Option<LogEnd>,
     /// False while its node is still fenced.
     pub can_lead: bool,

@@ -15,7 +15,7 @@ use super::error::{ControllerError, ControllerErrorKind};
 use super::links::following::is_local_setting;
 use super::{ControllerContext, Decision, Reply, duplicates, schemas};
 
-/// Whose settings.
+/// The resource whose configs are changed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigResource {
     Topic(String),
@@ -24,8 +24,8 @@ pub enum ConfigResource {
     BrokerDefault,
 }
 
-/// How the overrides change: from what they are when the controller comes to the command, so that
-/// two clients who alter different keys at the same time both succeed.
+/// An edit of the overrides. It is applied to their value at the time when the controller decides the command, so that
+/// two clients that alter different keys concurrently both succeed.
 #[derive(Clone)]
 pub struct ConfigEdit(pub(super) Arc<EditOverrides>);
 
@@ -54,7 +54,7 @@ pub struct ConfigChange {
     pub edit: ConfigEdit,
 }
 
-/// What became of one resource of the request.
+/// The result for one resource of the request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigResult {
     pub resource: ConfigResource,
@@ -94,7 +94,7 @@ pub(super) fn alter_configs(
     }
 }
 
-/// The record of a change; none where it leaves things as they are.
+/// Returns the record for a change, or none if it changes nothing.
 fn alter(
     image: &MetadataImage,
     change: &ConfigChange,
@@ -138,7 +138,8 @@ fn alter(
     }
 }
 
-/// The link could undo a change only while it reaches the source, and compaction would alter the copy until then.
+/// Rejects changes of the settings that a mirror takes from its source. The cluster link could revert them only while
+/// it can reach the source, and compaction would alter the copy until then.
 fn check_mirror_change(before: &Overrides, after: &Overrides) -> Result<(), ControllerError> {
     let mut names = before.keys().chain(after.keys());
     match names.find(|it| !is_local_setting(it) && before.get(*it) != after.get(*it)) {

@@ -29,7 +29,7 @@ pub struct ExpiryChange {
     pub id: String,
     pub caller: String,
     pub now_ms: i64,
-    /// From `now_ms` on.
+    /// Relative to `now_ms`.
     pub period_ms: i64,
     /// The token's expiry time as the node knew it at `now_ms`.
     pub known_expiry_ms: i64,
@@ -48,7 +48,7 @@ pub enum TokenError {
     NotFound,
     #[error("the token has expired")]
     Expired,
-    /// The token may have expired after the command's time, which must not bring it back.
+    /// The token may have expired after the command's timestamp, and the command must not revive it.
     #[error("the token's life was shortened meanwhile")]
     Shortened,
     #[error("the caller is neither the token's owner nor a renewer")]

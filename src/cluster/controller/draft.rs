@@ -43,7 +43,7 @@ pub(super) struct PartitionDraft {
     configured_min_in_sync: usize,
     former_epoch: LeaderEpoch,
     election: Option<Election>,
-    /// What a reassignment or a repair did, for the log.
+    /// What a reassignment or a repair changed, for the event log.
     replica_change: Option<ReplicaChange>,
 }
 
@@ -64,7 +64,7 @@ impl PartitionDraft {
         }
     }
 
-    /// Replicas that leave an ISR below its minimum become eligible. A leader that leaves it leads no more.
+    /// Replicas that leave an ISR below its minimum become eligible. A leader that leaves the ISR loses leadership.
     pub fn set_isr(&mut self, is_member: impl Fn(NodeId) -> bool) {
         let replicas = self.partition.replicas.iter().copied();
         let isr: Vec<NodeId> = replicas.clone().filter(|node| is_member(*node)).collect();

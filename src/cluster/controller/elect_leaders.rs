@@ -22,14 +22,14 @@ pub enum ElectionResult {
     NotNeeded,
     PreferredNotAvailable,
     NoneAvailable,
-    /// This running node has not reported its log yet, or has the best one and is still starting.
+    /// This running node has not reported its log end yet, or has the best log and is still starting.
     AwaitsNode(NodeId),
 }
 
-/// Unknown partitions are left out. If all partitions were asked for, so are those that need no election.
+/// Omits unknown partitions. If all partitions were requested, also omits those that need no election.
 pub type ElectionResults = BTreeMap<PartitionKey, ElectionResult>;
 
-/// `None` asks for all partitions.
+/// `None` selects all partitions.
 pub fn decide(
     image: &MetadataImage,
     kind: ElectionType,
@@ -56,8 +56,8 @@ pub fn decide(
     (drafts, results)
 }
 
-/// For replicas that are about to begin again without their records. Where one is its partition's only replica, that is
-/// an unclean election of itself: the new epoch tells consumers and coordinators that its offsets are used again.
+/// For replicas that are about to restart empty. If such a replica is its partition's only one, this counts as an
+/// unclean election: the new epoch shows consumers and coordinators that its offsets are being reused.
 pub fn give_up_sole_replicas(image: &MetadataImage, keys: &[PartitionKey]) -> Drafts {
     let mut drafts = Drafts::default();
     for &key in keys {
@@ -90,7 +90,7 @@ fn candidate(
             .filter(|node| {
                 partition.isr.contains(node) && image.is_active(*node) && !image.is_disk_full(*node)
             })
-            // It would be taken out of the ISR as soon as it leads, even below the minimum.
+            // A damaged replica would be removed from the ISR as soon as it leads, even below the minimum.
             .filter(|node| !is_damaged(node))
             .ok_or(ElectionResult::PreferredNotAvailable),
         ElectionType::Unclean if partition.leader != NO_LEADER => Err(ElectionResult::NotNeeded),

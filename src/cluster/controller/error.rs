@@ -1,6 +1,6 @@
-//! Why the controller refused something.
+//! The controller's errors.
 
-/// A refusal: the kind decides Kafka's error code, the message goes to the client as it is.
+/// The kind determines Kafka's error code; the message is sent to the client unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ControllerError {
@@ -8,7 +8,7 @@ pub struct ControllerError {
     pub message: String,
 }
 
-/// The refusals, named as Kafka's error codes.
+/// Named after Kafka's error codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ControllerErrorKind {
     /// INVALID_TOPIC_EXCEPTION (17)
@@ -39,7 +39,7 @@ pub enum ControllerErrorKind {
     UnknownServerError,
     /// KAFKA_STORAGE_ERROR (56, retriable): the metadata could not be made durable
     StorageError,
-    /// NOT_CONTROLLER (41, retriable): the quorum thread stops
+    /// NOT_CONTROLLER (41, retriable): the quorum thread is stopping
     NotController,
 }
 

@@ -1,6 +1,6 @@
-//! Brings all partitions in line with the state of the brokers: who leaves the ISR and ELR, and who is elected.
+//! Reconciles all partitions with the state of the brokers: removes replicas from the ISR and ELR, and elects leaders.
 //!
-//! It looks at the state and not at events, so a new controller or a changed config needs no code of its own.
+//! It is driven by state and not by events, so a new controller or a changed config needs no code of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,21 +15,22 @@ use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_config::flush;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// How long an election by log end waits for eligible replicas that are down, after the running ones have answered.
+/// How long an election by log end waits for eligible replicas that are down, after the running ones have reported.
 const LOG_END_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// When each election by log end stops waiting.
 pub(super) type Deadlines = BTreeMap<(PartitionKey, LeaderEpoch), Duration>;
 
 pub(super) struct Failover<'a> {
-    /// Has the brokers' changes of this decision already, so no broker that fails with another one is elected.
+    /// Already includes this decision's broker changes, so that of two brokers that fail together neither is elected.
     pub image: &'a MetadataImage,
-    /// An earlier image that needed no change, if only topics have changed since. Only the changes are looked at.
+    /// An earlier image that needed no change, if only topics have changed since. Only the changed partitions are then
+    /// checked.
     pub settled: Option<&'a MetadataImage>,
     pub sessions: &'a Sessions,
     /// The nodes that register in this decision.
     pub restarts: &'a BTreeMap<NodeId, Restart>,
-    /// Their logs may be older than the metadata says.
+    /// The nodes that were restored from a copy. Their logs may be older than the metadata says.
     pub restored: &'a BTreeSet<NodeId>,
     pub deadlines: &'a mut Deadlines,
     pub now: Duration,
@@ -44,7 +45,7 @@ impl Failover<'_> {
                 .is_some_and(|(_, it)| it.leader_epoch == *epoch)
         });
         let mut drafts = Drafts::default();
-        // The leaderships that each node gains, so that those of a failed node spread.
+        // Counts the leaderships that each node gains, to spread those of a failed node.
         let mut gained = BTreeMap::<NodeId, usize>::new();
         let changes = self.settled.map(|it| image.partitions_changed_since(it));
         let changed = changes
@@ -57,7 +58,7 @@ impl Failover<'_> {
             });
         let all = changes.is_none().then(|| all_partitions(image));
         for (key, topic, partition) in changed.chain(all.into_iter().flatten()) {
-            // What a registration reports is not in the image, so it must reach all partitions at once.
+            // A registration's report is not stored in the image, so it must be applied to all partitions at once.
             if drafts.is_full() && self.restarts.is_empty() {
                 break;
             }
@@ -97,7 +98,8 @@ impl Failover<'_> {
                 }
             }
             let has_intact_leader = self.is_intact(key, draft.partition.leader);
-            // What a former controller has listed as offline may be intact, and only short of space.
+            // Waits for the node's report: a replica that a former controller marked offline may be intact, and only
+            // short of space.
             draft.begin_rebuilds(&former, |node| has_intact_leader && self.has_reported(node));
             draft.hold_out_of_isr(|node| self.is_unwritable(key, node));
             draft.finish_reassignment(|node| self.is_intact(key, node));
@@ -111,14 +113,14 @@ impl Failover<'_> {
         drafts
     }
 
-    /// The leader epoch in which a sole replica must not go on after its restart. A crash may have taken records from the
-    /// log, whose offsets are then used again. And after a restore of the metadata, the log may have a later epoch.
+    /// Returns the leader epoch that a restarted sole replica must move past. A crash may have removed records from the
+    /// log, whose offsets are then reused. And after a restore of the metadata, the log may have a later epoch.
     fn epoch_to_leave(&self, key: PartitionKey, partition: &PartitionImage) -> Option<LeaderEpoch> {
         let [node] = partition.replicas[..] else {
             return None;
         };
         let (restart, current) = (self.restarts.get(&node)?, partition.leader_epoch);
-        // No mirror is promoted by its log, and a damaged epoch does not use up the range.
+        // An epoch from the log must not promote a mirror, and a corrupt epoch must not exhaust the range.
         let is_plausible = |epoch: &LeaderEpoch| {
             (1..PROMOTED_EPOCH.0 / 2).contains(&epoch.0.saturating_sub(current.0))
         };
@@ -126,8 +128,8 @@ impl Failover<'_> {
         in_log.or((restart.has_crashed && partition.leader == node).then_some(current))
     }
 
-    /// Whether a crash may have cost the next leader committed records, and the settings no longer show that, because a
-    /// node has come back with a file that ends relaxed flushing.
+    /// Whether a crash may have cost the next leader committed records although the settings no longer show that risk,
+    /// because a node has restarted with a config file that turns relaxed flushing off.
     fn may_lack_unflushed(&self, topic: &TopicImage, partition: &PartitionImage) -> bool {
         let has_lost = |node: &NodeId| {
             (self.restarts.get(node)).is_some_and(|it| it.has_crashed && it.had_relaxed_flushing)
@@ -149,8 +151,9 @@ impl Failover<'_> {
             && self.offline_sole_replica(key, partition).is_none()
     }
 
-    /// It is listed as offline only so that clients are told. It stays the leader, and needs no election to serve again.
-    /// A registration's report does not count, because a node that runs alone sends no later one.
+    /// Returns a sole replica that is offline. It is listed as offline only to inform clients: it stays the leader, and
+    /// needs no election to serve again. A registration's report is ignored, because a single node sends no later
+    /// report.
     fn offline_sole_replica(
         &self,
         key: PartitionKey,
@@ -167,7 +170,7 @@ impl Failover<'_> {
         is_offline.then_some(node)
     }
 
-    /// Whether the replica's disk takes no records at present.
+    /// Whether the replica's disk currently rejects appends.
     fn is_full(&self, key: PartitionKey, node: NodeId) -> bool {
         self.image.is_disk_full(node) || self.is_unwritable(key, node)
     }
@@ -188,7 +191,7 @@ impl Failover<'_> {
         if partition.replicas.len() > 1 {
             return restart.is_none() && self.image.is_active(node);
         }
-        // No other log can differ from a single replica's, so it stays in sync through a restart.
+        // A sole replica cannot diverge from another log, so it stays in sync through a restart.
         match restart {
             Some(restart) => !restart.has_new_directory,
             None => self.image.is_active(node) || self.is_running(node),
@@ -214,7 +217,7 @@ impl Failover<'_> {
         })
     }
 
-    /// A damaged replica serves on while no other in-sync replica can take its place.
+    /// A damaged replica keeps serving while no other in-sync replica can replace it.
     fn is_replaceable(&self, key: PartitionKey, partition: &PartitionImage, node: NodeId) -> bool {
         let can_lead =
             |other: &NodeId| self.stays_in_sync(*other, partition) && self.is_intact(key, *other);
@@ -229,8 +232,8 @@ impl Failover<'_> {
             .is_some_and(|it| it.damaged.contains(&key))
     }
 
-    /// The replica to copy from may have damage that nobody has found yet. So damaged followers leave the ISR one at a
-    /// time, after a damaged leader, and not while another replica's absence has it at its minimum.
+    /// The replica to copy from may have undetected damage. So damaged followers leave the ISR one at a time, after a
+    /// damaged leader, and not while the ISR is at its minimum because another replica is absent.
     fn is_needed(&self, key: PartitionKey, partition: &PartitionImage, node: NodeId) -> bool {
         let PartitionImage {
             leader,
@@ -281,7 +284,8 @@ impl Failover<'_> {
                 && self.stays_in_sync(node, partition)
                 && !offline.contains(&node)
         });
-        // The cause may pass. Recovery opens a log only with all that it has acknowledged, or reports it as lost.
+        // The cause may be temporary. Recovery opens a log only with all acknowledged records, or else reports it as
+        // lost.
         for node in &offline {
             let session = self.sessions.get(node);
             match !self.restarts.contains_key(node)
@@ -303,7 +307,7 @@ impl Failover<'_> {
         }
     }
 
-    /// The replicas of the best rank; none while the election has to wait.
+    /// Returns the best-ranked replicas, or none while the election has to wait.
     fn candidates(
         &mut self,
         key: PartitionKey,
@@ -314,7 +318,7 @@ impl Failover<'_> {
         if !partition.isr.is_empty() {
             return partition.isr.clone();
         }
-        // Electing a dead broker could end the ELR, so a new controller first waits to hear from it.
+        // Electing a dead broker could clear the ELR, so a new controller first waits for the broker's heartbeat.
         let can_lead = |node: &NodeId| {
             self.image.is_active(*node)
                 && (self.restarts.contains_key(node)
@@ -336,10 +340,10 @@ impl Failover<'_> {
             || self.image.may_lose_committed(topic, key)
             || crashed.iter().any(|node| self.restored.contains(node));
         let contender = |node: NodeId| {
-            // Until the registration is applied, the session is the former process's.
+            // Until the registration is applied, the session belongs to the former process.
             let session = (self.sessions.get(&node)).filter(|_| !self.restarts.contains_key(&node));
             let log_end = session.and_then(|it| it.log_end(key, partition.leader_epoch));
-            // A replica that its disk had no room for has no log to report.
+            // A replica that could not be created on a full disk has no log end to report.
             let competes = (compares_all || state.eligible.contains(&node))
                 && self.is_running(node)
                 && (log_end.is_some() || !self.is_unwritable(key, node));

@@ -23,8 +23,8 @@ pub struct FeatureUpdate {
     pub change: FeatureChange,
 }
 
-/// The highest level of each feature that nobody has decided about: a new cluster's, or one that came
-/// with a new version of the broker.
+/// Returns the highest level of each feature that has no level yet, because the cluster is new or the feature came with
+/// a new version of the broker.
 pub(super) fn first_levels(
     image: &MetadataImage,
     features: &[FeatureRange],

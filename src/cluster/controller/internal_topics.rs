@@ -1,5 +1,5 @@
-//! The topics of the coordinators and of the schema registry are created with the replicas that are possible then. They
-//! get the rest, and their `min.insync.replicas`, when brokers join.
+//! The topics of the coordinators and of the schema registry are created with as many replicas as there are brokers
+//! for. They get the remaining replicas, and their `min.insync.replicas`, when brokers join.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::InternalTopics;
 
-/// The settings of internal topics may be smaller than `segment.bytes` of a topic.
+/// The minimum of a topic's `segment.bytes`. The broker settings for internal topics may be smaller.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 pub const SCHEMAS_REPLICAS: usize = 3;
 
@@ -46,7 +46,7 @@ pub(super) fn overrides(configs: &[(&str, &str)]) -> Overrides {
     configs.iter().map(owned).collect_compact()
 }
 
-/// A majority, so that changes go on while one of two replicas is down.
+/// A majority, so that schema changes still work while one of two replicas is down.
 pub(super) fn schemas_min_in_sync(replicas: usize) -> usize {
     replicas.min(SCHEMAS_REPLICAS).div_ceil(2)
 }
@@ -55,7 +55,7 @@ pub(super) fn schemas_min_in_sync(replicas: usize) -> usize {
 struct Goal<'a> {
     topic: &'a TopicImage,
     replicas: usize,
-    /// For a number of replicas.
+    /// Maps a number of replicas to its `min.insync.replicas`.
     min_in_sync: Box<dyn Fn(usize) -> usize>,
 }
 
@@ -72,7 +72,7 @@ fn goals(image: &MetadataImage, wanted: InternalTopics) -> impl Iterator<Item = 
         wanted.transactions_min_in_sync.min(replicas)
     };
     let goals = [
-        // As in Kafka, it has the cluster's `min.insync.replicas`.
+        // As in Kafka, the offsets topic inherits the cluster's `min.insync.replicas`.
         goal(OFFSETS_TOPIC_NAME, wanted.offsets_replicas, Box::new(|_| 1)),
         goal(
             TRANSACTIONS_TOPIC_NAME,
@@ -100,7 +100,7 @@ pub(super) fn grow(image: &MetadataImage, wanted: InternalTopics) -> (Vec<Metada
             replicas = replicas.max(image.target_replication_factor(topic));
         }
         let min_in_sync = (goal.min_in_sync)(replicas);
-        // For each partition it takes effect when its reassignment completes.
+        // The new minimum takes effect for each partition when its reassignment completes.
         if min_in_sync > image.min_in_sync_of(topic, replicas) {
             let mut overrides = topic.overrides.clone();
             overrides.insert(MIN_IN_SYNC.to_owned(), min_in_sync.to_string());
@@ -116,7 +116,8 @@ pub(super) fn grow(image: &MetadataImage, wanted: InternalTopics) -> (Vec<Metada
     (entries, drafts)
 }
 
-/// Returns the size of the largest target of the partitions that gain replicas, by an operator's reassignment too, or 0.
+/// Returns the largest target size among the partitions that gain replicas, including by an operator's reassignment, or
+/// 0.
 fn add_replicas(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -154,11 +155,11 @@ fn add_replicas(
     largest
 }
 
-/// An internal topic that has less than the cluster's brokers allow.
+/// An internal topic with fewer replicas or a lower `min.insync.replicas` than the cluster's brokers allow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shortfall {
     pub topic: String,
-    /// Of the partition with the fewest, without those that are being added.
+    /// The lowest replica count of any partition, excluding replicas that are being added.
     pub replicas: usize,
     pub wanted_replicas: usize,
     pub min_in_sync: usize,

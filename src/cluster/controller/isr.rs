@@ -1,4 +1,4 @@
-//! The ISR changes that leaders ask for.
+//! The ISR changes that leaders request.
 
 use ringmain_base::log::debug;
 
@@ -6,7 +6,7 @@ use super::draft::{Drafts, PartitionDraft};
 use crate::image::MetadataImage;
 use crate::reports::IsrChange;
 
-/// Whether the change was made for the partition's present state. If not, a newer image has answered it.
+/// Whether the change is based on the partition's current state. If not, a newer image has superseded it.
 pub(super) fn is_current(image: &MetadataImage, change: &IsrChange) -> bool {
     image.partition(change.key).is_some_and(|(_, it)| {
         (it.leader, it.leader_epoch, it.partition_epoch)
@@ -14,8 +14,8 @@ pub(super) fn is_current(image: &MetadataImage, change: &IsrChange) -> bool {
     })
 }
 
-/// Decides a current change. A refusal raises the partition epoch too, so that no late copy is accepted after the
-/// leader has stopped waiting for the proposed members.
+/// Decides a current change. A rejection raises the partition epoch too, so that no delayed duplicate is accepted after
+/// the leader has stopped waiting for the proposed members.
 pub(super) fn decide(image: &MetadataImage, change: &IsrChange, drafts: &mut Drafts) {
     let Some((topic, partition)) = image
         .partition(change.key)

@@ -1,4 +1,5 @@
-//! Decisions about links. Each may be made again after an unknown outcome. [`following`] has those that follow the source.
+//! Decisions about cluster links. Each may be repeated after an unknown outcome. [`following`] has the decisions that
+//! track the source.
 
 pub mod following;
 
@@ -31,7 +32,7 @@ pub enum LinkCommand {
         is_failover: bool,
         keeps_local_offsets: bool,
     },
-    /// Clears stops, and ends a drain.
+    /// Restarts stopped partitions, and ends a drain.
     Resume {
         topics: Vec<String>,
         skips: bool,
@@ -42,17 +43,18 @@ pub enum LinkCommand {
     FollowSecurity {
         changes: Vec<SecurityChange>,
         copied: BTreeSet<u64>,
-        /// Whether ACLs and quotas were read. The command does nothing if the link was altered in that since.
+        /// Whether ACLs and quotas were read. The command does nothing if the link's options for them have changed
+        /// since.
         kinds: (bool, bool),
     },
-    /// By the leader of that epoch. A former one may have a shorter log.
+    /// Accepted only from the leader of the current epoch, because a former leader may have a shorter log.
     Stopped(Vec<(PartitionKey, LeaderEpoch, Stop)>),
     Skipped(Vec<PartitionKey>),
     /// These partitions catch up for the first time with their next append.
     EndFirstCopy(Vec<PartitionKey>),
     /// These mirrors have committed all that the source had at that time.
     CaughtUp(Vec<(TopicId, TimestampMs)>),
-    /// These mirrors, with so many partitions each, have all that the source has.
+    /// These mirrors, each with the given number of partitions, have all of the source's records.
     Drained {
         request: i64,
         topics: BTreeMap<TopicId, usize>,
@@ -60,7 +62,7 @@ pub enum LinkCommand {
     Sealed(Vec<(PartitionKey, Seal)>),
 }
 
-/// The topics that a user's command has changed, or what the link could not follow and why.
+/// The topics that a user's command has changed, or what the link could not copy from the source and why.
 pub type LinkReply = Vec<(String, String)>;
 
 type Decided<T> = Result<T, ControllerError>;
@@ -205,7 +207,7 @@ struct LinkDraft<'a> {
     /// `None` removes it.
     link: Option<Link>,
     mirrors: BTreeMap<TopicId, Mirror>,
-    /// Entries to go before and after those of the link and its mirrors.
+    /// Entries that precede and follow those of the link and its mirrors.
     before: Vec<MetadataEntry>,
     after: Vec<MetadataEntry>,
     reply: LinkReply,
@@ -218,7 +220,7 @@ impl LinkDraft<'_> {
         }
     }
 
-    /// `None` if the topic is no mirror of this link.
+    /// `None` if the topic is not a mirror of this link.
     fn mirror(&mut self, id: TopicId) -> Option<&mut Mirror> {
         let stored = self.image.links().mirror(id);
         let stored = stored.filter(|it| it.link.as_deref() == Some(self.name))?;
@@ -295,7 +297,8 @@ impl LinkDraft<'_> {
     }
 
     fn resume(&mut self, topics: &[String], skips: bool) -> Decided<()> {
-        // A tombstone stays missed if the retention is raised afterwards, and the leader would no longer notice.
+        // This stop is kept: raising the retention does not bring back a missed tombstone, but the leader would no
+        // longer detect it.
         let stays = |stop: &Stop| !skips && matches!(stop, Stop::Compacted { .. });
         for (topic, stored) in select(self.image, self.name, topics)? {
             let is_draining = matches!(stored.phase, Phase::Draining { .. });
@@ -308,7 +311,7 @@ impl LinkDraft<'_> {
                 continue;
             };
             mirror.phase = Phase::Copying;
-            // A partition whose cause still holds stops again.
+            // A partition stops again if the cause persists.
             for (partition, stop) in std::mem::take(&mut mirror.stops) {
                 if stays(&stop) {
                     mirror.stops.insert(partition, stop);
@@ -374,7 +377,7 @@ impl LinkDraft<'_> {
         self.link = None;
     }
 
-    /// Does nothing if the request has other topics or partitions by now, or a stop.
+    /// Does nothing if the drain request now covers other topics or partitions, or a partition has stopped.
     fn seal_drained(&mut self, request: i64, topics: &BTreeMap<TopicId, usize>) {
         let (image, mut draining) = (self.image, BTreeMap::new());
         for (id, mirror) in image.links().mirrors_of(self.name) {
@@ -400,7 +403,7 @@ impl LinkDraft<'_> {
                 && mirror.phase == Phase::Sealed
                 && epoch == Some(seal.leader_epoch)
             {
-                // A later leader finds the transactions aborted already.
+                // Keeps the first seal, because a later leader finds the transactions already aborted.
                 let first = mirror.seals.entry(key.partition).or_insert(*seal);
                 first.leader_epoch = seal.leader_epoch;
             }
@@ -437,7 +440,7 @@ impl LinkDraft<'_> {
         }
     }
 
-    /// What has not changed gets no entry.
+    /// Writes entries only for what has changed.
     fn finish(self) -> (Vec<MetadataEntry>, LinkReply) {
         let (links, name) = (self.image.links(), self.name.to_owned());
         let link = match self.link {

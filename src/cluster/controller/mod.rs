@@ -1,13 +1,13 @@
-//! The controller decides: image and command in, records and reply out.
+//! The controller's decisions: functions from an image and a command to records and a reply.
 //!
 //! ```text
 //!   (image, command) --decide--> records --store--> durable --apply--> next image
 //!                           \--> reply, held back until the shards have the next image
 //! ```
 //!
-//! Pure: no clock, no random numbers, no files; new topic ids come from the context. The rules and
-//! the texts of errors are those of Kafka's `ReplicationControlManager`, `ConfigurationControlManager`
-//! and `ControllerApis`. What one topic of a request does wrong is an error of that topic only.
+//! Pure: no clock, no random numbers, no files; new topic ids come from the context. The rules and error messages are
+//! those of Kafka's `ReplicationControlManager`, `ConfigurationControlManager` and `ControllerApis`. An invalid topic
+//! in a request fails only that topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,19 +63,19 @@ pub use topics::{
 /// The ids of one block given to a producer-id cache (Kafka's `PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK_COUNT: i64 = 1000;
 
-/// The partitions that one request may make. Beyond it: POLICY_VIOLATION, as in Kafka
+/// The maximum number of partitions that one request may create. More fail with POLICY_VIOLATION, as in Kafka
 /// (`MAX_PARTITIONS_PER_BATCH`).
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// What may be asked of the controller.
+/// A request to the controller.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// A broker announces itself; repeated at every start, recorded only where something is new.
-    /// Features without a level get their highest one.
+    /// Registers a broker. It is sent at every start, and recorded only if something has changed. Features without a
+    /// level get their highest one.
     RegisterBroker(BrokerImage),
     CreateTopics {
         topics: Vec<NewTopic>,
-        /// Say what would happen and change nothing.
+        /// Returns the results without changing anything.
         validate_only: bool,
     },
     DeleteTopics {
@@ -89,12 +89,12 @@ pub enum Command {
         changes: Vec<ConfigChange>,
         validate_only: bool,
     },
-    /// All changes, by the name of the feature, or none.
+    /// Applies all updates or none. The key is the feature's name.
     UpdateFeatures {
         updates: BTreeMap<String, FeatureUpdate>,
         validate_only: bool,
     },
-    /// The next [`PRODUCER_ID_BLOCK_COUNT`] producer ids, for the caller alone and for ever.
+    /// Permanently reserves the next [`PRODUCER_ID_BLOCK_COUNT`] producer ids for the caller.
     AllocateProducerIds,
 }
 
@@ -107,7 +107,7 @@ impl Command {
     }
 }
 
-/// The answer to the command of the same name.
+/// The reply to the corresponding command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     BrokerRegistered,
@@ -123,22 +123,22 @@ pub enum Reply {
     ProducerIds(ProducerIdBlock),
 }
 
-/// Producer ids `first`, `first + 1`, … , `count` of them.
+/// `count` consecutive producer ids, starting at `first`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     pub first: ProducerId,
     pub count: i64,
 }
 
-/// What a command leads to.
+/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// To be made durable together, or not at all, before the reply is given.
+    /// Must be made durable atomically before the reply is sent.
     pub records: Vec<MetadataRecord>,
     pub reply: Reply,
 }
 
-/// What stands for -1 ("the broker's default") in requests, and what bounds them.
+/// The values for -1 ("the broker's default") in requests, and the limits on requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Defaults {
     /// `num.partitions`
@@ -154,14 +154,14 @@ impl Default for Defaults {
         Self {
             num_partitions: 1,
             replication_factor: 1,
-            // Each costs files and memory; far beyond what one machine was measured to carry.
+            // Each partition costs files and memory. This is far more than one machine was measured to sustain.
             cluster_partitions_max: 1_000_000,
         }
     }
 }
 
 impl Defaults {
-    /// `self` is from the file `own`.
+    /// Returns the effective defaults. `self` has the values from this node's file, `own`.
     pub(crate) fn in_force(self, image: &MetadataImage, own: &Overrides) -> Self {
         Self {
             num_partitions: (image.controller_setting(NUM_PARTITIONS, own))
@@ -173,15 +173,15 @@ impl Defaults {
     }
 }
 
-/// Says what is wrong with a topic's overrides.
+/// Validates a topic's overrides.
 pub type ValidateConfigs = dyn Fn(&Overrides) -> Result<(), String> + Send + Sync;
 
-/// What the controller needs to know beside image and command.
+/// The controller's inputs besides the image and the command.
 pub struct ControllerContext {
     pub defaults: Defaults,
     /// The features that all nodes support.
     pub features: &'static [FeatureRange],
-    /// A fresh topic id; asked again where the image has that id already.
+    /// Generates a topic id. It is called again if the image already has that id.
     pub new_topic_id: Box<dyn FnMut() -> TopicId + Send>,
     pub validate_topic_configs: Box<ValidateConfigs>,
     pub validate_broker_configs: Box<ValidateConfigs>,
@@ -204,7 +204,7 @@ impl ControllerContext {
     }
 }
 
-/// Decides a command. An error refuses the command as a whole; nothing is to be recorded then.
+/// Decides a command. An error rejects the whole command, and nothing is recorded.
 pub fn decide(
     image: &MetadataImage,
     command: Command,
@@ -258,7 +258,7 @@ fn register_broker(
     }
 }
 
-/// The keys that come more than once.
+/// The keys that occur more than once.
 fn duplicates<K: Ord + Copy>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
     keys.filter(|key| !seen.insert(*key)).collect_compact()

@@ -1,4 +1,5 @@
-//! Changing the configs of groups and of subscriptions to client metrics. Any name may have them, until they are deleted.
+//! Changing the configs of groups and of client metrics subscriptions. Any name may have configs, which stay until they
+//! are deleted.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,6 @@ use crate::entries::MetadataEntry;
 use crate::image::{MetadataImage, Overrides};
 use ringmain_base::limits::{CLIENT_SUBSCRIPTIONS_MAX, GROUP_CONFIGS_BYTES_MAX};
 
-/// The kind of resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Named {
     Group,
@@ -66,7 +66,7 @@ impl Named {
         }
     }
 
-    /// Groups count in bytes, and subscriptions by number.
+    /// The cost against the limit: bytes for a group, and 1 for a subscription.
     fn cost(self, name: &str, overrides: &Overrides) -> usize {
         match self {
             Self::Group => memory_bytes(name, overrides),
@@ -99,7 +99,7 @@ impl Named {
 }
 
 fn memory_bytes(group: &str, overrides: &Overrides) -> usize {
-    /// A B-tree node for the group's map, and its place in the image.
+    /// A B-tree node for the group's map, and the group's entry in the image.
     const OVERHEAD_BYTES: usize = 640;
     if overrides.is_empty() {
         return 0;

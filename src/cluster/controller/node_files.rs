@@ -1,8 +1,9 @@
-//! Derives the cluster's values of the [`ELECTION_SETTINGS`] from the files of all registered nodes. The controller and the
-//! leaders must agree on them, so they are stored in the metadata. Where the files differ, the safest value counts.
+//! Derives the cluster's values of the [`ELECTION_SETTINGS`] from the config files of all registered nodes. The
+//! controller and the leaders must agree on them, so they are stored in the metadata. Where the files differ, the
+//! safest value wins.
 //!
-//! Each node's file is stored beside the result, so that it counts while the node is down. Releases up to 0.4.0 read the
-//! result, and preserve the other keys:
+//! Each node's file is stored beside the result, so that it still applies while the node is down. Releases up to 0.4.0
+//! read the result, and preserve the other keys:
 //!
 //! ```text
 //! min.insync.replicas   2
@@ -22,7 +23,7 @@ use ringmain_base::NodeId;
 
 const KEY_PREFIX: &str = "ringmain.file.";
 
-/// What the node reported last.
+/// The file that the node reported last.
 pub(super) fn stored_file(defaults: &Overrides, node: NodeId) -> Option<Overrides> {
     serde_json::from_str(defaults.get(&format!("{KEY_PREFIX}{node}"))?).ok()
 }
@@ -38,7 +39,8 @@ pub(super) fn had_relaxed_flushing(image: &MetadataImage, node: NodeId) -> bool 
     text.is_some_and(|it| it.trim().parse::<u64>() != Ok(1))
 }
 
-/// `stored` with the files of the image's nodes, and the values that follow from them. `file_of` is `None` if unknown.
+/// Returns `stored` updated with the files of the image's nodes and the values derived from them. `file_of` returns
+/// `None` for an unknown file.
 pub(super) fn merge(
     image: &MetadataImage,
     stored: &Overrides,
@@ -63,13 +65,13 @@ pub(super) fn merge(
     for name in ELECTION_SETTINGS {
         // `None` is the default.
         let mut candidates = Vec::from_iter(has_unknown.then(|| stored.get(name)));
-        // With Kafka, operators put a setting into the files of one role only. Just brokers flush.
+        // With Kafka, operators put a setting into the files of one role only. Only brokers flush.
         for (files, always_counts) in [(&brokers, name == FLUSH_MESSAGES), (&controllers, false)] {
             if always_counts || files.iter().any(|it| it.contains_key(name)) {
                 candidates.extend(files.iter().map(|it| it.get(name)));
             }
         }
-        // Only a single node accepts a value for one broker. It must not get lost when that node grows into a cluster.
+        // Only a single node accepts a per-broker value. It must not get lost when that node grows into a cluster.
         let own = image.brokers();
         let own = own.filter_map(|it| image.broker_overrides(it.id).get(name));
         let from_files = safest(name, candidates);
@@ -81,7 +83,7 @@ pub(super) fn merge(
     merged
 }
 
-/// Of equally safe ones, it takes the same in any order, and a text before the default.
+/// Among equally safe values, the choice is independent of their order, and an explicit value wins over the default.
 fn safest<'a>(
     name: &str,
     candidates: impl IntoIterator<Item = Option<&'a String>>,

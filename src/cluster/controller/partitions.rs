@@ -13,21 +13,20 @@ use super::error::{ControllerError, ControllerErrorKind};
 use super::topics::cluster_full;
 use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas};
 
-/// The topic that groups live in.
 pub(super) const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
 pub(super) const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
 
-/// A topic that shall have more partitions.
+/// A request to add partitions to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionGrowth {
     pub name: String,
-    /// The partitions after the growth, old and new.
+    /// The total number of partitions afterwards.
     pub count: i32,
     /// The replicas of each new partition; `None` lets the controller choose.
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
-/// What became of one topic of the request.
+/// The result for one topic of the request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionGrowthResult {
     pub name: String,
@@ -73,7 +72,7 @@ pub(super) fn create_partitions(
     }
 }
 
-/// The partitions that may still be made.
+/// How many more partitions may be created.
 struct Budget {
     request: usize,
     cluster: usize,
@@ -90,12 +89,12 @@ fn grow(
         .topic(&growth.name)
         .ok_or_else(ControllerErrorKind::unknown_topic)?;
     if growth.name == OFFSETS_TOPIC_NAME {
-        // A group's partition follows from its name and their number: groups would be lost.
+        // A group's partition depends on its id and the partition count, so groups would be lost.
         return Err(ControllerErrorKind::InvalidPartitions
             .with("The number of partitions for the offsets topic cannot be changed."));
     }
     if growth.name == TRANSACTIONS_TOPIC_NAME {
-        // The same holds for a transactional id.
+        // A transactional id's partition also depends on the partition count.
         return Err(ControllerErrorKind::InvalidPartitions
             .with("The number of partitions for the transaction topic cannot be changed."));
     }

@@ -1,7 +1,8 @@
 //! Allocates producer ids so that no two clusters hand out the same one, and none does so again after a restore.
 //!
-//! A producer that moves to another cluster keeps its id. If a producer there had the same id, a partition would take one's
-//! batches for retries of the other's. The other cluster may be Kafka, or dead, so the ranges are random, not negotiated.
+//! A producer that moves to another cluster keeps its id. If a producer there had the same id, a partition would
+//! mistake one's batches for retries of the other's. The other cluster may be Kafka, or down, so the ranges are random,
+//! not negotiated.
 //!
 //! ```text
 //!   0                       2^48                                  2^48 + 2^52       2^53
@@ -21,9 +22,9 @@ const START_BITS: u32 = 52;
 /// More ids than a cluster uses.
 const JUMP_MIN: i64 = 1 << 36;
 const JUMP_RANGE: i64 = 1 << 42;
-/// The least that [`skip`] passes over. Releases up to 0.3.0 count without gaps.
+/// The minimum distance of a [`skip`]. Releases up to 0.3.0 count without gaps.
 const SKIP_MIN: i64 = 1 << 30;
-/// A skip adds up to this part of the ids that are left below [`EXACT_ID_MAX`]: at first over 2^37.
+/// A skip adds up to 1/`SKIP_PART` of the ids that remain below [`EXACT_ID_MAX`], which is initially over 2^37.
 const SKIP_PART: i64 = 1 << 14;
 const EXACT_ID_MAX: i64 = 1 << 53;
 
@@ -68,14 +69,15 @@ pub(super) fn jump(image: &MetadataImage, context: &mut ControllerContext) -> Me
     advance(image, context, JUMP_MIN, |_| JUMP_RANGE)
 }
 
-/// Due before a process allocates its first block. It cannot know whether its metadata was restored, and with it ids that
-/// producers and partitions still have. Anything that could tell is restored too, so the distance is random.
+/// Must be called before a process allocates its first block. The process cannot know whether its metadata was
+/// restored, which would reissue ids that producers and partitions still have. Any evidence would be restored too, so
+/// the distance is random.
 pub(crate) fn skip(image: &MetadataImage, context: &mut ControllerContext) -> MetadataRecord {
     let range = |next: i64| ((EXACT_ID_MAX - next) / SKIP_PART).max(SKIP_MIN);
     advance(image, context, SKIP_MIN, range)
 }
 
-/// Passes over `least` ids, and a random number below the `range` of the next id.
+/// Skips `least` ids, plus a random number of ids below `range(next id)`.
 fn advance(
     image: &MetadataImage,
     context: &mut ControllerContext,

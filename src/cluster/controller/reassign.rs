@@ -11,7 +11,7 @@ use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone, Default)]
 pub struct Reassignments {
-    /// `None` cancels.
+    /// `None` cancels the partition's reassignment.
     pub targets: BTreeMap<PartitionKey, Option<Vec<NodeId>>>,
     pub keeps_replication_factor: bool,
 }

@@ -15,10 +15,10 @@ use ringmain_base::{LeaderEpoch, NodeId, ProducerId, TopicId};
 use ringmain_config::BrokerConfig;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// The lost voters may have gone on without the survivor. Leader epochs and terms skip so many, because clients and
-/// nodes that saw the later ones would ignore lower ones, and logs may hold them.
+/// The lost voters may have continued without the survivor. Leader epochs and terms jump by this much, because clients
+/// and nodes that saw the later values would ignore lower ones, and logs may contain the later values.
 pub(crate) const EPOCH_GAP: u16 = 10_000;
-/// Likewise, running producers may have ids that the survivor does not know to be in use.
+/// Producer ids jump by this much, because running producers may have ids that the survivor does not know of.
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct RecoveryPlan {
 pub enum Risk {
     /// The surviving replicas were out of sync. The one with the longest log is elected.
     OutOfSync,
-    /// It stays offline, in case one of its nodes returns.
+    /// The partition stays offline, in case one of its nodes returns.
     NoReplica,
 }
 
@@ -95,7 +95,7 @@ fn remove_lost(draft: &mut PartitionDraft, lost: &BTreeSet<NodeId>) -> Option<Ri
     Some(Risk::OutOfSync)
 }
 
-/// Its configs are unknown, so it gets those that delete no record. `last_epochs` may be behind the logs.
+/// The topic's configs are unknown, so it gets configs that delete no record. `last_epochs` may be behind the logs.
 pub(crate) fn rebuilt_topic(
     id: TopicId,
     name: &str,

@@ -1,4 +1,5 @@
-//! A process's request to be the broker or dedicated controller with its node id, and what accepting it records.
+//! A process's request to register as the broker or dedicated controller with its node id, and the entries that accept
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ pub struct BrokerIdentity {
 }
 
 impl BrokerIdentity {
-    /// Of a node with one address and no rack.
+    /// The identity of a node with one address and no rack.
     pub fn at(
         address: Endpoint,
         directory_id: String,
@@ -62,7 +63,8 @@ pub struct RegistrationRequest {
     pub identity: BrokerIdentity,
     pub controller: Option<Endpoint>,
     pub metadata_levels: VersionRange,
-    /// The registration in the sender's image. No other is replaced, so a late request cannot displace a later process.
+    /// The registration in the sender's image. Only that one is replaced, so a delayed request cannot displace a later
+    /// process.
     pub replaces: Option<BrokerEpoch>,
     /// The registration whose probe the sender has received.
     pub probed: Option<BrokerEpoch>,
@@ -72,11 +74,11 @@ pub struct RegistrationRequest {
     pub file: Option<Overrides>,
 }
 
-/// The answer to a request whose node id seems to be in use.
+/// The reply to a request whose node id seems to be in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegistrationReply {
-    /// Goes to the address of the registered process. If the requester receives it there, that process is gone. This
-    /// tells a restart from a running copy of the directory.
+    /// Sent to the address of the registered process. If the requester receives it there, that process is gone. This
+    /// distinguishes a restart from a running copy of the directory.
     Probe(BrokerEpoch),
     /// The registered process kept sending heartbeats for a whole session timeout.
     Duplicate { holder: Endpoint },
@@ -87,7 +89,7 @@ pub enum RegistrationReply {
 pub(super) struct Restart {
     pub has_new_directory: bool,
     pub has_crashed: bool,
-    /// By its former file, which this registration replaces.
+    /// According to the node's former config file, which this registration replaces.
     pub had_relaxed_flushing: bool,
     pub offline: BTreeSet<PartitionKey>,
     pub lost: BTreeSet<PartitionKey>,
@@ -108,7 +110,7 @@ impl RegistrationRequest {
         stopped.is_some() && stopped < self.replaces
     }
 
-    /// A single node is unfenced at once, and its metadata lies in the directory that it describes.
+    /// A single node is unfenced at once. Its directory never counts as new, because the metadata is stored there.
     pub(super) fn accept(
         &self,
         image: &MetadataImage,
@@ -146,7 +148,7 @@ impl RegistrationRequest {
         (entries, restart)
     }
 
-    /// Like a broker, it is out of service until its heartbeats show that it has caught up.
+    /// Like a broker, the controller is out of service until its heartbeats show that it has caught up.
     pub(super) fn accept_as_controller(&self, image: &MetadataImage) -> Vec<MetadataEntry> {
         let former_broker = image.broker(self.node);
         let unregistered = former_broker.map(|it| MetadataEntry::BrokerUnregistered(it.id));

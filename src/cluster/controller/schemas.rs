@@ -9,14 +9,14 @@ use crate::records::MetadataRecord;
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_config::schema_registry::{LISTEN, USED_IDS};
 
-/// More ids than a registry can have given out since the last count of them that survives.
+/// An upper bound of the ids that a registry can have assigned since the last surviving count.
 pub const UNCOUNTED_IDS: i64 = 1_000_000;
 /// The largest schema with its escapes, and its metadata.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 const POLICY: &str = "cleanup.policy";
 const COMPACT: &str = "compact";
 
-/// With the replicas that are possible now. The controller adds the rest when brokers join.
+/// The topic gets as many replicas as there are brokers for. The controller adds the rest when brokers join.
 pub fn new_topic(image: &MetadataImage, used_ids: i64) -> NewTopic {
     let replicas = image.uncordoned_broker_count().clamp(1, SCHEMAS_REPLICAS);
     let mut configs = configs(replicas);
@@ -35,7 +35,7 @@ pub(super) fn configs(replicas: usize) -> Overrides {
         ("unclean.leader.election.enable", "false"),
         ("max.message.bytes", &RECORD_BYTES_MAX.to_string()),
     ]);
-    // A value of 1 would hide a higher one of the cluster.
+    // A value of 1 would override a higher cluster default.
     if let min_in_sync @ 2.. = schemas_min_in_sync(replicas) {
         configs.insert(MIN_IN_SYNC.to_owned(), min_in_sync.to_string());
     }
@@ -100,7 +100,8 @@ pub(super) fn check_partitions(
     }
 }
 
-/// What the topic gets in place of `before` when `after` is asked for. It never inherits its cleanup policy.
+/// Returns the configs to store when a request replaces `before` with `after`. The topic never inherits its cleanup
+/// policy.
 pub(super) fn protected_configs(
     image: &MetadataImage,
     topic: &str,

@@ -116,7 +116,7 @@ mod tests {
         }
     }
 
-    /// What adds something of this name, and what removes it.
+    /// Returns a change that adds an item with this name, and a change that removes it.
     type Changes = fn(String) -> [SecurityChange; 2];
 
     fn acl_changes(name: String) -> [SecurityChange; 2] {

@@ -1,4 +1,4 @@
-//! What the controller has heard from each registered broker. None of it is stored.
+//! The controller's state for each registered broker, built from heartbeats. None of it is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub struct Heartbeat {
     pub epoch: BrokerEpoch,
     /// Rises with each heartbeat, so that a late one is ignored.
     pub sequence: u64,
-    /// The image that all of its shards have.
+    /// The version of the image that all of the node's shards have.
     pub published_version: i64,
     pub wants_shutdown: bool,
     pub report: ReplicaReport,
@@ -28,25 +28,25 @@ pub struct Heartbeat {
 
 pub(super) type Sessions = BTreeMap<NodeId, Session>;
 
-/// Times are on the controller's clock, which leaves out its own pauses.
+/// Times are on the controller's clock, which excludes pauses of its process.
 #[derive(Debug)]
 pub(super) struct Session {
     pub epoch: BrokerEpoch,
-    /// The last heartbeat; at first, the start of the session.
+    /// The time of the last heartbeat; initially, the start of the session.
     pub renewed_at: Duration,
-    /// Why the broker counts as gone. A heartbeat takes it back.
+    /// Why the session expired. A heartbeat clears it.
     pub expiry: Option<&'static str>,
     pub wants_shutdown: bool,
     pub is_disk_full: bool,
     pub damaged: BTreeSet<PartitionKey>,
     pub unwritable: BTreeSet<PartitionKey>,
-    /// The offline replicas whose records are gone for good.
+    /// The offline replicas whose records are permanently lost.
     pub lost: BTreeSet<PartitionKey>,
-    /// Of the last heartbeat.
+    /// From the last heartbeat.
     pub file: Option<Overrides>,
     sequence: Option<u64>,
     published_version: i64,
-    /// The version that a fenced broker must reach: the controller's when it first heard from it.
+    /// The image version that a fenced broker must reach: the controller's version at the broker's first heartbeat.
     catch_up_to: Option<i64>,
     offline: BTreeSet<PartitionKey>,
     log_ends: LogEnds,
@@ -72,7 +72,8 @@ impl Session {
         }
     }
 
-    /// `fenced_in` is the controller's image version if the broker is fenced. True if elections may depend on the news.
+    /// `fenced_in` is the controller's image version if the broker is fenced. Returns true if the heartbeat may affect
+    /// elections.
     pub fn renew(&mut self, heartbeat: Heartbeat, fenced_in: Option<i64>, now: Duration) -> bool {
         if heartbeat.epoch != self.epoch || Some(heartbeat.sequence) <= self.sequence {
             return false;
@@ -107,7 +108,7 @@ impl Session {
         is_news
     }
 
-    /// True if it had not expired before.
+    /// Returns true if the session had not expired before.
     pub fn expire(&mut self, reason: &'static str) -> bool {
         let was_alive = self.is_alive();
         self.expiry.get_or_insert(reason);
@@ -119,7 +120,7 @@ impl Session {
         self.expiry.is_none()
     }
 
-    /// Whether it lives by a heartbeat, and not only because it is new.
+    /// Whether the session is alive because of a heartbeat, and not only because it is new.
     pub fn is_heard(&self) -> bool {
         self.is_alive() && self.sequence.is_some()
     }

@@ -1,8 +1,9 @@
 //! The cluster's one permit to stop a node. It is metadata, so it outlasts a change of controller, and is replaced by
 //! compare-and-swap. It is kept beside the election defaults, where releases up to 0.3.0 preserve and ignore it.
 //!
-//! Nothing releases a permit. It ends when its node registers again or is unregistered, or when its time is up. Each node
-//! counts that time from when it first saw the permit, so no clocks are compared, and none counts from before the grant.
+//! A permit is never released explicitly. It ends when its node registers again or is unregistered, or when it times
+//! out. Each node counts the time from when it first saw the permit, so no clocks are compared, and no count starts
+//! before the grant.
 
 use std::time::Duration;
 
@@ -20,18 +21,18 @@ const KEY: &str = "ringmain.stop.permit";
 pub struct StopPermit {
     pub node: NodeId,
     incarnation: Incarnation,
-    /// Of the image in which the node could stop. It tells one permit from the next.
+    /// The version of the image in which the node could stop. It distinguishes one permit from the next.
     version: i64,
     seconds: u32,
 }
 
 impl StopPermit {
-    /// The last one that was granted, which may have ended.
+    /// The last permit that was granted, which may have ended.
     pub fn last_in(image: &MetadataImage) -> Option<Self> {
         serde_json::from_str(image.election_defaults()?.get(KEY)?).ok()
     }
 
-    /// False once it has ended. `age` is the time since this node first saw it.
+    /// Returns false once the permit has ended. `age` is the time since this node first saw it.
     pub fn holds(&self, image: &MetadataImage, age: Duration) -> bool {
         age < Duration::from_secs(self.seconds.into()) && self.is_of_registered_process(image)
     }
@@ -70,7 +71,8 @@ pub(crate) fn decide(
     if !request.permit.is_of_registered_process(image) {
         return refuse("it has restarted during the check".to_owned());
     }
-    // No broker has ever registered, so there is nothing to protect. An entry would take the place of the first one's defaults.
+    // No broker has ever registered, so there is nothing to protect. An entry would displace the first broker's
+    // defaults.
     let Some(defaults) = image.election_defaults() else {
         return Ok(Vec::new());
     };

@@ -15,12 +15,12 @@ use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone)]
 pub enum TierRequest {
-    /// One that is refused is left out: its sender sees the outcome in the image.
+    /// A rejected commit is silently omitted: its sender sees the outcome in the image.
     Commit(Vec<TierCommit>),
     Restore(Box<RestoredTopic>),
     /// Producer ids below it were used by the cluster that topics are restored from.
     SkipProducerIds(ProducerId),
-    /// That cluster is gone, so the objects that were restored from it may be deleted.
+    /// The source cluster with this id is gone, so the objects that were restored from it may be deleted.
     Adopt(String),
     Purged {
         topic_id: TopicId,
@@ -31,7 +31,7 @@ pub enum TierRequest {
 #[derive(Debug, Clone, Copy)]
 pub struct TierCommit {
     pub key: PartitionKey,
-    /// Names the leader, and a new manifest.
+    /// Identifies the leader, and names the new manifest if there is one.
     pub stamp: Stamp,
     pub update: TierUpdate,
 }
@@ -83,7 +83,8 @@ pub fn decide(
     })
 }
 
-/// What must accompany `records` if they make a topic tiered: an earlier release would take it for a plain one.
+/// Returns the level entry that must accompany `records` if they make a topic tiered. An earlier release would treat
+/// the topic as not tiered.
 pub(crate) fn level_for(records: &[MetadataRecord]) -> Option<MetadataEntry> {
     let makes_tiered = |record: &MetadataRecord| match record {
         MetadataRecord::TopicCreated { overrides, .. }
@@ -114,7 +115,7 @@ fn commit(image: &MetadataImage, commits: &[TierCommit]) -> Vec<MetadataEntry> {
     changes.map(TierChange::into_entry).collect()
 }
 
-/// This fences a former leader, and a former process of the same one.
+/// This fences a former leader, and a former process of the current leader.
 fn is_from_leader(image: &MetadataImage, commit: &TierCommit) -> bool {
     let stamp = commit.stamp;
     image.partition(commit.key).is_some_and(|(topic, it)| {

@@ -16,22 +16,22 @@ use super::{
     ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas,
 };
 
-/// A topic as a client asks for it.
+/// A topic in a CreateTopics request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTopic {
     pub name: String,
-    /// -1 for `num.partitions`, and where `assignments` says it.
+    /// -1 to use `num.partitions`, or if `assignments` is set.
     pub num_partitions: i32,
-    /// -1 for `default.replication.factor`, and where `assignments` says it.
+    /// -1 to use `default.replication.factor`, or if `assignments` is set.
     pub replication_factor: i16,
-    /// Who shall hold what; empty lets the controller choose.
+    /// If empty, the controller assigns the replicas.
     pub assignments: Vec<ReplicaAssignment>,
-    /// Settings of the topic's own; of a key that comes twice, the last value counts.
+    /// The topic's overrides. If a key occurs twice, the last value wins.
     pub configs: Vec<(String, Option<String>)>,
 }
 
 impl NewTopic {
-    /// A topic with the broker's defaults in everything, as auto-creation makes it.
+    /// A topic with all of the broker's defaults, as auto-creation uses.
     pub fn with_defaults(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -49,14 +49,14 @@ pub struct ReplicaAssignment {
     pub replicas: Vec<NodeId>,
 }
 
-/// What became of one name of the request.
+/// The result for one topic name of the request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTopicResult {
     pub name: String,
     pub result: Result<CreatedTopic, ControllerError>,
 }
 
-/// A topic that is there now, or would be (`validate_only`).
+/// A topic that was created or, with `validate_only`, would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTopic {
     pub id: TopicId,
@@ -69,11 +69,11 @@ pub struct CreatedTopic {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicSelector {
     pub name: Option<String>,
-    /// [`TopicId::ZERO`] where the name counts.
+    /// [`TopicId::ZERO`] if the topic is selected by name.
     pub id: TopicId,
 }
 
-/// What became of one topic of the request. Name and id are both there after a success.
+/// The result for one topic of the request. On success, both name and id are set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteTopicResult {
     pub name: Option<String>,
@@ -187,7 +187,7 @@ fn create_topic(
     }
     let created = CreatedTopic {
         id,
-        // At most PARTITIONS_PER_REQUEST_MAX, and at most one replica a broker.
+        // At most PARTITIONS_PER_REQUEST_MAX, and at most one replica per broker.
         num_partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(partitions.first().map_or(0, |p| p.replicas.len()))
             .unwrap_or(i16::MAX),
@@ -314,7 +314,7 @@ fn assigned_partitions(
     Ok(partitions.into_values().collect())
 }
 
-/// An upper bound of the partitions that the request would make.
+/// An upper bound of the partitions that the request would create.
 fn partitions_asked(topics: &[NewTopic], defaults: Defaults) -> usize {
     topics.iter().fold(0, |sum: usize, topic| {
         let asked = match (topic.assignments.len(), topic.num_partitions) {
@@ -355,7 +355,7 @@ pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> 
             continue;
         }
         if selector.name.is_none() && named_ids.contains(&selector.id) {
-            // Refused under its name.
+            // Already rejected under its name.
             continue;
         }
         let mut answer = DeleteTopicResult {

@@ -1,4 +1,4 @@
-//! UnregisterBroker and UnregisterController: the cluster forgets a node that is no voter.
+//! UnregisterBroker and UnregisterController: removes a node that is not a voter from the cluster.
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::{ControllerError, ControllerErrorKind};
@@ -10,7 +10,7 @@ use ringmain_base::NodeId;
 /// earlier releases would exit.
 const REGISTERS_AGAIN_LEVEL: u16 = 3;
 
-/// As in Kafka, the controller may be running, unless it has dynamic settings: it would go on without them.
+/// As in Kafka, the controller may be running, unless it has dynamic settings: it would keep running without them.
 pub fn decide_controller(
     image: &MetadataImage,
     node: NodeId,

@@ -79,7 +79,7 @@ fn describe_replica_change(change: ReplicaChange) -> (&'static str, &'static str
     }
 }
 
-/// The reason for the leader, if it is new or there is none, and the message.
+/// Returns the reason for the leader change, if the leader is new or absent, and the log message.
 fn describe_leader(outcome: &PartitionOutcome) -> (Option<&'static str>, &'static str) {
     let (reason, message) = match outcome.election {
         Some(Election::InSync) => ("in_sync", "elected a leader from the ISR"),

@@ -21,7 +21,7 @@ impl ChangedPartitions<'_> {
 }
 
 impl MetadataImage {
-    /// Topics that are new, or not as they were in a former image.
+    /// Topics that are new or have changed since `former`.
     pub fn topics_changed_since(&self, former: &Self) -> impl Iterator<Item = &Arc<TopicImage>> {
         let all = self
             .topics
@@ -30,7 +30,7 @@ impl MetadataImage {
         by_name(all.into_iter().filter_map(|(_, _, new)| new).collect())
     }
 
-    /// Topics that a later image has no more. One that was made again under the same name is another.
+    /// Topics that `later` no longer has. A topic that was re-created under the same name counts as deleted.
     pub fn topics_gone_in(&self, later: &Self) -> impl Iterator<Item = &Arc<TopicImage>> {
         let all = later
             .topics
@@ -39,8 +39,8 @@ impl MetadataImage {
         by_name(all.into_iter().filter_map(|(_, old, _)| old).collect())
     }
 
-    /// The partitions that are new, or have another assignment, replica state or tier state, or whose topic has other
-    /// settings. In order of their topics' names. Changes of brokers and their defaults do not count.
+    /// The partitions that are new, or whose assignment, replica state, tier state or topic settings have changed,
+    /// ordered by topic name. Changes of brokers and their defaults are ignored.
     pub fn partitions_changed_since<'a>(&'a self, former: &Self) -> Vec<ChangedPartitions<'a>> {
         let mut found = BTreeMap::<&str, ChangedPartitions<'a>>::new();
         let mut add = |topic: &'a Arc<TopicImage>, index: PartitionIndex| {

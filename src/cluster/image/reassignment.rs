@@ -1,4 +1,4 @@
-//! A partition whose replicas are being moved. Its replica list holds the target first, then those that will go.
+//! A running reassignment. The partition's replica list has the target replicas first, then those to be removed.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use ringmain_storage::log_manager::PartitionKey;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reassignment {
-    /// What a cancellation returns to. A change of the target keeps it.
+    /// The replicas that a cancellation restores. A change of the target does not change them.
     pub original: Vec<NodeId>,
     pub target: Vec<NodeId>,
 }
@@ -37,7 +37,7 @@ impl MetadataImage {
             .is_some_and(|(_, it)| !it.replicas.contains(&node))
     }
 
-    /// The number of replicas of partition 0, once it has moved.
+    /// The number of replicas of partition 0 after any running reassignment.
     pub(crate) fn target_replication_factor(&self, topic: &TopicImage) -> usize {
         match self.reassignment(topic.key(0)) {
             Some(reassignment) => reassignment.target.len(),

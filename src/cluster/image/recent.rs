@@ -1,5 +1,5 @@
-//! The partitions that a core's last images have changed, for those who remember a version. If each fetch session
-//! kept its image instead, the abandoned ones would pin many of them.
+//! The partitions that changed in a core's recent images, for fetch sessions, which remember only a version. If each
+//! session kept its image instead, abandoned sessions would pin many images.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use super::MetadataImage;
 use ringmain_base::PartitionKey;
 
-/// Whoever has missed more must look at all that it has.
+/// A reader that has missed more changes must recheck all its partitions.
 const CHANGES_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub struct RecentChanges {
-    /// It has all changes of the images after this version.
+    /// `changes` is complete for the images after this version.
     complete_since: i64,
-    /// With the version of the image and the topic's name, oldest first.
+    /// Each change with its image version and topic name, oldest first.
     changes: VecDeque<(i64, Arc<str>, PartitionKey)>,
 }
 
@@ -41,8 +41,8 @@ impl RecentChanges {
         }
     }
 
-    /// The partitions that were changed or deleted after this version, with their topics' names. `None` if that may be
-    /// any, as after a change of the ACLs.
+    /// The partitions that were changed or deleted after this version, with their topics' names. `None` if any
+    /// partition may be affected, as after a change of the ACLs.
     pub fn since(&self, version: i64) -> Option<impl Iterator<Item = (&Arc<str>, PartitionKey)>> {
         let later = self
             .changes

@@ -29,8 +29,9 @@ pub const NUM_PARTITIONS: &str = "num.partitions";
 pub const DEFAULT_REPLICATION_FACTOR: &str = "default.replication.factor";
 pub const DELETE_TOPIC_ENABLE: &str = "delete.topic.enable";
 
-/// What Kafka's active controller reads from its own file when it creates and deletes topics. Here any node decides that, so
-/// the controller publishes them beside the [`ELECTION_SETTINGS`], where releases up to 0.3.0 ignore them.
+/// The settings that Kafka's active controller reads from its own file when it creates and deletes topics. Here any
+/// node decides those requests, so the controller publishes the settings beside the [`ELECTION_SETTINGS`], where
+/// releases up to 0.3.0 ignore them.
 pub(crate) const CONTROLLER_SETTINGS: [&str; 3] = [
     DEFAULT_REPLICATION_FACTOR,
     DELETE_TOPIC_ENABLE,
@@ -47,7 +48,7 @@ pub struct Registration {
     pub epoch: BrokerEpoch,
     pub incarnation: Incarnation,
     pub directory_id: String,
-    /// On a dedicated controller, also set while a broker would be fenced.
+    /// On a dedicated controller, also set in the cases in which a broker would be fenced.
     pub is_shutting_down: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_full: bool,
@@ -66,16 +67,18 @@ pub struct Registration {
 pub struct ReplicaStates {
     /// The ELR (KIP-966): the high watermark has not moved since they left the ISR.
     pub eligible: Vec<NodeId>,
-    /// The eligible ones that have restarted without a clean stop.
+    /// The eligible replicas that have restarted after an unclean shutdown.
     pub crashed: Vec<NodeId>,
-    /// Their nodes could not open them or found them damaged, or their disk has failed or takes no records.
+    /// The replicas that could not be opened or are damaged, or whose disk has failed or rejects appends.
     pub offline: Vec<NodeId>,
-    /// Are new or have lost their log, and have not been in sync since. An unclean election takes them last.
+    /// The replicas that are new or have lost their log, and have not been in sync since. An unclean election picks
+    /// them last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptied: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reassignment: Option<Reassignment>,
-    /// From then on, a damaged copy may hold records that no replica has. Also set for a crash that ends relaxed flushing.
+    /// After an unclean election, a damaged copy may hold records that no replica has. Also set if a node crashes with
+    /// relaxed flushing and restarts without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_unclean_election: bool,
 }
@@ -98,8 +101,8 @@ impl ReplicaStates {
                 .is_some_and(|it| !it.original.contains(&node))
     }
 
-    /// Whether the node may empty this replica. A new leader epoch begins with this state, and the replica reports no
-    /// progress in it, so nothing that it had before can get it into the ISR.
+    /// Whether the node may empty this replica. This state starts a new leader epoch, in which the replica reports no
+    /// progress, so its former data cannot get it into the ISR.
     pub fn awaits_rebuild(&self, node: NodeId) -> bool {
         self.offline.contains(&node) && self.emptied.contains(&node)
     }
@@ -131,7 +134,7 @@ impl MetadataImage {
                 .is_none_or(|it| !it.is_shutting_down)
     }
 
-    /// Of brokers and dedicated controllers, by node id.
+    /// The registrations of brokers and dedicated controllers, by node id.
     pub(crate) fn registrations(&self) -> impl Iterator<Item = (NodeId, &Registration)> {
         self.registrations.iter().map(|(node, it)| (*node, it))
     }
@@ -163,7 +166,7 @@ impl MetadataImage {
         self.is_set_for(node, CORDONED) || self.has_all_dirs_cordoned(node)
     }
 
-    /// Then it gets no new replicas from an explicit assignment either.
+    /// Such a broker gets no new replicas, even from an explicit assignment.
     pub fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, ALL_DIRS_CORDONED)
     }
@@ -188,7 +191,8 @@ impl MetadataImage {
         self.registration(node).is_some_and(|it| it.is_disk_full)
     }
 
-    /// Whether a replica that has caught up may join the ISR. One on a full disk only fills it up to its minimum.
+    /// Whether a caught-up replica may join the ISR. A replica on a full disk joins only if the ISR is below its
+    /// minimum.
     pub fn may_join_isr(&self, key: PartitionKey, node: NodeId) -> bool {
         let is_needed = || {
             self.partition(key)
@@ -217,7 +221,7 @@ impl MetadataImage {
         self.min_in_sync_of(topic, replicas.len())
     }
 
-    /// The effective `min.insync.replicas` of a partition with so many replicas.
+    /// The effective `min.insync.replicas` of a partition with the given number of replicas.
     pub(crate) fn min_in_sync_of(&self, topic: &TopicImage, replicas: usize) -> usize {
         let configured = self.election_setting(topic, MIN_IN_SYNC, MIN_IN_SYNC);
         let configured: usize = configured.and_then(|text| text.parse().ok()).unwrap_or(1);
@@ -255,8 +259,8 @@ impl MetadataImage {
         Some(text.trim())
     }
 
-    /// One of the [`CONTROLLER_SETTINGS`], if the controller's file has it and it applies to a node with the file `own`. Only
-    /// where there are dedicated controllers does it override that file.
+    /// Returns one of the [`CONTROLLER_SETTINGS`] from the controller's file, if it applies to a node whose file is
+    /// `own`. It overrides a value in `own` only if the cluster has dedicated controllers.
     pub fn controller_setting<T: std::str::FromStr>(
         &self,
         name: &str,
@@ -272,7 +276,7 @@ impl MetadataImage {
         self.election_defaults.as_deref()
     }
 
-    /// Whether nothing outside the topics differs that an election depends on.
+    /// Whether the images agree in everything outside the topics that elections depend on.
     pub fn has_same_brokers_and_defaults(&self, other: &Self) -> bool {
         self.brokers == other.brokers
             && self.registrations == other.registrations
@@ -340,8 +344,9 @@ impl MetadataImage {
         }
     }
 
-    /// Follows a deletion or a change of configs, of one topic or of all. Where the ISR now meets its minimum the high
-    /// watermark moves again, so the ELR ends. Elsewhere it stays valid, and a leaderless partition needs it.
+    /// Called after a deletion or a config change, of one topic or of all. Clears the ELR where the ISR now meets its
+    /// minimum, because the high watermark moves again. Elsewhere the ELR stays valid, and a leaderless partition needs
+    /// it.
     pub(super) fn prune_replica_states(&mut self, topic: Option<TopicId>) {
         let states = (self.replica_states)
             .iter_from(|key| Some(key.topic_id) < topic)
@@ -361,7 +366,7 @@ impl MetadataImage {
         }
     }
 
-    /// This file's part of a snapshot. It follows the topics and all configs.
+    /// The snapshot entries for replication. They must come after the topics and all configs.
     pub(super) fn replication_entries(&self) -> Vec<MetadataEntry> {
         let defaults = self
             .election_defaults()

@@ -74,7 +74,7 @@ fn one_more_topic_beside_20_000_copies_few_entries() {
         .collect();
     let former = MetadataImage::empty("cluster").with(&records).unwrap();
     let later = former.with(&[created(777, "t.5x", 2)]).unwrap();
-    // Each is in two tables.
+    // Each topic is in two tables.
     let copied = former.topics().filter(|it| Arc::strong_count(it) > 2);
     assert!(copied.count() <= 256);
     assert_eq!(changed_partitions(&later, &former), [0, 1]);
@@ -131,7 +131,7 @@ fn recent_changes_are_complete_or_unknown() {
         broker: None,
         overrides: overrides("1"),
     };
-    // The number of changes since each version before.
+    // The number of changes since each earlier version.
     for (record, expected) in [
         (created(1, "a", 1000), vec![Some(1000)]),
         (created(2, "b", 20), vec![Some(1020), Some(20)]),
@@ -337,7 +337,7 @@ proptest! {
     ) {
         let mut image = MetadataImage::empty("cluster");
         for record in &records {
-            // Those that do not fit are left out; that is another test's.
+            // Records that do not apply are skipped; another test covers them.
             let _ = image.apply(record);
         }
         let rebuilt = MetadataImage::empty("cluster")

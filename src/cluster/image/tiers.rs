@@ -1,4 +1,4 @@
-//! What the image holds for tiered storage: which manifest of each partition counts, and which objects await deletion.
+//! The image's state for tiered storage: each partition's committed manifest, and the objects that await deletion.
 //! It does not grow with a partition's history.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,8 @@ use ringmain_storage::log_manager::PartitionKey;
 /// The metadata level that tiered storage needs.
 pub(crate) const TIER_LEVEL: u16 = 2;
 
-/// Of one partition. Its leader commits it before it uploads anything, and from then on only commits move the log start.
+/// The tier state of one partition. The leader commits it before its first upload, and from then on only commits move
+/// the log start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TierState {
@@ -27,7 +28,7 @@ pub struct TierState {
     /// The tier end: the manifest has all records from `start` up to here. Never below `start`.
     pub end: LogEnd,
     pub manifest: Option<Stamp>,
-    /// Of the manifest's objects, so that retention can do without the store.
+    /// The total size of the manifest's objects, so that retention need not read the object store.
     pub bytes: u64,
     pub aged_from: i64,
 }
@@ -61,9 +62,9 @@ pub struct TopicTier {
 #[serde(deny_unknown_fields)]
 pub struct Purge {
     pub topic_id: TopicId,
-    /// Objects of later generations stay.
+    /// Objects of later generations are not deleted.
     pub generation: u32,
-    /// The adopted ones.
+    /// The adopted origins.
     pub origins: Vec<Origin>,
 }
 
@@ -99,7 +100,7 @@ pub enum TierChange {
         generation: u32,
         origins: Vec<Origin>,
     },
-    /// Only snapshots have it. Otherwise it follows from a topic's deletion or its configs.
+    /// Occurs only in snapshots. In the log, a purge is implied by a topic's deletion or config change.
     PurgeDue(Purge),
     PurgeDone(TopicId),
 }
@@ -165,7 +166,7 @@ impl MetadataImage {
             && self.broker_default_overrides == other.broker_default_overrides
     }
 
-    /// Whether all that a [`crate::tier::catalog::Catalog`] is made from is unchanged. It walks no topics.
+    /// Whether all inputs of a [`crate::tier::catalog::Catalog`] are unchanged. Does not iterate over the topics.
     pub fn has_catalog_of(&self, former: &Self) -> bool {
         self.topics.by_id.is_clone_of(&former.topics.by_id)
             && self.group_overrides.is_clone_of(&former.group_overrides)
@@ -186,7 +187,7 @@ impl MetadataImage {
                 generation,
                 origins,
             } => {
-                // The topic counts as changed, so that all its replicas hear of it.
+                // Marks the topic as changed, so that all its replicas see the update.
                 self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
                 let tier = self.topic_tier_mut(*id)?;
                 (tier.generation, tier.origins) = (*generation, origins.clone());
@@ -206,7 +207,7 @@ impl MetadataImage {
         Ok(Arc::make_mut(topics.get_or_default(id)))
     }
 
-    /// After the topic was deleted, or has got configs without tiering.
+    /// Called after the topic was deleted, or its configs have turned tiering off.
     pub(super) fn end_tiering(&mut self, id: TopicId) {
         let Some(tier) = self.tiers.topics.get(&id).cloned() else {
             return;
@@ -237,7 +238,7 @@ impl MetadataImage {
         tiers.purges.insert(id, purge);
     }
 
-    /// This file's part of a snapshot. It follows the topics.
+    /// The snapshot entries for tiered storage. They must come after the topics.
     pub(super) fn tier_entries(&self) -> impl Iterator<Item = MetadataEntry> {
         let topics = self.tiers.topics.iter().flat_map(|&(id, ref tier)| {
             let states = tier.partitions.iter().map(|(index, it)| (*index, *it));

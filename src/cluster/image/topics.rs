@@ -1,4 +1,4 @@
-//! The image's topics, with the totals and indexes that spare a decision a walk over all of them.
+//! The image's topics, with totals and indexes so that decisions need not iterate over all topics.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ pub(super) struct Topics {
     pub partition_count: usize,
     /// By preferred leader and by the node that has the replica. No count is zero.
     replica_counts: SharedMap<(NodeId, NodeId), usize>,
-    /// The names with a dot, each behind its [`metric_name`].
+    /// The names that contain a dot, as pairs of [`metric_name`] and name.
     dotted: SharedMap<(Arc<str>, Arc<str>), ()>,
-    /// Those that ask for a core pool, by name.
+    /// The topics that request a core pool, by name.
     pooled: SharedMap<Arc<str>, Arc<TopicImage>>,
 }
 
@@ -77,7 +77,7 @@ fn replicas_at(partitions: &[PartitionImage], index: usize) -> &[NodeId] {
     partitions.get(index).map_or(&[][..], |it| &it.replicas)
 }
 
-/// Kafka's metric names do not tell `.` from `_`.
+/// Kafka's metric names do not distinguish `.` from `_`.
 fn metric_name(topic: &str) -> Arc<str> {
     topic.replace('.', "_").into()
 }
@@ -93,7 +93,7 @@ impl MetadataImage {
         }
     }
 
-    /// The topics that ask for a core pool, in order of their names.
+    /// The topics that request a core pool, in order of their names.
     pub(crate) fn pooled_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.topics.pooled.values()
     }

@@ -1,4 +1,4 @@
-//! Tells which topics need another look from code that depends on where replicas are, but not on who leads them.
+//! Finds the topics whose replica placement has changed, for code that does not depend on leaders.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

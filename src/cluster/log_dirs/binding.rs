@@ -1,12 +1,13 @@
-//! Which cores serve which disk. Each such pair has a commit log, so there are as few as keep all cores and all disks in
-//! use.
+//! Binds cores to disks. Each pair has a commit log, so there are as few pairs as are needed to use all cores and all
+//! disks.
 
 use ringmain_base::ShardId;
 
 /// A NUMA node, if it is known.
 pub(crate) type MemoryNode = Option<u32>;
 
-/// The shards of each disk, ascending. Shares differ by one at most; within that, a disk gets cores of its own NUMA node.
+/// Returns the shards of each disk, ascending. The counts differ by at most one; within that limit, a disk gets cores
+/// of its own NUMA node.
 pub fn bind(shards: &[MemoryNode], disks: &[MemoryNode]) -> Vec<Vec<ShardId>> {
     let id = |shard: usize| ShardId(shard as u16);
     if shards.len() < disks.len() {

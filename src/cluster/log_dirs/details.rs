@@ -1,4 +1,4 @@
-//! What operators are told about each directory.
+//! The status of each directory, for operators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use ringmain_config::BrokerConfig;
 use ringmain_protocol::dir_details::{DirDetails, FailedMove};
 
 impl LogDirs {
-    /// In the order of the directories. `config` has the settings in force.
+    /// In the order of the directories. `config` has the effective settings.
     pub fn details(
         self: &Arc<Self>,
         image: &MetadataImage,

@@ -1,10 +1,10 @@
-//! What follows from a failed directory: whether the node can go on, and when its replicas may begin anew.
+//! The consequences of a failed directory: whether the node can keep running, and when its replicas may restart empty.
 //!
 //! ```text
 //!   failed --forget--> its replicas are out of ISR and ELR --> forgotten --> replaced, if an empty disk is at its path
 //! ```
 //! **Invariant:** a replica keeps its failed directory in the map until a committed image [releases](is_released) it.
-//! Anywhere else it would be opened empty, and could be elected.
+//! In any other directory it would be opened empty, and could be elected.
 
 use std::io;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub fn is_last_copy(image: &MetadataImage, key: PartitionKey, node: NodeId) -> b
     !isr.iter().any(|it| *it != node && image.is_active(*it))
 }
 
-/// Whether the controller has yet to act on the replica's failure. It does nothing for a single replica.
+/// Whether the controller has yet to act on the replica's failure. The controller does nothing for a sole replica.
 pub fn is_unconfirmed(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
     let partition = image.partition(key);
     partition.is_some_and(|(_, it)| it.replicas.len() > 1 && it.isr.contains(&node))
@@ -46,7 +46,7 @@ pub fn is_released(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bo
         || states.is_some_and(|it| it.awaits_rebuild(node))
 }
 
-/// `topic-0`
+/// Returns a name such as `topic-0`.
 pub fn name_of(image: &MetadataImage, key: PartitionKey) -> String {
     let topic = image.topic_by_id(key.topic_id).map_or("", |it| &it.name);
     format!("{topic}-{}", key.partition)
@@ -71,18 +71,18 @@ impl Homes {
 }
 
 impl LogDir {
-    /// What its replicas respond with.
+    /// The error message for the directory's replicas, if it has failed.
     pub fn offline_reason(&self) -> Option<String> {
         let (path, reason) = (self.path.display(), self.failure()?);
         Some(format!("its data directory {path} has failed: {reason}"))
     }
 
-    /// Whether it does not respond at present, and has not failed yet.
+    /// Whether the disk is currently unresponsive, but has not failed yet.
     pub fn is_stalled(&self) -> bool {
         self.failure().is_none() && self.device.is_stalled()
     }
 
-    /// Whether the controller is to be told that its records are gone for good.
+    /// Whether the directory's records must be reported to the controller as permanently lost.
     pub fn is_lost(&self) -> bool {
         self.is_lost.load(SeqCst)
     }
@@ -101,12 +101,12 @@ impl LogDirs {
         self.iter().any(|(_, dir)| dir.failure().is_some())
     }
 
-    /// Counts the directories that are forgotten too.
+    /// Includes forgotten directories.
     pub fn has_had_failures(&self) -> bool {
         self.dirs.iter().any(|dir| dir.failure().is_some())
     }
 
-    /// Why the node cannot go on, if so.
+    /// Returns the reason if the node must stop.
     pub fn fatal_failure(&self) -> Option<String> {
         let is_last = self.online().next().is_none();
         self.iter().find_map(|(_, dir)| {
@@ -132,7 +132,7 @@ impl LogDirs {
         updated.inspect_err(|_| is_forgotten.store(false, SeqCst))
     }
 
-    /// Puts a new directory in the place of a forgotten one.
+    /// Replaces a forgotten directory with a new one.
     pub fn replace(&self, dir: DirIndex, new: LogDir) {
         let former = self.get(dir);
         assert!(former.is_forgotten());
@@ -140,7 +140,7 @@ impl LogDirs {
         self.replaced.notify_waiters();
     }
 
-    /// Rises when replicas that were unplaced or in a forgotten directory have got one, and are to be opened.
+    /// Rises when replicas that were unplaced or in a forgotten directory are given a directory, and must be opened.
     pub fn rebuild_count(&self) -> u64 {
         self.rebuild_count.load(SeqCst)
     }

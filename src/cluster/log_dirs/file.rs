@@ -8,9 +8,9 @@
 //! ```
 //!
 //! While a node with a large map runs, new and deleted topics are appended instead. Each change is one line: the
-//! CRC-32C of its JSON in hexadecimal, a space, and the rows that it replaces. It is fsynced before the next, so only
-//! the last line can be torn. After that fsync a line without rows seals it, until the next change overwrites that one.
-//! Startup and a clean stop leave no such lines, which earlier releases refuse to read.
+//! CRC-32C of its JSON in hexadecimal, a space, and the rows that it replaces. A line is fsynced before the next, so
+//! only the last line can be torn. After the fsync, a line without rows is added as a seal, which the next change
+//! overwrites. Startup and a clean stop remove all such lines, which earlier releases refuse to read.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use super::replicas::Rows;
 use super::{DirIndex, ReplicaDirs};
 use crate::store::files::{MetadataFile, MetadataFiles, publish_file, temporary_path};
 
-/// A smaller map is always written whole. Those of simulations are tiny.
+/// A smaller map is always written whole. Simulations have tiny maps.
 fn appendable_bytes_min() -> usize {
     ringmain_base::limits::small_in_tests(1, 16 << 10)
 }
@@ -30,7 +30,8 @@ fn appendable_bytes_min() -> usize {
 #[serde(deny_unknown_fields)]
 pub struct KnownDir {
     pub id: String,
-    /// Where it was last. Only the id identifies it; the path tells an unmounted disk from a new one.
+    /// The last known path. Only the id identifies the directory; the path distinguishes an unmounted disk from a new
+    /// one.
     pub path: String,
     #[serde(rename = "metadata")]
     pub has_metadata: bool,
@@ -99,10 +100,10 @@ pub enum MapWrite {
     Line { position: usize, text: String },
 }
 
-/// What the file holds after a write that has succeeded.
+/// The file's contents after a successful write.
 #[derive(Debug)]
 pub(super) struct Written {
-    /// By this run's indexes.
+    /// Uses the directory indexes of this run.
     map: StoredDirs,
     whole_bytes: usize,
     line_bytes: usize,
@@ -113,8 +114,8 @@ impl Written {
         self.line_bytes > 0
     }
 
-    /// How to store `map`: as a line, if the file is known to be `former` and at most doubles by its lines. The
-    /// replicas have this run's indexes, which are `indexes` for the directories.
+    /// Plans the write of `map`. It is appended as a line if the file is known to be `former` and its lines at most
+    /// double its size. The replicas use this run's directory indexes, which `indexes` lists.
     pub fn plan(
         former: Option<Self>,
         map: StoredDirs,
@@ -155,7 +156,7 @@ impl Written {
     }
 }
 
-/// The new file has its name, which may or may not be durable.
+/// The rename has succeeded, but may or may not be durable.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct InDoubt(io::Error);
@@ -166,7 +167,7 @@ pub fn is_in_doubt(error: &io::Error) -> bool {
 }
 
 /// # Errors
-/// The file is as it was, unless the error [`is_in_doubt`]. A line may be there, whole or torn.
+/// The file is unchanged, unless the error [`is_in_doubt`]. An appended line may be present, whole or torn.
 pub fn write(files: &impl MetadataFiles, metadata_dir: &Path, change: &MapWrite) -> io::Result<()> {
     let path = path_in(metadata_dir);
     let bytes = match change {
@@ -174,7 +175,7 @@ pub fn write(files: &impl MetadataFiles, metadata_dir: &Path, change: &MapWrite)
         MapWrite::Line { position, text } => {
             let mut file = files.open(&path)?;
             file.write_durably_at(text.as_bytes(), *position as u64)?;
-            // The change holds without it.
+            // The change is durable without the seal, so errors are ignored.
             let seal = encode_line(&Rows::default())?;
             let _ = file.write_all_at(seal.as_bytes(), (position + text.len()) as u64);
             return Ok(());

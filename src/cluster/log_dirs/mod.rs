@@ -1,7 +1,7 @@
-//! A node's data directories (`log.dirs`), one for each disk: which cores serve each, and which replicas lie in it.
+//! A node's data directories (`log.dirs`), one for each disk: which cores serve each, and which replicas it holds.
 //!
-//! Each directory is complete in itself, with the commit logs and checkpoints of its replicas. The controller knows
-//! nothing of them.
+//! Each directory is self-contained, with the commit logs and checkpoints of its replicas. The controller does not know
+//! about directories.
 //!
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
 //! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
@@ -51,7 +51,7 @@ use ringmain_storage::log_manager::PartitionKey;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DirIndex(pub u16);
 
-/// The file system of a directory, as of the last look.
+/// The space of a directory's file system, as last measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DirSpace {
     pub total_bytes: u64,
@@ -67,15 +67,15 @@ pub struct LogDir {
     /// As configured.
     pub path: PathBuf,
     pub has_metadata: bool,
-    /// Ascending. Empty if it had failed before startup.
+    /// Ascending. Empty if the directory had failed before startup.
     pub shards: Vec<ShardId>,
     pub device: Arc<Device>,
     pub ballast: Arc<Ballast>,
-    /// Changes of its folders that a stall has left to the background, on all cores.
+    /// The number of folder changes, on all cores, that were deferred to the background because the disk stalled.
     pub late_changes: Arc<AtomicUsize>,
     is_lost: AtomicBool,
     is_forgotten: AtomicBool,
-    /// What has replaced it, once it is forgotten.
+    /// The replacement of this directory, once it is forgotten.
     successor: OnceLock<Box<LogDir>>,
     space: Mutex<Option<DirSpace>>,
 }
@@ -97,7 +97,7 @@ impl LogDir {
         }
     }
 
-    /// It fails when an operation takes longer than the configuration allows.
+    /// Makes the directory fail when an operation exceeds the configured timeout.
     pub fn with_timeout(self, config: &BrokerConfig) -> Self {
         let probe_file =
             (config.disks.waits_while_frozen).then(|| self.path.join(IDENTITY_FILE_NAME));
@@ -109,12 +109,12 @@ impl LogDir {
         self.successor.get().map_or(self, |it| it.latest())
     }
 
-    /// As clients see it.
+    /// The path that clients see.
     pub fn absolute_path(&self) -> PathBuf {
         absolute(&self.path)
     }
 
-    /// Takes the directory out of service for the rest of this run. True for the first caller.
+    /// Takes the directory out of service for the rest of this run. Returns true to the first caller.
     pub fn fail(&self, reason: String) -> bool {
         self.device.fail(&reason)
     }
@@ -131,13 +131,13 @@ impl LogDir {
         *lock(&self.space) = space;
     }
 
-    /// The shard that opens a partition which lies here.
+    /// The shard that opens a partition in this directory.
     pub fn home_of(&self, key: PartitionKey) -> Option<ShardId> {
         let position = shard_of(key.topic_id, key.partition, self.shard_count().max(1));
         self.shards.get(usize::from(position.0)).copied()
     }
 
-    /// What the directory's files call a shard: they know only its own cores.
+    /// The shard's number in this directory's files, which count only the directory's own cores.
     pub fn position_of(&self, shard: ShardId) -> Option<ShardId> {
         let position = self.shards.binary_search(&shard).ok()?;
         Some(ShardId(position as u16))
@@ -148,7 +148,7 @@ impl LogDir {
     }
 }
 
-/// Of a data directory with so many cores.
+/// The ballast file of a data directory with the given number of cores.
 pub fn ballast_of(dir: &Path, cores: usize) -> Ballast {
     Ballast::new(core_dir(dir, ShardId(0)).join(BALLAST), cores)
 }
@@ -164,18 +164,18 @@ pub fn absolute(path: &Path) -> PathBuf {
 pub struct LogDirs {
     dirs: Vec<LogDir>,
     shard_count: u16,
-    /// Where the map is stored. `None` if the only directory has the metadata too: it then has all replicas.
+    /// Where the map is stored. `None` if the node has one directory, which holds the metadata and all replicas.
     metadata_dir: Option<PathBuf>,
     /// The simulation replaces it.
     pub write_map: fn(&Path, &MapWrite) -> io::Result<()>,
     replicas: Mutex<Arc<ReplicaDirs>>,
-    /// Held during a change. `None` if the next one must write the whole file.
+    /// Locked during a change. `None` if the next change must write the whole file.
     updating: Mutex<Option<Written>>,
     is_closed: AtomicBool,
     rebuild_count: AtomicU64,
     has_unplaced: AtomicBool,
     pub moves: DirMoves,
-    /// A directory has taken the place of a forgotten one.
+    /// Notified when a new directory replaces a forgotten one.
     pub replaced: Notify,
 }
 
@@ -232,7 +232,7 @@ impl LogDirs {
         self.shard_count
     }
 
-    /// Without those that were forgotten, so the indexes may have gaps.
+    /// Omits forgotten directories, so the indexes may have gaps.
     pub fn iter(&self) -> impl Iterator<Item = (DirIndex, &LogDir)> {
         let all = (0..)
             .map(DirIndex)
@@ -240,12 +240,12 @@ impl LogDirs {
         all.filter(|(_, dir)| !dir.is_forgotten())
     }
 
-    /// Those that have not failed.
+    /// The directories that have not failed.
     pub fn online(&self) -> impl Iterator<Item = (DirIndex, &LogDir)> {
         self.iter().filter(|(_, dir)| dir.failure().is_none())
     }
 
-    /// The map as it is now.
+    /// The current version of the map.
     pub fn homes(self: &Arc<Self>) -> Homes {
         Homes {
             dirs: Arc::clone(self),
@@ -253,7 +253,7 @@ impl LogDirs {
         }
     }
 
-    /// Changes the map durably, and only then for [`Self::homes`]. Blocks.
+    /// Changes the map durably, and only then exposes the change through [`Self::homes`]. Blocks.
     ///
     /// # Errors
     /// As [`file::write`].
@@ -263,7 +263,7 @@ impl LogDirs {
         self.store(&mut written, change)
     }
 
-    /// Leaves the file as earlier releases can read it. Blocks.
+    /// Leaves the file in the format that earlier releases can read. Blocks.
     ///
     /// # Errors
     /// As [`Self::update`].
@@ -279,8 +279,8 @@ impl LogDirs {
         }
     }
 
-    /// May append to what is `written`. The next startup may then find the change even after an error, which is harmless
-    /// only for replicas that have no records: new and deleted ones.
+    /// May append to the file that `written` describes. The next startup may then find the change even after an error,
+    /// which is harmless only for replicas that have no records: new and deleted ones.
     fn store<T>(
         &self,
         written: &mut Option<Written>,
@@ -309,14 +309,14 @@ impl LogDirs {
         Ok(result)
     }
 
-    /// Gives a directory to each replica that `image` adds to the node. Must precede the shards' seeing it. `config` is
-    /// the one in force. Blocks.
+    /// Assigns a directory to each replica that `image` adds to the node. Must be called before the shards see `image`.
+    /// `config` has the effective settings. Blocks.
     ///
-    /// Without space for the map, those replicas stay [unplaced](Self::has_unplaced) and no shard opens them. The image
-    /// must go on, or it would hold up the deletion that makes room.
+    /// If there is no space to write the map, the replicas stay [unplaced](Self::has_unplaced) and no shard opens them.
+    /// The image must still be published, or it would block the deletion that frees space.
     ///
     /// # Errors
-    /// Any other of [`Self::update`].
+    /// Any other error of [`Self::update`].
     pub fn place_new(
         self: &Arc<Self>,
         former: &MetadataImage,
@@ -339,7 +339,7 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Whether [`Self::place_new`] is to be called again.
+    /// Whether [`Self::place_new`] must be called again.
     pub fn has_unplaced(&self) -> bool {
         self.has_unplaced.load(SeqCst)
     }
@@ -378,7 +378,7 @@ impl LogDirs {
                 replicas.place(&unplaced, &candidates, fits_pools);
             })?;
         }
-        // One that returns to the node is opened where it was.
+        // A replica that returns to the node is opened in its former directory, so it needs a move.
         for (key, dir) in preferred {
             if let Some(topic) = image.topic_by_id(key.topic_id) {
                 let current = || self.homes().dir_of(key);
@@ -411,10 +411,10 @@ impl LogDirs {
         due.collect()
     }
 
-    /// For deleted topics, once all shards have dropped them. Blocks.
+    /// Removes deleted topics from the map, once all shards have dropped them. Blocks.
     ///
     /// # Errors
-    /// The file may have them until its next write.
+    /// The file may still list the topics until its next write.
     pub fn forget(&self, topics: &[TopicId]) -> io::Result<()> {
         let mut written = lock(&self.updating);
         for topic in topics {
@@ -438,7 +438,7 @@ impl LogDirs {
     }
 }
 
-/// Where replicas lie, and which shard opens them, by one version of the map.
+/// Each replica's directory and the shard that opens it, according to one version of the map.
 #[derive(Debug, Clone)]
 pub struct Homes {
     pub dirs: Arc<LogDirs>,
@@ -460,7 +460,7 @@ impl Homes {
             .map_or(&[], |dir| &self.dirs.get(dir).shards)
     }
 
-    /// The shard that opens the partition, or else answers for it.
+    /// The shard that opens the partition or, if none does, responds to its requests.
     pub fn home_of(&self, key: PartitionKey) -> ShardId {
         let home = self
             .dir_of(key)

@@ -1,5 +1,5 @@
-//! The moves between a node's directories that were asked for. Request handlers add them, and the shards that own the
-//! replicas carry them out (`replica_manager::dir_moves`). A move outlasts a restart only by its future folder.
+//! The requested disk moves between a node's directories. Request handlers add them, and the shards that own the
+//! replicas execute them (`replica_manager::dir_moves`). A move survives a restart only through its future folder.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -14,10 +14,11 @@ use ringmain_base::token_bucket::TokenBucket;
 use ringmain_base::{PartitionIndex, TopicId};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Directories that are remembered for replicas which the node does not have yet. Further replicas are placed as usual.
+/// The maximum number of directory preferences for replicas that the node does not have yet. Further replicas are
+/// placed as usual.
 const PREFERENCES_MAX: usize = 10_000;
 
-/// What was not used of the throttle is kept for so long.
+/// How long unused throttle capacity accumulates.
 const BURST: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -25,14 +26,14 @@ pub struct DirMoves {
     state: Mutex<State>,
     changed: Notify,
     throttle: Mutex<Option<TokenBucket>>,
-    /// Held while a partition changes its core or its disk. Whoever stops the shards takes it for good.
+    /// Held during a core move or a disk move. Shutdown takes it and never releases it.
     pub turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     moves: BTreeMap<PartitionKey, Move>,
-    /// Why the last move of a replica was given up.
+    /// Why each replica's last move failed.
     failures: BTreeMap<PartitionKey, String>,
     /// How often replicas have changed their directory in this run.
     completed: HashMap<PartitionKey, u64>,
@@ -43,11 +44,11 @@ struct State {
 #[derive(Debug, Clone)]
 pub struct Move {
     pub topic: Arc<str>,
-    /// Of the metadata in which the node had the replica.
+    /// The version of a metadata image in which the node had the replica.
     pub image_version: i64,
-    /// Where the replica is to be; `None` if that no longer matters. A cancelled move names where it is.
+    /// The target directory; `None` if there no longer is one. For a cancelled move, it is the current directory.
     target: Option<DirIndex>,
-    /// The directory that has a future folder for it.
+    /// The directory that has the replica's future folder.
     pub future_in: Option<DirIndex>,
     pub progress: Option<Progress>,
     is_claimed: bool,
@@ -60,7 +61,7 @@ pub struct Progress {
 }
 
 impl Move {
-    /// Where a replica is to go that is in `current` now.
+    /// The target directory, unless the replica is already there (`current`).
     pub fn destination(&self, current: Option<DirIndex>) -> Option<DirIndex> {
         self.target
             .filter(|target| current.is_some_and(|it| it != *target))
@@ -80,7 +81,7 @@ impl DirMoves {
         let (key, state) = (topic.key(partition), &mut *lock(&self.state));
         state.failures.remove(&key);
         (state.preferences).remove(&(Arc::clone(&topic.name), partition));
-        // Under the lock, because a move that is committed meanwhile leaves the table afterwards.
+        // Checked under the lock, because a move that commits concurrently updates the map before it leaves the table.
         if !state.moves.contains_key(&key) && current() == Some(target) {
             return;
         }
@@ -99,7 +100,7 @@ impl DirMoves {
         self.changed.notify_waiters();
     }
 
-    /// For a move whose future folder a startup has found.
+    /// Resumes a move whose future folder was found at startup.
     pub fn resume(&self, topic: &TopicImage, partition: PartitionIndex, target: DirIndex) {
         self.request(topic, partition, target, i64::MIN, || None);
         self.update(topic.key(partition), |it| it.future_in = Some(target));
@@ -136,7 +137,7 @@ impl DirMoves {
         lock(&self.state).completed.get(&key).copied().unwrap_or(0)
     }
 
-    /// Of all replicas, also deleted ones.
+    /// Counts all replicas, including deleted ones.
     pub fn completed_total(&self) -> u64 {
         lock(&self.state).completed_total
     }
@@ -147,7 +148,7 @@ impl DirMoves {
         state.completed.retain(|key, _| key.topic_id != topic);
     }
 
-    /// Resolves when, since this call, a move was requested or may have become due on any core.
+    /// Resolves when, after this call, a move is requested or may have become ready on any core.
     pub fn changed(&self) -> impl Future<Output = ()> {
         self.changed.notified()
     }
@@ -158,7 +159,7 @@ impl DirMoves {
         }
     }
 
-    /// The first move that nobody works on and that `is_due`. Only its claimant touches its future folder.
+    /// Claims the first unclaimed move for which `is_due` is true. Only the claimant touches the move's future folder.
     pub fn claim(&self, is_due: impl Fn(PartitionKey, &Move) -> bool) -> Option<Claim<'_>> {
         let mut state = lock(&self.state);
         let mut moves = state.moves.iter_mut();
@@ -174,7 +175,7 @@ impl DirMoves {
         lock(&self.state).moves.get_mut(&key).map(change)
     }
 
-    /// Counts bytes that were copied, and returns how long copies are to wait. `rate` is in bytes per second.
+    /// Counts copied bytes, and returns how long copies must wait. `rate` is in bytes per second.
     pub fn charge(&self, bytes: u64, rate: Option<u64>, now: Duration) -> Duration {
         let mut bucket = lock(&self.throttle);
         let bucket = bucket.get_or_insert(TokenBucket::new(BURST));
@@ -211,7 +212,7 @@ impl Claim<'_> {
         state.completed_total += 1;
     }
 
-    /// Unless another target was asked for since. `reason` is for the operator.
+    /// Abandons the move, unless another target has been requested since. `reason` is shown to the operator.
     pub fn give_up(&self, target: DirIndex, reason: Option<String>) {
         let state = &mut *lock(&self.moves.state);
         if let Some(it) = state.moves.get_mut(&self.key)
@@ -227,7 +228,7 @@ impl Claim<'_> {
         let is_over = |it: &Move| it.future_in.is_none() && it.destination(current).is_none();
         if moves.get(&self.key).is_some_and(is_over) {
             moves.remove(&self.key);
-            // Nothing is to be unclaimed, and the key may soon be another move's.
+            // Skips `drop`: the entry is gone, and the key may soon belong to another move.
             std::mem::forget(self);
         }
     }

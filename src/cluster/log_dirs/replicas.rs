@@ -1,4 +1,4 @@
-//! The map from a node's replicas to its directories, and the choice of one for a new replica.
+//! The map from a node's replicas to its directories, and the choice of a directory for a new replica.
 //!
 //! A replica that is reassigned to other nodes keeps its entry until the next startup. If it returns, it must go to the
 //! core that dropped it (`storage::log_manager::unassigned`).
@@ -46,7 +46,7 @@ impl From<ReplicaDirs> for Rows {
 pub struct Candidate {
     pub dir: DirIndex,
     pub shard_count: u16,
-    /// It is chosen only if all are.
+    /// A full directory is chosen only if all are full.
     pub is_full: bool,
     pub free_bytes: u64,
 }
@@ -79,7 +79,7 @@ impl ReplicaDirs {
             .for_each(|dir| self.totals.remove(*dir));
     }
 
-    /// The rows that differ. That of a removed topic is empty.
+    /// The rows that differ. A removed topic has an empty row.
     pub fn changes_since(&self, former: &Self) -> Rows {
         let changes = self
             .topics
@@ -90,7 +90,7 @@ impl ReplicaDirs {
         rows.collect()
     }
 
-    /// Takes the result of [`Self::changes_since`].
+    /// Applies the result of [`Self::changes_since`].
     pub fn apply(&mut self, changes: Rows) {
         for (topic, row) in changes {
             self.remove_topic(topic);
@@ -133,8 +133,8 @@ impl ReplicaDirs {
         }
     }
 
-    /// The replicas that `image` gives the node and that need a directory. One that stays assigned keeps its directory
-    /// even if that has failed: elsewhere it would come back empty.
+    /// The replicas that `image` assigns to the node and that need a directory. A replica that stays assigned keeps its
+    /// directory even if that has failed, because in another it would come back empty.
     pub fn unplaced(
         &self,
         former: &MetadataImage,
@@ -154,9 +154,9 @@ impl ReplicaDirs {
         topics.filter(|it: &Unplaced| !it.1.is_empty()).collect()
     }
 
-    /// Of the directories with a core that it may run on, each replica goes to the one with the fewest of its topic.
-    /// Ties go to the one where its core has the fewest
-    /// of its topic, then to the one with the fewest replicas, then to the one with the most free space.
+    /// Among the directories with a core that the replica may run on, picks the one with the fewest replicas of its
+    /// topic. Ties go to the directory in which its core has the fewest replicas of the topic, then to the one with the
+    /// fewest replicas, then to the one with the most free space.
     pub fn place(
         &mut self,
         unplaced: &[Unplaced],

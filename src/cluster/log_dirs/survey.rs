@@ -9,7 +9,7 @@ pub enum Content {
     /// Missing, or without a broker's files.
     Blank,
     Unreadable(String),
-    /// The node's metadata, or the place for it at a first start.
+    /// The node's metadata or, at a first start, the directory that will get it.
     Metadata,
     /// Another directory of this node.
     Data {
@@ -63,7 +63,7 @@ pub fn survey(
             None => Role::New,
         });
     }
-    // An absent directory is expected at its own path, or else at that of one which is now elsewhere.
+    // A missing directory is expected at its own path, or else at the former path of a directory that has moved.
     for is_same_path in [true, false] {
         for ((path, content), role) in listed.iter().zip(&mut roles) {
             if role.is_some() || known.iter().all(|it| it.path != *path) {
@@ -114,7 +114,7 @@ mod tests {
         }
     }
 
-    /// Against the known /a (with the metadata), /b and /c, of which /c has no replicas.
+    /// Surveys against the known directories /a (with the metadata), /b and /c. /c has no replicas.
     fn roles(listed: &[(&str, Content)]) -> Result<Vec<String>, String> {
         let known = ["a", "b", "c"].map(|id| KnownDir {
             id: id.to_owned(),

@@ -42,12 +42,12 @@ impl Node {
         }
     }
 
-    /// `cores` is the node's work at a second, which its partitions share evenly.
+    /// `cores` gives the node's work at a given second, which its partitions share evenly.
     fn run(&mut self, seconds: u64, cores: impl Fn(f64) -> f64) {
         self.run_with_hot(seconds, cores, 0.0);
     }
 
-    /// Core 5 has `hot` more. Each core's work varies by a fifth from probe to probe.
+    /// Core 5 has `hot` extra load. Each core's work varies by a fifth from probe to probe.
     fn run_with_hot(&mut self, seconds: u64, cores: impl Fn(f64) -> f64, hot: f64) {
         let probes = ROUND_INTERVAL.div_duration_f64(PROBE_INTERVAL).round();
         let mut overload = Duration::ZERO;
@@ -96,7 +96,7 @@ impl Node {
         std::mem::take(&mut self.changes)
     }
 
-    /// With no more than three times the cores that the work would fill.
+    /// Asserts that at most three times as many cores are in use as the work would fill.
     #[track_caller]
     fn assert_fits(&self, cores: f64) {
         let in_use = self.in_use() as f64;

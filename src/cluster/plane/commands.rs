@@ -22,13 +22,13 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Commands {
-    /// Requests leave it when their batch is applied.
+    /// Requests are removed when their batch is applied.
     queue: VecDeque<Request>,
     /// Elections that join the queue when the replicas have reported, each with the time of its arrival.
     postponed: Vec<(Request, Duration)>,
-    /// With the number of its requests, which are at the front of the queue.
+    /// The proposed batch and the number of its requests, which are at the front of the queue.
     in_flight: Option<(Batch, usize)>,
-    /// Waits for the shards.
+    /// The batch that waits until its image is published to the shards.
     applied: Option<Batch>,
     waiting_since: Option<Duration>,
     has_skipped_producer_ids: bool,
@@ -75,7 +75,8 @@ impl Commands {
         self.in_flight.is_some()
     }
 
-    /// The entries to propose. None at all are a barrier: the answers hold only if `image` is current.
+    /// Returns the entries to propose. An empty proposal acts as a barrier, because the responses are valid only if
+    /// `image` is current.
     pub fn decide(
         &mut self,
         image: &MetadataImage,

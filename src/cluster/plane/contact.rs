@@ -1,4 +1,4 @@
-//! When this node last heard from the quorum. The replicas need it to tell whether they are cut off.
+//! The time of this node's last contact with the quorum. The replicas use it to detect that they are cut off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) struct Contact {
     refusals: BTreeMap<Endpoint, Duration>,
 }
 
-/// An empty change, which is answered when the shards have everything that was committed before it.
+/// An empty change, which completes when the shards have everything that was committed before it.
 struct Barrier {
     sent_at: Duration,
     response: flume::Receiver<Result<SecurityRefusals, ControllerError>>,
@@ -43,8 +43,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.contact.refusals.insert(address.clone(), self.now);
     }
 
-    /// After a lapse the node may have been fenced. The first messages of a healed network, and those that waited
-    /// during a pause of the process, come before the image that says so. Only a barrier renews the contact then.
+    /// After a lapse the node may have been fenced. The first messages after a network partition heals, and those
+    /// queued during a pause of the process, arrive before the image that shows the fencing. So only a barrier renews a
+    /// lapsed contact.
     pub(super) fn renew_contact(&mut self, has_quorum_message: bool) {
         if !self.readiness.was_ready || !self.settings.cluster.is_clustered() {
             self.contact.at = self.now;
@@ -59,7 +60,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             return;
         }
         if !self.has_contact_lapsed() {
-            // A leader steps down when it does not hear from a majority.
+            // Being the leader counts as contact, because a leader steps down when it loses contact with a majority.
             if has_quorum_message || self.quorum.is_leader() {
                 self.contact.at = self.now;
             }

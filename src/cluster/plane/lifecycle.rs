@@ -1,5 +1,5 @@
-//! This process as a broker: it registers, sends heartbeats while its shards are alive, and asks to shut down. A
-//! dedicated controller does the same without shards.
+//! The broker's lifecycle: it registers, sends heartbeats while its shards are alive, and requests a controlled
+//! shutdown. A dedicated controller does the same without shards.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use ringmain_base::NodeId;
 use ringmain_config::Endpoint;
 
-/// A newly elected leader drops messages until it is the active controller, so a broker that waits repeats them sooner.
+/// A newly elected leader drops messages until it is the active controller, so a waiting broker retries at this shorter
+/// interval.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -27,11 +28,11 @@ pub(super) struct Lifecycle {
     has_asked: bool,
     alive_at: Duration,
     sequence: u64,
-    /// The last message. `None` makes the next one due at once.
+    /// When and in which state the last message was sent. If `None`, the next message is sent at once.
     sent: Option<(Duration, Situation)>,
 }
 
-/// When any of this changes, the controller is told at once.
+/// When any of these fields changes, a message is sent to the controller at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Situation {
     controller: NodeId,
@@ -118,7 +119,7 @@ impl Lifecycle {
         }
     }
 
-    /// An error ends the process: if it registered again, two processes would take the id from each other for ever.
+    /// An error ends the process: if it registered again, two processes would keep taking the id from each other.
     pub fn follow(&mut self, image: &MetadataImage) -> Result<(), String> {
         match image.registration(self.request.node) {
             Some(it) if it.incarnation == self.request.incarnation => self.epoch = Some(it.epoch),
@@ -165,14 +166,15 @@ impl Lifecycle {
                 .is_some_and(|it| it.incarnation == self.request.incarnation)
     }
 
-    /// What a clean stop records. A process that never registered has not written to its logs. One that has asked may
-    /// be registered unawares, and the former epoch would then make its directory look like a restored copy.
+    /// The epoch that a clean stop records. A process that never registered has not written to its logs. A process that
+    /// has sent a request may be registered without knowing it, and the former epoch would then make its directory look
+    /// like a restored copy.
     pub fn clean_stop_epoch(&self) -> Option<BrokerEpoch> {
         let previous = self.request.identity.previous_epoch;
         self.epoch.or(previous.filter(|_| !self.has_asked))
     }
 
-    /// The message that is due for the controller, if any.
+    /// Returns the message to send to the controller now, if any.
     pub fn poll(
         &mut self,
         controller: NodeId,

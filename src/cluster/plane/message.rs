@@ -10,7 +10,8 @@ use crate::reports::{Incarnation, IsrChange};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Message {
     Quorum(quorum::Message),
-    /// For the active controller of that cluster. Its other nodes only note the damage and the log ends that a heartbeat reports.
+    /// For the cluster's active controller. Other nodes only record the damage and the log ends that a heartbeat
+    /// reports.
     ToController {
         cluster_id: String,
         message: BrokerMessage,

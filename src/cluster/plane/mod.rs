@@ -51,10 +51,10 @@ use shutdown::Shutdown;
 /// How long the controller waits after a decision that the quorum could not store.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How often [`Event::Tick`] is due on a clustered node.
+/// The interval of [`Event::Tick`] on a clustered node.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Who this process is.
+/// This process's identity and settings.
 #[derive(Debug, Clone)]
 pub struct PlaneSettings {
     pub node: NodeId,
@@ -66,22 +66,23 @@ pub struct PlaneSettings {
 
 pub enum Event {
     Tick,
-    /// A message names its sender and its cluster itself.
+    /// The message itself names its sender and its cluster.
     Message(Message),
     /// An attempt to connect to this controller listener was refused. Timeouts do not count.
     ConnectionRefused(Endpoint),
     /// Why connections to a controller listener now fail, or `None` when they no longer do.
     Reachability(Destination, Option<String>),
-    /// Only while [`ControlPlane::accepts_requests`]. The answer goes to the request's own channel.
+    /// Allowed only while [`ControlPlane::accepts_requests`]. The response goes to the request's own channel.
     Request(Request),
-    /// Once. Nothing is published or registered before it. A dedicated controller sends it too, and the events below.
+    /// Sent once. Nothing is published or registered before it. A dedicated controller also sends it, and the events
+    /// below.
     ShardsStarted {
         /// The image that they started with.
         image: Arc<MetadataImage>,
         identity: BrokerIdentity,
         report: ReplicaReport,
     },
-    /// Every core has answered and no flush is stuck. On a clustered node, due once per heartbeat interval.
+    /// Every core has responded and no flush is stuck. A clustered node must send it once per heartbeat interval.
     ShardsAlive(ReplicaReport),
     IsrChanges(Vec<IsrChange>),
     /// All shards have the image of the last [`Action::Publish`].
@@ -99,12 +100,12 @@ pub enum Action {
     Send { to: Destination, message: Message },
     /// An empty node has joined a cluster; its shards can start with [`ControlPlane::image`].
     ClusterIdAdopted,
-    /// The next one comes only after [`Event::Published`].
+    /// The next `Publish` comes only after [`Event::Published`].
     Publish(Arc<MetadataImage>),
-    /// Once: the broker is unfenced, its shards know it, and all voters have registered.
+    /// Returned once, when the broker is unfenced, its shards know that, and all voters have registered.
     Ready,
-    /// Once, after [`Event::ShutDown`]. The epoch is to be stored after the logs are closed, and removed at the next
-    /// start before they are written.
+    /// Returned once, after [`Event::ShutDown`]. The caller must store the epoch after the logs are closed, and remove
+    /// it at the next start before they are written.
     MayStop { epoch: Option<BrokerEpoch> },
     /// The process must end with this message.
     Fatal(String),
@@ -114,7 +115,7 @@ pub enum Action {
 pub struct PlaneStatus {
     pub quorum: QuorumStatus,
 
-    /// Why the node is not ready now. The control plane logs a reason that lasts.
+    /// Why the node is not ready now. The control plane logs a reason that persists.
     pub not_ready: Option<String>,
 }
 
@@ -122,7 +123,7 @@ pub struct ControlPlane<F: MetadataFiles> {
     quorum: Quorum<F>,
     settings: PlaneSettings,
     context: ControllerContext,
-    /// From this node's file. The context has those in force.
+    /// From this node's file. The context has the effective defaults.
     own_defaults: Defaults,
     controller: Option<ActiveController>,
     /// `None` until the shards have started.
@@ -156,7 +157,7 @@ struct LocalBroker {
 }
 
 impl<F: MetadataFiles> ControlPlane<F> {
-    /// The first [`Event::Tick`] is due at once.
+    /// The caller must send the first [`Event::Tick`] at once.
     pub fn new(
         quorum: Quorum<F>,
         settings: PlaneSettings,
@@ -199,8 +200,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.quorum.greeting()
     }
 
-    /// The controller listeners that a broker may take messages from, if it accepts no connections, each with the node
-    /// that must answer there.
+    /// The controller listeners from which a broker that accepts no connections may take messages, each with the node
+    /// that is expected there.
     pub fn controller_addresses(&self) -> BTreeMap<Endpoint, Option<NodeId>> {
         self.quorum.controller_addresses()
     }
@@ -226,7 +227,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
     }
 
-    /// Due after the last event.
+    /// Must be called after the last event.
     pub fn close(&mut self) {
         if !self.has_failed
             && let Err(error) = self.quorum.flush_seal()
@@ -415,7 +416,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         Ok(())
     }
 
-    /// Goes on until all parts wait for an event. A quorum of one commits within this call.
+    /// Polls until all components wait for an event. A quorum of one commits within this call.
     fn run(&mut self) -> Result<(), String> {
         loop {
             self.poll_quorum()?;
@@ -524,7 +525,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         Ok(())
     }
 
-    /// Like the other `poll_` functions, true if it did something that another part must see.
+    /// Like the other `poll_` functions, returns true if it did something that another component must see.
     fn poll_broker(&mut self) -> Result<bool, String> {
         let wants_shutdown = self.shutdown.is_some() && self.hands_over();
         let is_role_unknown = self.is_role_unknown_to_leader();
@@ -537,7 +538,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         };
         lifecycle.follow(self.quorum.image())?;
         self.commands.answer(publisher.published());
-        // It would be given partitions that it never hears of.
+        // Sends no heartbeat, or the node would be given partitions that it never learns about.
         if self.quorum.is_disk_full() || is_role_unknown {
             return Ok(false);
         }

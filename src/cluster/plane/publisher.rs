@@ -1,4 +1,4 @@
-//! Which image the shards get next. They take one at a time, and skip those that came meanwhile.
+//! Chooses the next image for the shards. They apply one image at a time, and skip intermediate ones.
 
 use std::sync::Arc;
 
@@ -34,8 +34,9 @@ impl Publisher {
         if self.in_flight.is_some() || newest.version() <= self.published.version() {
             return None;
         }
-        // Folders are named after topics, so every core must have removed a topic before any opens its namesake. The
-        // version of that step stays below the newest, since each reuse took a deletion and a creation.
+        // Folders are named after topics, so every core must remove a deleted topic before any core opens a new topic
+        // of the same name. The intermediate image's version stays below the newest, since each reuse took a deletion
+        // and a creation.
         let reused: Vec<MetadataRecord> = self
             .published
             .topics_gone_in(newest)

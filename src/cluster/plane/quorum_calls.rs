@@ -10,7 +10,7 @@ use crate::quorum::{QuorumDescription, QuorumRequest, VOTER_CHECK_TIMEOUTS};
 use crate::store::MetadataFiles;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// In addition to the leader's check of the voters.
+/// The timeout, in addition to the time that the leader needs to check the voters.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 type Reply = flume::Sender<Result<QuorumDescription, ControllerError>>;
@@ -38,7 +38,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
     pub(super) fn begin_quorum_call(&mut self, request: QuorumRequest, reply: Reply) {
         let calls = &mut self.quorum_calls;
         calls.count += 1;
-        // A response to an earlier process must match no call.
+        // A response to an earlier process must not match any call.
         let id = self.settings.incarnation.0.wrapping_add(calls.count);
         let deadline =
             self.now + WAIT_MAX + VOTER_CHECK_TIMEOUTS * self.settings.cluster.election_timeout;

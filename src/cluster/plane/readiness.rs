@@ -1,4 +1,4 @@
-//! Whether the node is ready, and what it says while it is not.
+//! Whether the node is ready, and the reason that it reports while it is not.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) struct Readiness {
     compared_voters: Vec<NodeId>,
     next_check: Duration,
     reason: Option<String>,
-    /// Of the current reason.
+    /// Limits the warnings about the current reason.
     warnings: RateLimit<1, 30>,
 }
 
@@ -114,7 +114,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
     }
 
-    /// A single node has warned when it loaded its configuration.
+    /// A single node has already warned when it loaded its configuration.
     fn warn_of_too_few_brokers(&self) {
         if !self.settings.cluster.is_clustered() || !self.settings.cluster.has_broker_role {
             return;
@@ -149,7 +149,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             .map(|(node, _)| *node)
             .collect();
         listed.sort_compact();
-        // A list of one would make this node run alone.
+        // Does not suggest a list of one voter, which would make this node run alone.
         let is_outdated = !listed.is_empty() && voters != listed && voters.len() > 1;
         if is_outdated && voters != self.readiness.compared_voters {
             warn!(

@@ -1,8 +1,9 @@
-//! Which replicas are damaged, and where the logs of partitions without a leader end. Any node decides requested
-//! elections and may become the controller, so all must know.
+//! Which replicas are damaged, and where the logs of leaderless partitions end. All nodes need this, because any node
+//! decides requested elections and may become the controller.
 //!
-//! A broker with such replicas sends its heartbeats to every node. Releases that do not use them drop them. The controller
-//! passes them on where one of two brokers accepts no connections, and for releases that send log ends to nobody else.
+//! A broker with such replicas sends its heartbeats to every node. Releases that do not use them drop them. The
+//! controller relays them if the sender or the receiver accepts no connections, and for releases that send log ends
+//! only to the controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A node's log ends count for so many heartbeat intervals. An election waits that long for a node that has died.
+/// A node's log ends stay valid for this many heartbeat intervals. An election waits that long for a node that has
+/// died.
 const LOG_ENDS_HEARTBEATS: u32 = 4;
 
 /// A node's last report, unless it had nothing to share.
@@ -32,7 +34,7 @@ fn is_shared(report: &ReplicaReport) -> bool {
 }
 
 impl<F: MetadataFiles> ControlPlane<F> {
-    /// Damage lasts for a session timeout, since the report that takes it back may be lost.
+    /// Reported damage expires after a session timeout, since the report that clears it may be lost.
     pub(super) fn shared_reports(&self) -> SharedReports {
         let cluster = &self.settings.cluster;
         let within = |age: Duration| {
@@ -66,7 +68,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.reports.insert(*node, report);
     }
 
-    /// Sends this broker's heartbeat to those that are not the controller, if it has a report to share or ends one.
+    /// Sends this broker's heartbeat to all nodes but the controller, if it has a report to share or clears an earlier
+    /// one.
     pub(super) fn share_report(&mut self, heartbeat: &Heartbeat) {
         if self.concerns_others(heartbeat) {
             self.record_report(heartbeat);
@@ -74,7 +77,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
     }
 
-    /// On the controller, before the heartbeat is recorded.
+    /// Called on the controller, before the heartbeat is recorded.
     pub(super) fn relay_report(&mut self, heartbeat: &Heartbeat) {
         if self.controller.is_some() && self.concerns_others(heartbeat) {
             let dial_only = self.quorum.dial_only_brokers().clone();

@@ -91,14 +91,14 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.are_most_voters(|address| self.stopped_peers.contains(address))
     }
 
-    /// Whether the other voters are no majority.
+    /// Whether so many voters have stopped that the rest are not a majority.
     pub(super) fn are_most_voters(&self, is_stopped: impl Fn(&Endpoint) -> bool) -> bool {
         let voters = self.quorum.voters();
         let stopped = voters.iter().filter(|(_, address)| is_stopped(address));
         2 * stopped.count() >= voters.len()
     }
 
-    /// The shards answer their waiters when they get the image without this broker.
+    /// The shards complete their pending requests when they get the image in which this broker is inactive.
     fn may_lead_partitions(&self) -> bool {
         self.broker.as_ref().is_some_and(|it| {
             it.lifecycle.is_active_in(self.image())

@@ -14,7 +14,7 @@ fn config(settings: &[(&str, &str)]) -> BrokerConfig {
     BrokerConfig::from_settings(settings).unwrap()
 }
 
-/// Of a node on the cores 4 to 7. The keys are without `ringmain.`.
+/// The layout of a node on cores 4 to 7. The keys omit the prefix `ringmain.`.
 pub(crate) fn layout(settings: &[(&str, &str)]) -> CoreLayout {
     CoreLayout::new(&config(settings), &CORES)
 }

@@ -1,5 +1,5 @@
-//! Pools and pins that name what does not exist, or contradict each other. They are accepted, since topics and pools can
-//! be created in any order. Nodes and commands use the same texts.
+//! Warnings about pools and pins that name something that does not exist, or contradict each other. Such settings are
+//! accepted, since topics and pools can be created in any order. Nodes and commands use the same texts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use ringmain_base::{NodeId, PartitionIndex};
 use ringmain_config::pools::{PINNED, PoolSettings, pool_of_topic};
 use ringmain_config::{BrokerConfig, format_cores};
 
-/// Finding the nearest name reads all topics, so further warnings are left out.
+/// Limits the warnings, because finding the closest name for each one reads all topics.
 pub const WARNINGS_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Warning {
     pub text: String,
-    /// Those that the text names.
+    /// The topics that the text names.
     pub topics: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ impl Warning {
     }
 }
 
-/// All that an operator should know about a node's pools and pins, or `only` what concerns one topic.
+/// Returns all warnings about a node's pools and pins, or `only` those about one topic.
 pub fn of_node(
     layout: &CoreLayout,
     config: &BrokerConfig,
@@ -66,7 +66,7 @@ pub fn of_node(
     all.chain(of_pins).take(WARNINGS_MAX).collect()
 }
 
-/// One for each topic with a replica on a disk that none of its cores serves.
+/// Returns a warning for each topic with a replica on a disk that none of the topic's cores serves.
 pub fn of_disks(
     layout: &CoreLayout,
     node: NodeId,
@@ -124,7 +124,7 @@ fn missing_pools<'a>(
     })
 }
 
-/// `topics` ask for a pool that is not among the node's `pools`.
+/// The warning for `topics` that request a pool that is not among the node's `pools`.
 pub fn missing_pool<'a>(
     pool: &str,
     topics: &[&str],
@@ -144,7 +144,7 @@ pub fn missing_pool<'a>(
     format!("there is no pool `{pool}`, so {topics} on the ordinary cores; {advice}")
 }
 
-/// `listeners` are the node's.
+/// `listeners` are the node's listeners.
 pub fn of_pool(name: &str, pool: &PoolSettings, listeners: &[&str]) -> Vec<String> {
     let key = format!("`ringmain.pool.{name}.listeners`");
     let unknown = pool.listeners.iter();
@@ -182,7 +182,7 @@ pub fn unknown_topic<'a>(
     Warning::new(text, nearest.as_slice())
 }
 
-/// For a pin of a topic that exists. `pools` are the topic's and the core's.
+/// Checks a pin of an existing topic. `pools` are the topic's pool and the core's pool.
 pub fn of_pin(
     topic: &str,
     partition: PartitionIndex,

@@ -1,5 +1,5 @@
-//! A node of a cluster whose `quorum.log` is damaged or missing. It has forgotten its votes, so it joins like an empty node, under
-//! a new Raft id, but keeps its cluster id, directory id and partitions.
+//! Repairs a cluster node whose `quorum.log` is damaged or missing. The node has lost its votes, so it joins like an
+//! empty node, under a new Raft id, but keeps its cluster id, directory id and partitions.
 //!
 //! The file stays until the leader's snapshot replaces it, so an interrupted repair starts again. That snapshot has the
 //! new Raft id, so it is newer than any image that the partitions have seen.

@@ -1,5 +1,5 @@
 //! The topics that the stored log has deleted. A deletion is durable here before the shards remove any file, so a stop
-//! in between leaves folders that the next startup must tell from those of topics it has never known.
+//! in between leaves folders that the next startup must distinguish from those of unknown topics.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Since the last snapshot.
+    /// The topics that were deleted since the last snapshot.
     pub fn deleted_topics(&self) -> BTreeSet<TopicId> {
         let (log, end) = (self.raft.store(), self.state().index + 1);
         let applied = log
@@ -31,7 +31,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 MetadataEntry::Record(MetadataRecord::TopicDeleted { id }) => Some(id),
                 _ => None,
             })
-            // A proposal for another version of the image did nothing.
+            // A proposal that was based on another image version had no effect.
             .filter(|id| self.image().topic_by_id(*id).is_none())
             .collect_compact()
     }

@@ -1,4 +1,5 @@
-//! Brokers that accept no connections from other nodes. They hear only the controllers that they dial.
+//! Dial-only brokers, which accept no connections from other nodes. They receive messages only from the controllers
+//! that they dial.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +9,11 @@ use ringmain_base::NodeId;
 use ringmain_config::Endpoint;
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Where such a broker takes messages from, and which node must answer there. While it has a leader, these are only
-    /// the voters and the leader, because the configuration may name addresses that the cluster has given up.
+    /// The addresses from which a dial-only broker takes messages, each with the expected node. While it has a leader,
+    /// these are only the voters and the leader, because the configuration may name addresses that the cluster no
+    /// longer uses.
     pub fn controller_addresses(&self) -> BTreeMap<Endpoint, Option<NodeId>> {
-        // It hears no follower, so only the registration shows that one has moved.
+        // The broker gets no messages from followers, so only a follower's registration shows that it has moved.
         let voters = self.voters().into_iter().map(|(node, address)| {
             let address = self.registered_address(node).cloned().unwrap_or(address);
             (node, address)
@@ -31,7 +33,7 @@ impl<F: MetadataFiles> Quorum<F> {
         addresses
     }
 
-    /// By its Raft id, so not a node that has replaced a voter's disk and is still a learner.
+    /// Checks the Raft id, so it is false for a voter with a replaced disk that is still a learner.
     pub fn is_voter(&self) -> bool {
         let membership = &self.state().membership;
         membership.voters.contains(&self.id()) || membership.outgoing.contains(&self.id())
@@ -41,7 +43,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.dial_only_brokers.contains(&self.settings.node)
     }
 
-    /// The brokers of that kind that this node now sends to, and this node if it is one.
+    /// The dial-only brokers that this node currently sends to, and this node if it is dial-only.
     pub fn dial_only_brokers(&self) -> &BTreeSet<NodeId> {
         &self.dial_only_brokers
     }

@@ -3,8 +3,8 @@
 //! A migration writes the old image as the snapshot of a quorum of one, switches `ringmain.json` to format 2 by a
 //! rename, and removes the old files. After a crash it starts again, or finishes the removal.
 //!
-//! A first start writes `ringmain.json` and then `quorum.log`. The empty file `first-start` exists meanwhile, and tells a crash
-//! between the two from a `quorum.log` that was lost.
+//! A first start writes `ringmain.json` and then `quorum.log`. The empty file `first-start` exists meanwhile, and
+//! distinguishes a crash between the two from a lost `quorum.log`.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -201,7 +201,7 @@ pub fn is_single_node(data_dir: &Path) -> bool {
     })
 }
 
-/// What `ringmain.json` had when the node last registered, if the metadata can be read.
+/// The identity that the node last registered with, if the metadata can be read.
 pub(crate) fn registered_identity(data_dir: &Path) -> Option<Identity> {
     let path = path_in(data_dir);
     let Contents { id, log, .. } = Contents::decode(&path, &RealFiles.read(&path).ok()?).ok()?;
@@ -219,7 +219,7 @@ pub(crate) fn registered_identity(data_dir: &Path) -> Option<Identity> {
     })
 }
 
-/// The image that a start would begin with, without a change to any file.
+/// Returns the image that startup would load, without changing any file.
 pub fn read_image(
     files: &impl MetadataFiles,
     data_dir: &Path,

@@ -1,7 +1,7 @@
 //! Finding the quorum through `controller.quorum.bootstrap.servers`, which gives addresses but no node ids.
 //!
-//! A node without a leader asks each server who it is. It then [joins](super::joining) through those that are members
-//! of a formed quorum. If there is none and all have replied, their ids and addresses stand in for
+//! A node without a leader asks each server for its identity. It then [joins](super::joining) through the servers that
+//! are members of a formed quorum. If none is and all have replied, their ids and addresses replace
 //! `controller.quorum.voters`, and the cluster forms by the rules for that list.
 //!
 //! **Invariant:** a server counts as a first voter only if it advertises the address that it is listed by. Otherwise a
@@ -39,7 +39,7 @@ impl<F: MetadataFiles> Quorum<F> {
         !self.settings.cluster.bootstrap_servers.is_empty()
     }
 
-    /// `controller.quorum.voters`, or what stands in for it until the quorum has formed.
+    /// `controller.quorum.voters` or, until the quorum has formed, the discovered first voters.
     pub(super) fn listed_voters(&self) -> &[(NodeId, Endpoint)] {
         match self.uses_discovery() && !self.is_formed() {
             true => &self.discovery.first_voters,

@@ -1,7 +1,7 @@
-//! Keeps nodes apart whose [histories](super::history) differ, and ends those that the quorum has left behind.
+//! Keeps nodes apart whose [histories](super::history) differ, and stops those that the quorum has left behind.
 //!
-//! Every message carries its sender's [`Position`]. A node that finds a conflict drops the message and tells the
-//! sender, so the two neither vote for nor follow each other. The node ends once a majority of its voters work in a
+//! Every message carries its sender's [`Position`]. A node that finds a conflict drops the message and notifies the
+//! sender, so the two neither vote for nor follow each other. The node exits once a majority of its voters work in a
 //! quorum without it, or as soon as it reaches a node that was [recovered](super::recovery) without its entries.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use ringmain_observability::rate_limit::RateLimit;
 
 /// A conflict further back is found by the node that is ahead, which has its whole history to compare with.
 const TERMS_PER_MESSAGE: usize = 3;
-/// What a peer has reported counts for so many election timeouts.
+/// A peer's report stays valid for this many election timeouts.
 const REPORT_TIMEOUTS: u32 = 4;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,13 +34,14 @@ pub(super) struct Position {
     has_quorum: bool,
     /// Empty if the sender has no metadata.
     history: History,
-    /// Of the image at the end of the history. It shows a conflict within a term whose first proposal is unknown.
+    /// A fingerprint of the image at the end of the history. It reveals a conflict within a term whose first proposal
+    /// is unknown.
     fingerprint: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Reports {
-    /// The last one of each peer.
+    /// The last report of each peer.
     by_peer: BTreeMap<RaftId, Report>,
     warnings: RateLimit<1, 30>,
 }
@@ -63,7 +64,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// Whether the message may be handled. An error if this node has to end.
+    /// Returns whether the message may be handled, or an error if this node must exit.
     pub(super) fn check_history(&mut self, message: &Message) -> Result<bool, QuorumError> {
         let Message { from, body, .. } = message;
         let Some(identity) = self.identity() else {
@@ -78,7 +79,7 @@ impl<F: MetadataFiles> Quorum<F> {
         let Some((applied, _)) = position.history.end() else {
             return Ok(true);
         };
-        // A recovered copy that calls here, as in a trial of a backup, must not disturb this cluster.
+        // A recovered copy that contacts this node, as when a backup is tested, must not disturb this cluster.
         let is_call = matches!(body, Body::Join { .. } | Body::Discover { .. } | Body::Echo);
         let own = &self.state().recovery;
         let is_recovered_later = position.recoveries > own.count;
@@ -102,7 +103,7 @@ impl<F: MetadataFiles> Quorum<F> {
         };
         let earlier = self.reports.by_peer.get(&from.id);
         let was_known = earlier.is_some_and(|it| it.has_diverged && self.is_recent_report(it));
-        // A sender that is far ahead shows no conflict by itself.
+        // A sender that is far ahead shows no conflict in its message, so a known divergence still applies.
         if was_known && !has_diverged {
             return Ok(false);
         }
@@ -135,8 +136,8 @@ impl<F: MetadataFiles> Quorum<F> {
         Ok(false)
     }
 
-    /// Whether a running voter has committed more than a log of this length holds. Only after a restore could such a log
-    /// win an election, and it would discard the newest copy.
+    /// Whether a running voter has committed entries beyond `last_index`. A candidate with such a log could win an
+    /// election only after a restore, and would then discard the newest copy.
     pub(super) fn lacks_committed_entries(&self, last_index: u64) -> bool {
         let membership = &self.state().membership;
         self.recent_reports().any(|it| {
@@ -144,7 +145,7 @@ impl<F: MetadataFiles> Quorum<F> {
         })
     }
 
-    /// For a node without a leader.
+    /// Describes a divergence, for a node without a leader.
     pub(super) fn divergence_problem(&self) -> Option<String> {
         let diverged = self.recent_reports().filter(|it| it.has_diverged);
         let nodes: BTreeSet<String> = diverged
@@ -194,7 +195,8 @@ impl<F: MetadataFiles> Quorum<F> {
         !self.has_quorum() && 2 * opponents.len() > membership.voters.len()
     }
 
-    /// A node that reports no history could be a former voter, and its snapshots would drop the record of the recovery.
+    /// A recovered quorum rejects a node that reports no history: it could be a former voter, and its snapshots would
+    /// drop the record of the recovery.
     fn admits_earlier_release(&mut self, from: &Sender, body: &Body) -> bool {
         if self.state().recovery.count == 0 {
             return true;

@@ -9,7 +9,7 @@ use super::Quorum;
 use crate::store::MetadataFiles;
 use ringmain_config::Endpoint;
 
-/// The voters campaign so many ticks apart, so that they do not split the vote.
+/// The voters campaign this many ticks apart, so that they do not split the vote.
 const TICKS_BETWEEN_CANDIDATES: u32 = 3;
 
 pub(super) struct EarlyElection {
@@ -19,7 +19,7 @@ pub(super) struct EarlyElection {
 }
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Nothing listens at `address`. Follow it with [`Quorum::poll`].
+    /// Called when nothing listens at `address`. The caller must call [`Quorum::poll`] afterwards.
     pub fn handle_connection_refused(&mut self, address: &Endpoint) {
         for peer in self.peers.values_mut().filter(|it| it.address == *address) {
             peer.refused_at = Some(self.now);
@@ -27,7 +27,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if self.leader_address() != Some(address) {
             return;
         }
-        // As after a restart: a node that knows no leader answers candidates.
+        // Forgets the leader, as a restart would: only a node without a leader responds to candidates.
         let leader = std::mem::take(&mut self.raft.raft.leader_id);
         let voters = self.state().membership.voters.iter();
         let rank = voters
@@ -40,7 +40,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.campaign_early();
     }
 
-    /// The listeners that have just refused a connection, and whose nodes have not been heard since.
+    /// The listeners that have recently refused a connection, and whose nodes have sent nothing since.
     pub fn closed_listeners(&self) -> impl Iterator<Item = &Endpoint> {
         let is_recent = move |at| self.now <= at + self.settings.cluster.election_timeout;
         let peers = self.peers.values();
@@ -49,7 +49,8 @@ impl<F: MetadataFiles> Quorum<F> {
             .map(|it| &it.address)
     }
 
-    /// Repeated with each tick, since the others may notice later. After a timeout, Raft's own timer takes over.
+    /// Called on each tick, since the other voters may notice later. After an election timeout, Raft's own timer takes
+    /// over.
     pub(super) fn campaign_early(&mut self) {
         let Some(EarlyElection { term, starts_at }) = self.early_election else {
             return;

@@ -9,9 +9,9 @@
 //! A new snapshot replaces the whole file by a rename. Each update is flushed before the next is written, so a bad
 //! frame is a torn write only if no whole frame follows it, and no seal covers it.
 //!
-//! The seal says up to which position the frames are flushed. It is rewritten after each flush, and reaches the disk with
-//! the next one. It follows the zeros, so that a lost sector does not take it along with the last frames. Releases up
-//! to 0.4.0 write none, and erase it as the remains of a torn write.
+//! The seal records up to which position the frames are flushed. It is rewritten after each flush, and reaches the disk
+//! with the next one. It is placed after the zeros, so that one lost sector cannot destroy both it and the last frames.
+//! Releases up to 0.4.0 write no seal, and erase it as the remains of a torn write.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,12 +32,12 @@ use ringmain_storage::error::TORN_TAIL_CAUSES;
 
 const MAGIC: &[u8; 8] = b"RMQUORUM";
 const VERSION: u16 = 1;
-/// Its first byte occurs in no text, so a client cannot put a frame into an entry.
+/// The first byte never occurs in UTF-8, so a client cannot embed a frame in an entry.
 const FRAME_MARK: &[u8; 4] = b"\xFFRMF";
 const FRAME_HEADER_BYTES: usize = 12;
 const SEAL_MARK: &[u8; 4] = b"\xFFRMS";
 const SEAL_BYTES: usize = 16;
-/// The zeros that are kept, so that a node on a full disk can still start, vote and delete topics.
+/// The size of the preallocated zeros, with which a node on a full disk can still start, vote and delete topics.
 const RESERVE_BYTES_MAX: u64 = 256 << 10;
 const RESERVE_BYTES_MIN: u64 = 4 << 10;
 
@@ -95,7 +95,6 @@ impl Update {
     }
 }
 
-/// What a file holds.
 pub(super) struct Contents {
     pub id: RaftId,
     pub log: RaftLog,
@@ -206,7 +205,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         }
     }
 
-    /// Continues the file that `bytes` were read from.
+    /// Opens the file that `bytes` were read from, for appending.
     pub fn open(
         files: &F,
         path: PathBuf,
@@ -223,7 +222,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
                 ringmain_base::log::warn!(path = %path.display(), position = end, bytes = torn_bytes, "dropping an incomplete last write of the metadata: {TORN_TAIL_CAUSES}");
                 file.write_all_at(&vec![0; torn_bytes], end)?;
             }
-            // After a copy of the directory, the zeros may share their blocks and so reserve nothing.
+            // Rewrites the zeros: after a copy of the directory, they may share their blocks and so reserve nothing.
             match file.write_all_at(&vec![0; allocated - contents.end], end) {
                 Err(error) if !is_disk_full(&error) => return Err(error),
                 _ => {}
@@ -247,7 +246,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         Ok(opened)
     }
 
-    /// Makes sure that entries of so many bytes can be written. Only essential ones get the second half of the reserve.
+    /// Ensures that `bytes` of entries can be written. Only essential entries may use the second half of the reserve.
     pub fn reserve(&mut self, bytes: usize, is_essential: bool) -> Result<(), StoreError> {
         let (needed, reserve) = (self.end + bytes as u64, reserve_bytes(self.policy));
         // Where a copy or snapshot shares the blocks, overwriting them takes space too.
@@ -283,7 +282,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         }
     }
 
-    /// Durable when it returns. After an error the process must end.
+    /// The update is durable when this returns. After an error the process must exit.
     pub fn append(&mut self, hard_state: &HardState, entries: &[Entry]) -> Result<(), StoreError> {
         let frame = frame(&Update::new(hard_state, entries));
         self.file
@@ -294,7 +293,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         self.write_seal()
     }
 
-    /// All frames are flushed. A full disk leaves them unsealed.
+    /// Must be called only when all frames are flushed. A full disk leaves them unsealed.
     fn write_seal(&mut self) -> Result<(), StoreError> {
         match self.file.write_all_at(&seal(self.end), self.allocated) {
             Ok(()) => self.is_seal_flushed = false,
@@ -304,7 +303,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         Ok(())
     }
 
-    /// Makes the seal outlast a power cut. Does nothing if it already would.
+    /// Makes the seal durable, unless it already is.
     pub fn flush_seal(&mut self) -> Result<(), StoreError> {
         if std::mem::replace(&mut self.is_seal_flushed, true) {
             return Ok(());
@@ -334,7 +333,7 @@ fn reserve_bytes(policy: SnapshotPolicy) -> u64 {
         .clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
 }
 
-/// Also frees the space of the attempt.
+/// Whether a failed replacement has left the old file in place. Also removes the temporary file.
 fn was_not_replaced(files: &impl MetadataFiles, path: &Path, new: &[u8]) -> bool {
     files.remove(&temporary_path(path)).is_ok() || files.read(path).is_ok_and(|found| found != new)
 }
@@ -361,7 +360,7 @@ fn sealed_end(bytes: &[u8]) -> Option<u64> {
     bytes.starts_with(&seal(end)).then_some(end)
 }
 
-/// How far the bytes after the frames have anything but zeros and seals.
+/// The length of the bytes after the frames, up to the last byte that is neither zero nor part of a seal.
 fn torn_len(mut rest: &[u8]) -> usize {
     while let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
         let mut starts = last.saturating_sub(SEAL_BYTES - 1)..last;
@@ -373,7 +372,7 @@ fn torn_len(mut rest: &[u8]) -> usize {
     0
 }
 
-/// Of the whole frame at the start of `bytes`, if there is one.
+/// The payload of the whole frame at the start of `bytes`, if there is one.
 fn payload_of(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.strip_prefix(FRAME_MARK)?.split_first_chunk()?;
     let (crc, rest) = rest.split_first_chunk()?;

@@ -9,7 +9,8 @@
 //!   the others    term 4   | term 5, proposal b ...........
 //! ```
 //!
-//! Proposal ids are random, so a term's first one identifies its leader's run. Unlike a running hash, this summary can
+//! Proposal ids are random, so a term's first proposal identifies its leader's run. Unlike a running hash, this summary
+//! can
 //! begin at any snapshot, and can be compared between nodes that have applied different numbers of entries.
 
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,7 @@ enum FirstProposal {
 }
 
 impl History {
-    /// For a snapshot that has none.
+    /// For a snapshot that has no history.
     pub fn starting_at(index: u64, term: u64) -> Self {
         Self(vec![Term {
             term,

@@ -1,10 +1,10 @@
-//! Forming a cluster without a format step, and telling a misconfigured node what is wrong.
+//! Forms a cluster without a format step, and tells a misconfigured node what is wrong.
 //!
-//! A node without a leader asks all listed voters to let it join. If all of them answer that they are empty too, the one
-//! with the lowest id founds a quorum of one. Everybody else writes nothing until a leader sends a snapshot.
+//! A node without a leader sends a join request to all listed voters. If all of them reply that they are empty too, the
+//! one with the lowest id founds a quorum of one. The other nodes write nothing until a leader sends a snapshot.
 //!
-//! Once the quorum has formed, the list is only a way to find it: any member that is asked names the leader. Nodes
-//! move, so each is asked where it is listed, where it was discovered, and where it was last heard.
+//! Once the quorum has formed, the list is only a way to find it: any member's reply names the leader. Nodes move, so
+//! each is contacted at its listed address, its discovered address, and the address of its last message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +33,7 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) const REPLY_AGE_MAX: Duration = Duration::from_secs(2);
 /// Longer than two attempts to connect take to fail.
 const ECHO_WAIT: Duration = Duration::from_secs(5);
-/// How long a node that has moved tries only its list.
+/// How long a node that has moved tries only the addresses in its list.
 const LIST_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -43,21 +43,21 @@ pub(super) struct Joining {
     pub hears_itself: bool,
     /// `None` while this node has a leader.
     asking_since: Option<Duration>,
-    /// Why connections fail. The transport takes back each entry.
+    /// Why connections fail. The transport clears each entry when its failure ends.
     dial_failures: BTreeMap<Destination, String>,
     pub moves: Moves,
     /// The leader that a reply has named.
     leader: Option<(NodeId, Endpoint)>,
-    /// From the nodes that were asked.
+    /// The replies to this node's join requests.
     replies: BTreeMap<NodeId, Reply>,
-    /// On the leader: who asks for the id of a member, and since when.
+    /// On the leader: for a member's node id, which other Raft id claims it, and since when.
     pub claims: BTreeMap<NodeId, (RaftId, Duration)>,
 }
 
 struct Reply {
     at: Duration,
     is_empty: bool,
-    /// From another node than was asked, or from another cluster.
+    /// Whether the reply came from another node than the intended one, or from another cluster.
     is_from_stranger: bool,
     refusal: Option<Refusal>,
 }
@@ -150,13 +150,13 @@ impl<F: MetadataFiles> Quorum<F> {
         };
     }
 
-    /// The cause in parentheses after a space, or nothing.
+    /// Returns the cause as ` (cause)`, or an empty string.
     pub(super) fn dial_failure(&self, to: Destination) -> String {
         let cause = self.joining.dial_failures.get(&to);
         cause.map(|it| format!(" ({it})")).unwrap_or_default()
     }
 
-    /// A node may hear the leader and still be unable to send to it.
+    /// A node may receive the leader's messages and still be unable to send to it.
     pub fn failure_at_leader(&self) -> Option<String> {
         let (node, address) = self.leader_node().zip(self.leader_address())?;
         let to = Destination::of(node, address.clone());
@@ -206,17 +206,18 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// Where the configuration says that nodes are.
+    /// The nodes' addresses according to the configuration.
     fn configured_nodes(&self) -> impl Iterator<Item = (NodeId, Endpoint)> {
         let listed = self.listed_voters().iter().cloned();
         listed.chain(self.discovered_members())
     }
 
-    /// Whether this node has moved and its list has led nowhere, as when that has addresses that the others take later.
+    /// Whether this node has moved and its list has reached no node, as when the list has addresses that the other
+    /// nodes will take later.
     ///
-    /// Otherwise the list wins over the registrations. They lead back to the cluster that a directory was copied or
-    /// taken from, where the node would pass for one that has moved. A dial-only broker need not have moved: voters that
-    /// have cannot call it.
+    /// Otherwise the list takes priority over the registered addresses. Those lead back to the cluster that a directory
+    /// was copied or taken from, where this node would be mistaken for one that has moved. A dial-only broker need not
+    /// have moved itself, because voters that have moved cannot contact it.
     fn may_be_ahead_of_others(&self) -> bool {
         let own = self.settings.cluster.controller_listener.as_ref();
         let mut replies = self
@@ -249,7 +250,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .chain(self.joining.leader.clone())
             .filter(|(node, _)| *node != self.settings.node)
             .collect_compact();
-        // A member with this node's id is asked too, so that it refuses the duplicate.
+        // A member with this node's id is contacted too, so that it rejects the duplicate.
         let twin = self
             .discovered_members()
             .find(|(node, _)| *node == self.settings.node);
@@ -299,7 +300,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// Why nothing from this sender counts.
+    /// Returns the reason if all messages from this sender must be ignored.
     pub(super) fn objection_to(&mut self, from: &Sender) -> Option<Refusal> {
         let node = from.node;
         let reason = match (&from.cluster_id, self.known_identity()) {
@@ -324,7 +325,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.state().membership.nodes.contains_key(&sender.id)
     }
 
-    /// An empty node has only its address to show that a node id is its own.
+    /// An empty node can prove that a node id is its own only by its address.
     fn objection_to_empty_node(&self, node: NodeId, address: &Endpoint) -> Option<String> {
         let membership = &self.state().membership;
         // A mistake in this node's list must not cut off a broker.
@@ -339,7 +340,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if is_free || self.state().recovery.former_voters.contains(&node) {
             return None;
         }
-        // A bootstrap server belongs to the voter that has its address, also while that is stopped.
+        // A bootstrap server's address belongs to the voter that has it, even while that voter is stopped.
         let servers = &self.settings.cluster.bootstrap_servers;
         let is_its_server =
             |(voter, at): &(NodeId, Endpoint)| *voter == node && servers.contains(at);
@@ -380,7 +381,7 @@ impl<F: MetadataFiles> Quorum<F> {
     ) -> Result<(), QuorumError> {
         let node = self.settings.node;
         let mut reason = match self.objection_to(from) {
-            // Nobody is at fault, so nothing is logged.
+            // A temporary refusal is not a misconfiguration, so nothing is logged.
             Some(refusal) if !refusal.is_final => {
                 self.reply_to_join(from, asked, Some(refusal.reason), false);
                 return Ok(());
@@ -388,7 +389,7 @@ impl<F: MetadataFiles> Quorum<F> {
             refusal => refusal.map(|it| it.reason),
         };
         if reason.is_none() && from.id == self.id() {
-            // This node has taken over the address of the one that it has asked.
+            // This is the node's own request: it has taken over the address of the intended receiver.
             return Ok(());
         }
         // A follower's level may be out of date.
@@ -406,7 +407,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
         let is_discovering = !self.is_formed() && self.listed_voters().is_empty();
         if reason.is_none() && is_discovering && from.cluster_id.is_none() {
-            // The sender must not found a cluster on this reply. Nobody may be at fault, so nothing is logged.
+            // The sender must not found a cluster on this reply. The cause may be temporary, so nothing is logged.
             let reason =
                 "it has not found all of its own bootstrap servers; use the same list on all nodes";
             self.reply_to_join(from, asked, Some(reason.to_owned()), false);
@@ -424,7 +425,7 @@ impl<F: MetadataFiles> Quorum<F> {
             ));
         }
         if reason.is_none() || is_member {
-            // A learner that never gets its snapshot must not hold its node id by asking.
+            // A learner that never gets its snapshot must not keep its node id just by sending join requests.
             if !is_member || from.cluster_id.is_some() || !self.peers.contains_key(&from.id) {
                 self.heard(from);
             }
@@ -484,12 +485,12 @@ impl<F: MetadataFiles> Quorum<F> {
         if is_from_stranger && self.reply_of(asked).is_some_and(|it| !it.is_from_stranger) {
             return Ok(());
         }
-        // If both nodes have moved, this may be all that tells where the other is.
+        // If both nodes have moved, this reply may be the only source of the sender's address.
         if is_ours && self.is_formed() && self.is_member(from) && self.objection_to(from).is_none()
         {
             self.heard(from);
         }
-        // Whoever has inherited an old address, or answers for a name before DNS has followed, must not stop this node.
+        // A node that has inherited an old address, or is reached through a stale DNS name, must not stop this node.
         let sender = (from.node, from.address.clone());
         let may_be_final = from.node == asked
             && match is_ours {
@@ -520,7 +521,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 .filter(|it| it.is_final)
         };
         if let Some(refusal) = final_refusal(asked) {
-            // One stranger at a voter's address must not stop a node that has data.
+            // A single foreign node at a voter's address must not stop a node that has data.
             let expected = self.expected_nodes();
             let refusals = expected.iter().filter_map(|(node, _)| final_refusal(*node));
             if is_ours || refusals.count() > expected.len().max(self.other_server_count()) / 2 {
@@ -554,7 +555,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.write_snapshot()
     }
 
-    /// As Kafka makes them: none begins like a command line option.
+    /// Like Kafka's UUIDs, the result never begins with a dash, as a command line option does.
     pub(super) fn new_uuid(&mut self) -> String {
         loop {
             let id = TopicId(uuid::Builder::from_random_bytes(self.random.random()).into_uuid())
@@ -566,7 +567,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 }
 
-/// A peer's text, for a log or a terminal.
+/// Sanitizes a peer's text for a log or a terminal.
 pub(super) fn printable(text: &str) -> String {
     text.chars()
         .filter(|it| !it.is_control())

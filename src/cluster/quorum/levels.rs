@@ -7,7 +7,8 @@ use ringmain_base::NodeId;
 use ringmain_base::versions::VersionRange;
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// A higher level that all registered nodes support, stopped ones too. Voters that have yet to register prevent it.
+    /// A higher level that all registered nodes support, including stopped ones. `None` while a voter has yet to
+    /// register.
     pub fn next_metadata_level(&self) -> Option<u16> {
         let (image, membership) = (self.image(), &self.state().membership);
         let voters = membership.voters.iter().filter_map(|id| self.node_of(*id));
@@ -29,7 +30,7 @@ impl<F: MetadataFiles> Quorum<F> {
         raised.fold(self.image().metadata_level(), u16::max)
     }
 
-    /// Ends this node before it meets entries that it cannot read.
+    /// Stops this node before it receives entries that it cannot read.
     pub(super) fn require_level(&self, level: u16) -> Result<(), QuorumError> {
         let problem = level_problem(
             self.settings.node,

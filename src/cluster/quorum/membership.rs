@@ -1,6 +1,6 @@
-//! The leader's changes of the membership. Every node joins as a learner. The first voters are promoted when they have
-//! caught up. Later, a learner is promoted by itself only to replace the voter that it was before its disk was wiped,
-//! or before the quorum was recovered.
+//! The leader's membership changes. Every node joins as a learner. The first voters are promoted when they have caught
+//! up. Later, a learner is promoted automatically only if it was a voter before its disk was wiped, or before the
+//! quorum was recovered.
 
 use ringmain_base::log::{info, warn};
 
@@ -10,13 +10,13 @@ use super::{MEMBERS_MAX, Quorum};
 use crate::store::MetadataFiles;
 use ringmain_base::NodeId;
 
-/// A learner may be so many entries behind and still be promoted.
+/// A learner may be this many entries behind and still be promoted.
 const PROMOTION_LAG_MAX: u64 = 8;
-/// A learner without a registration is removed after so many election timeouts of silence.
+/// A learner without a registration is removed after this many election timeouts of silence.
 const DEPARTURE_TIMEOUTS: u32 = 10;
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Asks the voter that is furthest along, among those that `may_lead`, to take over. False if there is none.
+    /// Transfers leadership to the most up-to-date voter that `may_lead`. Returns false if there is none.
     pub fn transfer_leadership(&mut self, may_lead: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.state().membership.voters.iter().copied();
         let successor = voters
@@ -53,7 +53,7 @@ impl<F: MetadataFiles> Quorum<F> {
             if claim.0 != from.id {
                 *claim = (from.id, self.now);
             }
-            // A wiped node that restarts quickly is no duplicate: its old self is not heard any more.
+            // A wiped node that restarts quickly is not a duplicate, because its former Raft id sends no more messages.
             let is_duplicate = holder == self.raft.raft.id
                 || self.peers.get(&holder).is_some_and(|it| {
                     it.heard_at > claim.1 + self.settings.cluster.session_timeout + timeout
@@ -102,7 +102,7 @@ impl<F: MetadataFiles> Quorum<F> {
 
     pub(super) fn change_membership(&mut self) {
         if self.is_leader() && !self.raft.raft.promotable() {
-            // It was elected while its removal was in the log. raft-rs would let it lead on.
+            // This node was elected while its removal was in the log. raft-rs would let it keep leading.
             let term = self.raft.raft.term;
             self.raft.raft.become_follower(term, raft::INVALID_ID);
         }
@@ -133,7 +133,7 @@ impl<F: MetadataFiles> Quorum<F> {
         };
         let (promote, nodes): (Vec<RaftId>, Vec<NodeId>) =
             membership.learners().filter(is_due).unzip();
-        // The first voters come together: two of three would be less available than one.
+        // The first voters are promoted together: two of three would be less available than one.
         if promote.is_empty() || (!self.is_formed() && promote.len() < self.other_voters().count())
         {
             return;
@@ -167,7 +167,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.is_silent_for(id, 2)
     }
 
-    /// Only a leader hears the others regularly, so silence counts from the election.
+    /// Only a leader receives regular messages from the others, so silence is counted from the election.
     fn is_silent_for(&self, id: RaftId, election_timeouts: u32) -> bool {
         let elected_at = self.announced.2;
         let heard_at = self

@@ -47,10 +47,10 @@ pub(super) enum Body {
         to: RaftId,
         asked: NodeId,
         refusal: Option<Refusal>,
-        /// The joining node's list may lack it.
+        /// The current leader, which the joining node's list may lack.
         leader: Option<(NodeId, Endpoint)>,
     },
-    /// To the sender's own address. If it does not arrive, no reply will.
+    /// Sent to the sender's own address, to check it. If the echo does not arrive, no reply will.
     Echo,
     Call(Call),
     Response {
@@ -65,7 +65,7 @@ pub(super) enum Body {
     },
     /// From a node without a leader, to each of its bootstrap servers.
     Discover {
-        /// The receiver's, as the sender lists it.
+        /// The receiver's address, as the sender lists it.
         address: Endpoint,
     },
     DiscoverReply {
@@ -82,7 +82,7 @@ pub(super) enum Body {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Refusal {
     pub reason: String,
-    /// A formed quorum knows that the fault is the joining node's.
+    /// Set if a formed quorum knows that the joining node is misconfigured.
     pub is_final: bool,
 }
 

@@ -66,11 +66,11 @@ pub(crate) use voters::VOTER_CHECK_TIMEOUTS;
 const TICKS_PER_ELECTION: usize = 10;
 const TICKS_PER_HEARTBEAT: usize = 2;
 const APPEND_BYTES_MAX: u64 = 1 << 20;
-/// A snapshot that is not acknowledged within so many election timeouts is sent again.
+/// A snapshot that is not acknowledged within this many election timeouts is sent again.
 const SNAPSHOT_TIMEOUTS: u32 = 4;
-/// The file's seal gets an fsync of its own after so long without an update.
+/// The file's seal gets an fsync of its own after this long without an update.
 const SEAL_FLUSH_DELAY: Duration = Duration::from_millis(200);
-/// Nodes that a quorum may have. Further ones are not let in.
+/// The maximum number of nodes in a quorum. Further nodes are not admitted.
 const MEMBERS_MAX: usize = 256;
 
 #[derive(Debug, Clone)]
@@ -157,7 +157,7 @@ pub struct Quorum<F: MetadataFiles> {
     raft: RawNode<RaftLog>,
     /// `None` until an empty node has founded a cluster or received a snapshot.
     stored: Option<Stored<F>>,
-    /// Of a node that waits for a snapshot to replace its [damaged or missing](damage) file.
+    /// The identity of a node that waits for a snapshot to replace its [damaged or missing](damage) file.
     rejoining: Option<Identity>,
     now: Duration,
     next_tick: Duration,
@@ -178,10 +178,10 @@ pub struct Quorum<F: MetadataFiles> {
     joining: joining::Joining,
     discovery: discovery::Discovery,
     proposals: proposals::Proposals,
-    /// On the leader, for this term.
+    /// On the leader: each member's last response in this term.
     contacts: BTreeMap<RaftId, requests::Contact>,
     voter_change: Option<voters::VoterChange>,
-    /// The id of the last call for one that was refused, with the reason.
+    /// The call id of the last rejected voter change, and the reason.
     refused_voter_change: Option<(u64, String)>,
     /// The membership has not changed after this index.
     membership_index: u64,
@@ -270,7 +270,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
 }
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Lets time pass. A pause of the process counts as one Raft tick, so it starts no election by itself.
+    /// Advances time. A pause of the process counts as one Raft tick, so it starts no election by itself.
     pub fn tick(&mut self, now: Duration) {
         self.now = now;
         if !self.is_clustered() || now < self.next_tick {
@@ -287,7 +287,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.raft
             .raft
             .set_randomized_election_timeout(self.election_ticks);
-        // A former single node writes nothing until somebody wants to join: it may be in the wrong cluster.
+        // A former single node writes nothing until another node asks to join, because it may be in the wrong cluster.
         if self.is_leader() || self.is_formed() || !self.is_sole_voter() {
             self.raft.tick();
         }
@@ -305,7 +305,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.settings.cluster.election_timeout / TICKS_PER_ELECTION as u32
     }
 
-    /// Follow it with [`Quorum::poll`].
+    /// The caller must call [`Quorum::poll`] afterwards.
     pub fn handle_message(&mut self, message: Message) -> Result<(), QuorumError> {
         if !self.check_history(&message)? {
             return Ok(());
@@ -381,7 +381,7 @@ impl<F: MetadataFiles> Quorum<F> {
                     .map(raft::util::entry_approximate_size)
                     .sum();
                 match stored.file.reserve(bytes, true) {
-                    // The leader sends it again.
+                    // Drops the message; the leader sends it again.
                     Err(error) if error.is_refusal() => {
                         self.is_disk_full = true;
                         return Ok(());
@@ -391,7 +391,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 self.is_disk_full &= bytes == 0;
             }
             (MessageType::MsgSnapshot, Some(stored)) => {
-                // The reserve is the way to learn whether the disk has room for a file of that size.
+                // Reserving the space is the way to learn whether a file of that size fits on the disk.
                 match stored
                     .file
                     .reserve(message.get_snapshot().data.len(), false)
@@ -413,7 +413,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 message.msg_type,
                 MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
             );
-        // It fails only for a response from a node that is no member any more.
+        // This fails only for a response from a node that is no longer a member.
         let _ = self.raft.step(message);
         if is_response {
             self.record_contact(from.id);
@@ -421,7 +421,7 @@ impl<F: MetadataFiles> Quorum<F> {
         Ok(())
     }
 
-    /// Flushes and applies what the calls before have led to, and returns the messages to send.
+    /// Flushes and applies the results of the preceding calls, and returns the messages to send.
     pub fn poll(&mut self) -> Result<Vec<(Destination, Message)>, QuorumError> {
         loop {
             self.process_ready()?;
@@ -437,7 +437,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// Due before the process ends.
+    /// Must be called before the process exits.
     pub fn flush_seal(&mut self) -> Result<(), StoreError> {
         (self.stored.as_mut()).map_or(Ok(()), |it| it.file.flush_seal())
     }
@@ -489,7 +489,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.outdated_leader == Some(self.raft.raft.leader_id)
     }
 
-    /// Whether the image stands still for want of disk space.
+    /// Whether the image cannot advance because the disk is full.
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full && !self.is_leader()
     }
@@ -505,7 +505,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|id| *id != 0 && raft.election_elapsed <= 2 * TICKS_PER_ELECTION)
     }
 
-    /// Also while the metadata is damaged.
+    /// Unlike [`Self::identity`], also available while the metadata is damaged.
     fn known_identity(&self) -> Option<&Identity> {
         self.identity().or(self.rejoining.as_ref())
     }

@@ -1,7 +1,8 @@
-//! Where the other nodes are, and sending to them.
+//! The other nodes' addresses, and sending to them.
 //!
-//! A member is known by its Raft id, which is stored with its data, and its messages say where it is now. So it may move.
-//! A copy of its directory has the same id, and differs from a move only in that the first process is still heard.
+//! A member is identified by its Raft id, which is stored with its data, and its messages carry its current address. So
+//! it may move. A copy of its directory has the same id, and differs from a move only in that the first process keeps
+//! sending messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,16 +17,16 @@ use ringmain_base::NodeId;
 use ringmain_base::compact::SortCompact;
 use ringmain_config::Endpoint;
 
-/// A node of this cluster, or an empty one, that was heard.
+/// A node of this cluster, or an empty node, from which a message was received.
 pub(super) struct Peer {
     pub node: NodeId,
     pub address: Endpoint,
     pub heard_at: Duration,
-    /// When its port last refused a connection, if that was later.
+    /// When its port last refused a connection, if that was after its last message.
     pub refused_at: Option<Duration>,
 }
 
-/// Members that speak from a new address: when they were first heard there, and when last.
+/// Members that send from a new address, with the times of their first and last messages from there.
 pub(super) type Moves = BTreeMap<(RaftId, Endpoint), (Duration, Duration)>;
 
 impl<F: MetadataFiles> Quorum<F> {
@@ -38,7 +39,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// With their controller listeners. Until the quorum has formed, these are the listed voters.
+    /// The voters with their controller listeners. Until the quorum has formed, these are the listed voters.
     pub fn voters(&self) -> Vec<(NodeId, Endpoint)> {
         if !self.is_formed() {
             return self.listed_voters().to_vec();
@@ -91,10 +92,11 @@ impl<F: MetadataFiles> Quorum<F> {
             || self.settings.cluster.bootstrap_servers.contains(address)
     }
 
-    /// Why a member is not, or not yet, believed to be at the address that it gives.
+    /// Returns the reason if the address that a member gives is not, or not yet, accepted.
     ///
-    /// Two processes with one Raft id could vote twice. So an unexpected address counts only after the former one has been
-    /// silent for two election timeouts, and one that is still heard after that time proves a copy.
+    /// Two processes with one Raft id could vote twice. So an unexpected address is accepted only after the former
+    /// address has been silent for two election timeouts. If the former address still sends after that time, the sender
+    /// is a copy.
     pub(super) fn objection_to_move(&mut self, from: &Sender) -> Option<Refusal> {
         let (node, address, now) = (from.node, &from.address, self.now);
         let own = self.settings.cluster.controller_listener.as_ref();
@@ -141,7 +143,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     pub(super) fn heard(&mut self, from: &Sender) {
-        // It would make a later move to this address look old.
+        // A stale entry would make a later move to this address look old.
         let moves = &mut self.joining.moves;
         moves.retain(|(id, at), _| *id != from.id || *at != from.address);
         if self.peers.len() >= 2 * MEMBERS_MAX {

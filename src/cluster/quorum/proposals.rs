@@ -1,7 +1,7 @@
 //! Changes from any node, by compare-and-swap on the image version.
 //!
 //! A proposal can take effect only once, so it is simply sent again until the proposer's own log shows its outcome. The
-//! leader appends one at a time, and takes proposers in turn.
+//! leader appends one at a time, and serves proposers round-robin.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::entries::MetadataEntry;
 use crate::records::MetadataRecord;
 use crate::store::MetadataFiles;
 
-/// How long the leader keeps the turn of a proposer that has to decide again. Without it, a node far from the leader
-/// would lose every race.
+/// How long the leader holds the queue position of a proposer that has to decide again. Without this, a node far from
+/// the leader would lose every race.
 const TURN_TIME_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Outcome {
     Conflict,
     /// The leader's disk is full, or the cluster's metadata level is too low.
     Refused(String),
-    /// A snapshot has replaced the entries that would tell.
+    /// A snapshot has replaced the entries that would show the outcome.
     Unknown,
 }
 
@@ -44,7 +44,7 @@ struct Own {
     proposal: Proposal,
     /// May use up the file's reserve on a full disk.
     is_essential: bool,
-    /// In which term, and when.
+    /// The term and time of the last send.
     sent: Option<(u64, Duration)>,
 }
 
@@ -196,13 +196,13 @@ impl<F: MetadataFiles> Quorum<F> {
             .map(|stored| stored.file.reserve(data.len(), is_essential))
         {
             Some(Err(error)) if error.is_refusal() => {
-                // A controller that cannot write cannot fence or elect either.
+                // A controller that cannot write cannot fence brokers or elect leaders either.
                 self.transfer_leadership(|_| true);
                 Some(error.to_string())
             }
             Some(Err(error)) => return Err(error.into()),
             _ if is_own => None,
-            // Once committed, an entry that does not fit would stop every node.
+            // Once committed, an entry that cannot be applied would stop every node.
             _ => proposal.applied_to(self.image()).err(),
         };
         match refusal {

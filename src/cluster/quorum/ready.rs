@@ -1,4 +1,4 @@
-//! Carries out what Raft has decided: flush, then send and apply.
+//! Processes Raft's `Ready`: flush, then send and apply.
 //!
 //! **Invariant:** the commit index is flushed before an entry is applied. Startup puts folders aside that its image does
 //! not know, so that image must be at least as new as any that the shards have seen.
@@ -78,7 +78,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if hard_state == log.hard_state && entries.is_empty() {
             return Ok(());
         }
-        // An empty node has only a term, and takes another Raft id if it starts again.
+        // An empty node has only a term to lose, and takes another Raft id if it restarts.
         if let Some(stored) = &mut self.stored {
             stored.file.append(&hard_state, entries)?;
             self.saved_at = self.now;
@@ -88,7 +88,7 @@ impl<F: MetadataFiles> Quorum<F> {
         Ok(())
     }
 
-    /// The first one makes an empty directory a member of the image's cluster.
+    /// The first snapshot makes an empty directory a member of the image's cluster.
     pub(super) fn write_snapshot(&mut self) -> Result<(), QuorumError> {
         let id = self.id();
         if let Some(stored) = &mut self.stored {

@@ -67,7 +67,8 @@ impl Survivor {
         &self.state.image
     }
 
-    /// The term and index of the last entry. Of several survivors, the one with the greatest knows most.
+    /// The term and index of the last entry. Of several survivors, the one with the greatest value is the most up to
+    /// date.
     pub fn last_entry(&self) -> (u64, u64) {
         (self.state.term, self.state.index)
     }

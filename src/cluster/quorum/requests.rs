@@ -1,4 +1,4 @@
-//! An operator's requests to the quorum's leader. Their node repeats them until they are answered, so they outlast a
+//! An operator's requests to the quorum's leader. The sending node retries until it gets a response, so they survive a
 //! change of leader.
 
 use std::time::Duration;
@@ -60,12 +60,12 @@ pub(super) struct Call {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Contact {
     pub responded_at: Duration,
-    /// With all committed entries.
+    /// When the member last responded with all committed entries.
     caught_up_at: Option<Duration>,
 }
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Sends a request once. Follow it with [`Quorum::poll`].
+    /// Sends a request once. The caller must call [`Quorum::poll`] afterwards.
     pub fn call_leader(&mut self, id: u64, request: QuorumRequest) {
         let call = Call {
             id,
@@ -79,7 +79,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// With the ids of their calls. A call that was repeated may get several.
+    /// Returns the responses with their call ids. A retried call may get several.
     pub fn take_responses(&mut self) -> Vec<(u64, QuorumResponse)> {
         std::mem::take(&mut self.responses)
     }

@@ -18,10 +18,10 @@ use ringmain_base::{NodeId, TopicId};
 /// Random for each metadata directory, so that a wiped node cannot vote twice in a term. Never zero.
 pub(super) type RaftId = u64;
 
-/// Terms, indexes and versions from files and peers are below it, so that counting on cannot overflow.
+/// Terms, indexes and versions from files and peers must be below this, so that incrementing them cannot overflow.
 pub(super) const COUNTER_MAX: u64 = 1 << 62;
 
-/// Everything that is applied.
+/// The state after all applied entries.
 #[derive(Debug, Clone)]
 pub(super) struct State {
     pub index: u64,
@@ -32,24 +32,24 @@ pub(super) struct State {
     pub recovery: Recovery,
 }
 
-/// What [recoveries](super::recovery) have left.
+/// The record of past [recoveries](super::recovery).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Recovery {
     pub count: u32,
-    /// They become voters again when they have joined.
+    /// These nodes become voters again when they have joined.
     pub former_voters: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Membership {
-    /// Those that are in neither set below are learners.
+    /// All members. Those in neither set below are learners.
     pub nodes: BTreeMap<RaftId, NodeId>,
     pub voters: BTreeSet<RaftId>,
     /// The former voters during a joint change.
     pub outgoing: BTreeSet<RaftId>,
 }
 
-/// Entries that were decided on one version of the image. On any other they do nothing.
+/// Entries that were decided on one version of the image. On any other version they have no effect.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposal {
     /// Random. It comes first, for [`proposal_id`].
@@ -59,7 +59,7 @@ pub(super) struct Proposal {
     pub entries: String,
 }
 
-/// Without the entries, which may hold credentials.
+/// Omits the entries, which may hold credentials.
 impl std::fmt::Debug for Proposal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Proposal")
@@ -102,7 +102,7 @@ where
     Ok(Option::deserialize(deserializer).unwrap_or(None))
 }
 
-/// Whether or not the proposal takes effect.
+/// The id of the entry's proposal, whether or not the proposal takes effect.
 pub(super) fn proposal_id(entry: &Entry) -> Option<u64> {
     let id = postcard::from_bytes(&entry.data).ok();
     id.filter(|_| entry.entry_type == EntryType::EntryNormal)
@@ -124,7 +124,7 @@ fn with_entries(image: &MetadataImage, json: &str) -> Result<MetadataImage, Stri
 }
 
 impl Proposal {
-    /// `None` on another version.
+    /// Returns `None` if the proposal is based on another version of the image.
     pub fn applied_to(&self, image: &MetadataImage) -> Result<Option<MetadataImage>, String> {
         (self.base_version == image.version())
             .then(|| with_entries(image, &self.entries))
@@ -133,7 +133,7 @@ impl Proposal {
 }
 
 impl State {
-    /// Of a node that has not joined a cluster.
+    /// The state of a node that has not joined a cluster.
     pub fn empty() -> Self {
         Self {
             index: 0,
@@ -157,7 +157,7 @@ impl State {
         }
     }
 
-    /// Follows the application of an entry.
+    /// Called after each entry is applied.
     pub fn advance(&mut self, index: u64, term: u64, proposal: Option<u64>) {
         (self.index, self.term) = (index, term);
         self.history.record(index, term, proposal);
@@ -176,7 +176,7 @@ impl State {
             return Ok(None);
         }
         let entries = decode_entries(&proposal.entries)?;
-        // In place where nobody shares the image, as during startup.
+        // Changes the image in place if it is not shared, as during startup.
         Arc::make_mut(&mut self.image)
             .apply_entries(&entries)
             .map_err(|error| error.to_string())?;
@@ -280,7 +280,7 @@ impl Membership {
         }
     }
 
-    /// Takes over Raft's configuration after `change`.
+    /// Adopts Raft's configuration after `change`.
     pub fn follow(&mut self, change: &MembershipChange, conf: ConfState) {
         if let MembershipChange::AddLearner(id, node) = change {
             self.nodes.insert(*id, *node);

@@ -1,6 +1,7 @@
 //! Adding and removing one voter on request. A removed voter stays a learner.
 //!
-//! A majority of the new voters must respond *after* the request has arrived, with all that was committed until then.
+//! A majority of the new voters must respond *after* the request has arrived, and have all entries committed until
+//! then.
 //! So a node that has just failed does not count.
 
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::store::MetadataFiles;
 use ringmain_base::NodeId;
 use ringmain_base::compact::SortCompact;
 
-/// The voters have so many election timeouts to respond.
+/// The voters have this many election timeouts to respond.
 pub(crate) const VOTER_CHECK_TIMEOUTS: u32 = 4;
 
 /// The one request that the leader is checking.
@@ -36,7 +37,7 @@ impl<F: MetadataFiles> Quorum<F> {
         node: NodeId,
         is_voter: bool,
     ) {
-        // A repetition that crosses the refusal must not take effect.
+        // A retry that was sent before the rejection arrived must not take effect.
         if let Some((id, reason)) = self.refused_voter_change.clone()
             && id == call.id
         {
@@ -52,9 +53,9 @@ impl<F: MetadataFiles> Quorum<F> {
         });
     }
 
-    /// Takes one step while no other change is under way. A repetition of the call then finds it done.
+    /// Takes one step if no other change is in progress. A retry of the call then finds the change done.
     pub(super) fn continue_voter_change(&mut self) {
-        // A late copy of a call must not undo a later change.
+        // A delayed duplicate of a call must not undo a later change.
         let Some(change) = self
             .voter_change
             .take()
@@ -100,7 +101,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    /// The member whose role may change.
+    /// Returns the member's Raft id if its role may change.
     fn check_voter_change(&self, change: &VoterChange) -> Result<RaftId, String> {
         let (membership, node) = (&self.state().membership, change.node);
         let mut voters = membership.voters.clone();
@@ -135,7 +136,7 @@ impl<F: MetadataFiles> Quorum<F> {
 
     fn check_candidate(&self, change: &VoterChange) -> Result<RaftId, String> {
         let node = change.node;
-        // A node that has lost its disk is there twice, until its former self is removed.
+        // A node that has lost its disk has two Raft ids, until the former one is removed.
         let Some((id, _)) = self
             .state()
             .membership

@@ -39,7 +39,8 @@ struct Folder {
 }
 
 impl Folders {
-    /// Those of the topics in `image`. Without one, those of every topic for which a folder has an id.
+    /// Finds the folders of the topics in `image`. Without an image, finds those of every topic for which a folder has
+    /// an id.
     pub fn find<'a>(
         dirs: impl Iterator<Item = &'a Path>,
         image: Option<&MetadataImage>,
@@ -125,7 +126,7 @@ impl Folders {
         replicas
     }
 
-    /// By name. `stored` may know of partitions after a topic's last folder.
+    /// Ordered by name. `stored` may list partitions beyond a topic's last folder.
     pub fn topics(&self, stored: Option<&ReplicaDirs>) -> Vec<FoundTopic> {
         let mut counts = BTreeMap::<TopicId, PartitionIndex>::new();
         let stored = stored.iter().flat_map(|it| it.iter()).map(|(key, _)| key);
@@ -165,7 +166,7 @@ impl Folder {
         })
     }
 
-    /// Also true if that cannot be seen.
+    /// Also true if that cannot be determined.
     fn has_records(&self) -> bool {
         let names = RealFiles.list_dir(&self.path).ok();
         names.is_none_or(|all| all.iter().any(|it| it.ends_with(".log")))

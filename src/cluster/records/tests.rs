@@ -55,7 +55,7 @@ fn one_of_each() -> Vec<MetadataRecord> {
     ]
 }
 
-/// These bytes are on disks: what reads them must go on reading them.
+/// These bytes are on users' disks, so they must stay readable.
 const GOLDEN: &str = concat!(
     r#"[{"broker-registered":{"id":1,"host":"127.0.0.1","port":9092,"rack":null,"fenced":false}},"#,
     r#"{"topic-created":{"id":"AAECAwQFBgcICQoLDA0ODw","name":"orders","#,

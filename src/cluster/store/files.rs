@@ -17,9 +17,9 @@ pub trait MetadataFiles {
     /// Names (not paths) of the entries, in no order.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// A new, empty file to write; what had the name before is gone.
+    /// Creates an empty file for writing, replacing any file of that name.
     fn create(&self, path: &Path) -> io::Result<Self::File>;
-    /// An existing file to write.
+    /// Opens an existing file for writing.
     fn open(&self, path: &Path) -> io::Result<Self::File>;
     /// Atomic replacement.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -27,7 +27,6 @@ pub trait MetadataFiles {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 }
 
-/// An open file.
 pub trait MetadataFile {
     fn write_all_at(&mut self, bytes: &[u8], position: u64) -> io::Result<()>;
     /// Returns when the writes before it, and the size, are on stable media (fdatasync).
@@ -117,8 +116,7 @@ fn make_private(path: &Path) {
     }
 }
 
-/// Reads as [`RealFiles`] does, and takes changes without making them: a store can be recovered on it
-/// only to see what it holds.
+/// Reads as [`RealFiles`] does, but discards all changes, so that recovery can be run just to read a metadata store.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct UntouchedFiles;
 
@@ -189,8 +187,8 @@ impl MetadataFile for fs::File {
     }
 }
 
-/// Writes a file whole under a name of its own, flushes it, gives it its name, and flushes that:
-/// after a crash the file is there complete, or not at all.
+/// Writes a temporary file, flushes it, renames it, and flushes the directory. After a crash the file is complete or
+/// absent.
 pub fn publish_file<F: MetadataFiles>(
     files: &F,
     path: &Path,

@@ -26,12 +26,11 @@ pub const FILE_HEADER_BYTES: usize = 64;
 pub const FRAME_HEADER_BYTES: usize = 22;
 /// The largest frame in a file; a length beyond it is damage.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
-/// The largest batch that may be appended; beyond it the change is refused before anything is
-/// written. Half a frame, so that a topic made by several changes fits a frame of a snapshot.
+/// The largest batch that may be appended; a larger change is rejected before anything is written. It is half a frame,
+/// so that a topic that was built by several changes fits one frame of a snapshot.
 pub const BATCH_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 const CLUSTER_ID_BYTES_MAX: usize = 32;
 
-/// Which of the two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
     Log,
@@ -56,7 +55,7 @@ pub struct FileHeader {
     pub cluster_id: String,
 }
 
-/// What is wrong with bytes. The caller knows the file and the position.
+/// Why bytes cannot be decoded. The caller knows the file and the position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     #[error("the file ends within a header")]
@@ -115,7 +114,7 @@ impl FileHeader {
     }
 }
 
-/// A batch as read.
+/// A decoded batch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Frame {
     pub base_offset: i64,
@@ -132,7 +131,7 @@ pub struct FrameTooLarge {
     pub len_max: usize,
 }
 
-/// A frame of at most `len_max` bytes, itself at most [`FRAME_BYTES_MAX`].
+/// Encodes a frame of at most `len_max` bytes. `len_max` must not exceed [`FRAME_BYTES_MAX`].
 #[cfg(any(test, fuzzing))]
 pub fn encode_frame(
     base_offset: i64,
@@ -198,15 +197,15 @@ pub fn decode_frame(bytes: &[u8], expected_offset: i64) -> Result<Frame, Damage>
     })
 }
 
-/// Whether a whole frame begins anywhere in `bytes`: what a torn write cannot leave behind, since
-/// nothing is written after a frame before that is flushed.
+/// Whether a whole frame begins anywhere in `bytes`. A torn write cannot be followed by one, since nothing is written
+/// after a frame until that frame is flushed.
 pub fn contains_frame(bytes: &[u8]) -> bool {
     (0..bytes.len().saturating_sub(FRAME_HEADER_BYTES - 1))
         .any(|start| checked_frame(&bytes[start..]).is_ok())
 }
 
-/// A frame whose length and checksum are right, and the offset of its first record. The version
-/// is looked at last: only bytes that are whole can say that they are new.
+/// Returns a frame whose length and checksum are valid, and the offset of its first record. The version is checked
+/// last, so that damage is not reported as a newer format.
 fn checked_frame(bytes: &[u8]) -> Result<(&[u8], i64), Damage> {
     if bytes.len() < FRAME_HEADER_BYTES {
         return Err(Damage::TruncatedHeader);

@@ -7,9 +7,9 @@
 //!   00000000000000012000.log        record 12000 and what came after
 //! ```
 //!
-//! Every file appears whole under its name (written as `.tmp`, flushed, renamed, directory
-//! flushed). A batch is one frame, appended with one write and one fdatasync before anybody hears
-//! of it. A snapshot is durable before the log that it replaces is removed.
+//! Every file appears atomically (written as `.tmp`, flushed, renamed, directory flushed). A batch is one frame,
+//! appended with one write and one fdatasync before it is acknowledged. A snapshot is durable before the log that it
+//! replaces is removed.
 //!
 //! | found at start | meaning | what happens |
 //! |---|---|---|
@@ -46,11 +46,10 @@ use frame::{FILE_HEADER_BYTES, FileHeader, FileKind, FrameTooLarge};
 pub(crate) const SINGLE_NODE_REMEDY: &str = "On a single node, restore metadata/ from a backup, which puts later \
     topics aside and undoes later changes, so that an earlier retention can delete records, or run `ringmain cluster rebuild-metadata`, which keeps all records but no \
     configs, users or ACLs";
-/// It is then repaired like a damaged file.
+/// The empty file is then repaired like a damaged one.
 pub(crate) const MEMBER_REMEDY: &str =
     "In a cluster, create an empty metadata/quorum.log, and the node copies it from the controller";
 
-/// What went wrong in the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("cannot {action} {}: {error}{}", path.display(), remedy_for(error))]
@@ -106,19 +105,19 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether the store works on: the change was refused, and nothing else happened.
+    /// Whether the change was rejected without any effect, so that the metadata store remains usable.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::DiskFull { .. } | Self::TooLarge(_))
     }
 }
 
-/// When a snapshot is worth its cost.
+/// The thresholds at which a snapshot is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     /// Records since the last snapshot.
     pub records_max: u64,
-    /// Bytes of log since the last snapshot; at least as many as that snapshot has, so that a
-    /// large image is not written again for every few changes.
+    /// Bytes of log since the last snapshot. The effective limit is at least that snapshot's size, so that a large
+    /// image is not rewritten every few changes.
     pub log_bytes_max: u64,
 }
 
@@ -131,10 +130,10 @@ impl Default for SnapshotPolicy {
     }
 }
 
-/// What the store of a data directory holds, without touching it.
+/// Reads the image of a data directory without changing any file.
 ///
 /// # Errors
-/// A start would fail at it, too.
+/// Any error that startup would also fail with.
 pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, StoreError> {
     if quorum::directory::is_migrated(&RealFiles, data_dir) {
         return quorum::directory::read_image(&RealFiles, data_dir, cluster_id);
@@ -185,7 +184,7 @@ pub(crate) fn recover_format_1(
     recovery::recover(files, &directory, cluster_id)
 }
 
-/// A new, empty log that is there after a crash.
+/// Durably creates an empty log.
 fn create_log<F: MetadataFiles>(
     files: &F,
     directory: &Path,
@@ -219,7 +218,7 @@ pub(super) fn io_error(action: &'static str, path: &Path, error: io::Error) -> S
     }
 }
 
-/// What to do about an error of the file system, after a semicolon. A refused directory has its own remedy.
+/// The remedy for a file system error, with a leading semicolon. A rejected directory has its own remedy.
 pub fn remedy_for(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {

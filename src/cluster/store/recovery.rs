@@ -1,4 +1,4 @@
-//! Finding out, at start, what the metadata is. The table is in [`store`](super).
+//! Recovers the metadata at startup. The table of cases is in [`store`](super).
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use super::frame::{Damage, FILE_HEADER_BYTES, FileHeader, FileKind, contains_fra
 use super::{StoreError, create_log, file_name, io_error};
 use ringmain_base::compact::SortCompact;
 
-/// Counting on from here can neither overflow nor pass the versions that the quorum's file takes.
+/// Offsets that count up from here can neither overflow nor exceed the versions that the quorum's file accepts.
 const BASE_OFFSET_MAX: i64 = 1 << 60;
 
 pub(super) fn recover<F: MetadataFiles>(
@@ -16,7 +16,7 @@ pub(super) fn recover<F: MetadataFiles>(
     directory: &Path,
     cluster_id: &str,
 ) -> Result<MetadataImage, StoreError> {
-    // Names that are there may be in the page cache only, when just the process died.
+    // If only the process died, existing names may be only in the page cache.
     files
         .sync_dir(directory)
         .map_err(|error| io_error("flush", directory, error))?;
@@ -57,7 +57,7 @@ pub(super) fn recover<F: MetadataFiles>(
     let mut file = files
         .open(&path)
         .map_err(|error| io_error("open", &path, error))?;
-    // Flushed too, for the same reason: what was replayed will be told to clients.
+    // The file is flushed too: its contents may be only in the page cache, and clients will see what was replayed.
     file.set_len(end_position)
         .and_then(|()| file.sync_data())
         .map_err(|error| io_error("cut the torn end of", &path, error))?;
@@ -65,8 +65,8 @@ pub(super) fn recover<F: MetadataFiles>(
     Ok(image)
 }
 
-/// Removes what the snapshot at `offset` makes needless. What a crash leaves over is removed at
-/// the next start or snapshot.
+/// Removes the files that the snapshot at `offset` supersedes. Leftovers of a crash are removed at the next start or
+/// snapshot.
 pub(super) fn remove_outdated<F: MetadataFiles>(
     files: &F,
     directory: &Path,
@@ -76,7 +76,7 @@ pub(super) fn remove_outdated<F: MetadataFiles>(
     let first_log = listing.logs_from(offset).map_or(0, |logs| logs[0]);
     let logs = listing.logs.iter().filter(|base| **base < first_log);
     let snapshots = listing.snapshots.iter().filter(|other| **other < offset);
-    // Oldest first: were only some removed, the rest would still be without a gap.
+    // Oldest first, so that an interrupted removal leaves no gap.
     let names = logs
         .map(|base| file_name(FileKind::Log, *base))
         .chain(snapshots.map(|other| file_name(FileKind::Snapshot, *other)))
@@ -229,13 +229,13 @@ impl<F: MetadataFiles> LogReader<'_, F> {
     }
 }
 
-/// Whether a bad frame is what an interrupted append leaves: no checksum, and nothing behind it.
+/// Whether a bad frame looks like an interrupted append: no valid checksum, and no whole frame after it.
 fn is_torn(damage: &Damage, rest: &[u8]) -> bool {
     match damage {
         Damage::TruncatedHeader | Damage::ImpossibleLength(_) | Damage::WrongChecksum => {
             !contains_frame(rest)
         }
-        // The checksum was right: somebody wrote this.
+        // The checksum was valid, so these bytes were written completely.
         Damage::WrongMagic
         | Damage::UnknownVersion(_)
         | Damage::WrongOffset { .. }

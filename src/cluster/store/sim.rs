@@ -1,4 +1,4 @@
-//! A file system in memory that forgets what was not flushed, as unkindly as a disk may.
+//! An in-memory file system that loses unflushed changes in any way that a disk may.
 //!
 //! Each file and each directory has a durable state and a list of changes since. A power cut keeps
 //! any subset of those: single sectors of a write, a size without its bytes, a rename without the
@@ -21,13 +21,13 @@ const SECTOR_BYTES: usize = 512;
 pub struct Faults {
     /// The operation (from 1) in which the process dies.
     pub crash_at: Option<u64>,
-    /// fdatasync returns and does nothing: what a missing flush is like.
+    /// fdatasync succeeds without effect, which simulates a missing flush.
     pub loses_data_syncs: bool,
-    /// The same for directories.
+    /// Flushing a directory succeeds without effect.
     pub loses_dir_syncs: bool,
-    /// Flushing a directory finds the disk full.
+    /// Flushing a directory fails because the disk is full.
     pub fails_dir_syncs: bool,
-    /// The operations whose write takes half of its bytes and then finds the disk full.
+    /// The operation whose write stores half of its bytes and then fails because the disk is full.
     pub full_at: Option<u64>,
     /// No file can grow.
     pub is_full: bool,
@@ -96,7 +96,7 @@ impl Change {
         }
     }
 
-    /// The pieces that reach the disk or not, each for itself.
+    /// The pieces that may reach the disk independently.
     fn pieces(&self) -> Vec<Self> {
         let Self::Write { position, bytes } = self else {
             return vec![self.clone()];
@@ -155,12 +155,12 @@ impl SimFiles {
         self.0.borrow().operations
     }
 
-    /// The process died and its successor finds all that it wrote, flushed or not.
+    /// Simulates a process crash: all writes survive, flushed or not.
     pub fn kill(&self) {
         self.0.borrow_mut().is_dead = false;
     }
 
-    /// The machine lost power, and keeps of each change what chance wants.
+    /// Simulates a power failure: a random part of each unflushed change survives.
     pub fn power_cut(&self) {
         let mut state = self.0.borrow_mut();
         let State {
@@ -170,7 +170,7 @@ impl SimFiles {
             ..
         } = &mut *state;
         for inode in inodes {
-            // Now and then all or nothing, which coins alone would hardly ever give.
+            // Sometimes keeps all or nothing, which independent random choices would hardly ever give.
             let keep = random.below(4);
             for piece in inode.changes.drain(..).flat_map(|change| change.pieces()) {
                 if keep == 0 || (keep > 1 && random.below(2) == 1) {
@@ -191,7 +191,7 @@ impl SimFiles {
         state.is_dead = false;
     }
 
-    /// The contents of a file, to be looked at or changed behind the store's back.
+    /// Lets a test read or change a file's contents directly.
     pub fn with_contents<T>(&self, path: &Path, look: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut state = self.0.borrow_mut();
         let inode = state.inode_of(path).unwrap();
@@ -204,7 +204,7 @@ impl SimFiles {
 }
 
 impl State {
-    /// Counts an operation; true where the process dies in it.
+    /// Counts an operation, and returns true if the process dies in it.
     fn step(&mut self) -> io::Result<bool> {
         if self.is_dead {
             return Err(io::Error::other("the process is dead"));
@@ -214,7 +214,7 @@ impl State {
         Ok(self.is_dead)
     }
 
-    /// Runs a change: always in life, by chance in the moment of death.
+    /// Applies a change. If the process dies in this operation, the change may or may not be applied.
     fn change(&mut self, change: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         let dies = self.step()?;
         if !dies || self.random.below(2) == 1 {

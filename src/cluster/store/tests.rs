@@ -39,7 +39,7 @@ fn created(number: u128, partitions: usize) -> MetadataRecord {
     }
 }
 
-/// A batch that fits the image: topics of up to several sectors, a deletion, producer ids.
+/// A valid batch for the image: topics of up to several sectors, a deletion, or producer ids.
 fn next_batch(image: &MetadataImage, random: &mut SimRandom) -> Vec<MetadataRecord> {
     let mut batch = Vec::new();
     for index in 0..random.below(3) {
@@ -64,8 +64,8 @@ struct History {
     in_doubt: Option<MetadataImage>,
 }
 
-/// Opens, appends and takes snapshots as the control loop does, restarts now and then; until all
-/// is done or an operation fails.
+/// Opens, appends and takes snapshots as the control loop does, with occasional restarts, until all batches are written
+/// or an operation fails.
 fn live(files: &SimFiles, history: &mut History, random: &mut SimRandom, batches: usize) {
     let Ok((mut store, mut image)) = open(files) else {
         return;
@@ -96,7 +96,7 @@ fn live(files: &SimFiles, history: &mut History, random: &mut SimRandom, batches
     }
 }
 
-/// One life, ended in operation `crash_at`, and what its successor finds.
+/// Runs a process that crashes in operation `crash_at`, and checks what the next process recovers.
 fn crash_and_recover(seed: u64, crash_at: u64, faults: &Faults) -> Result<(), String> {
     let files = SimFiles::new(seed ^ crash_at.rotate_left(32));
     let mut random = SimRandom::new(seed);
@@ -119,7 +119,7 @@ fn crash_and_recover(seed: u64, crash_at: u64, faults: &Faults) -> Result<(), St
         }
         fate.below(12)
     };
-    // A successor that dies while it recovers, and one that does not.
+    // One process crashes during recovery, and the next one does not.
     let second_crash_at = end();
     files.set_faults(with_crash(Some(second_crash_at)));
     let _ = open(&files);
@@ -133,7 +133,7 @@ fn crash_and_recover(seed: u64, crash_at: u64, faults: &Faults) -> Result<(), St
             image.version()
         ));
     }
-    // What was recovered may have been told to clients: it stays, and so does what comes next.
+    // Clients may have seen what was recovered, so it must survive, and so must later appends.
     files.power_cut();
     let (mut store, again) = open(&files).map_err(|error| error.to_string())?;
     if again != image {
@@ -149,7 +149,7 @@ fn crash_and_recover(seed: u64, crash_at: u64, faults: &Faults) -> Result<(), St
     Ok(())
 }
 
-/// Crashes at every operation of the lives of some seeds; the first thing that was wrong.
+/// Crashes at every operation of each seed's run, and returns the first failure.
 fn crash_everywhere(seeds: std::ops::Range<u64>, faults: &Faults) -> Result<(), String> {
     for seed in seeds {
         let files = SimFiles::new(seed);
@@ -194,8 +194,7 @@ fn without_the_flush_of_directories_acknowledged_records_are_lost() {
     });
 }
 
-/// A store with a snapshot at some version and a log of `batches` batches behind it; the image,
-/// and where the log's frames begin.
+/// Prepares a snapshot followed by a log of `batches` batches. Returns the image and the positions of the log's frames.
 fn prepared(files: &SimFiles, batches: usize) -> (MetadataImage, Vec<usize>) {
     let (mut store, mut image) = open(files).unwrap();
     let mut append = |store: &mut SimStore, number| {
@@ -531,7 +530,7 @@ fn the_real_file_system_does_as_the_simulated_one() {
     assert!(open().unwrap().1.version() < image.version());
 }
 
-/// These bytes are on disks: what reads them must go on reading them.
+/// These bytes are on users' disks, so they must stay readable.
 #[test]
 fn headers_and_frames_have_their_known_bytes() {
     let header = FileHeader {

@@ -1,4 +1,4 @@
-//! The store of `ringmain.tier.url`. Requests run on threads of its own, and any executor can await them.
+//! The object store of `ringmain.tier.url`. Requests run on dedicated threads, and any executor can await them.
 
 mod concurrency;
 mod credentials;
@@ -42,16 +42,16 @@ use ringmain_observability::rate_limit::RateLimit;
 use ringmain_observability::tier::{Operation, TierMetrics};
 use upload::BucketUpload;
 
-/// Of each operation; further ones wait. So uploads and deletions cannot hold up reads.
+/// The concurrency limit for each kind of operation, so that uploads and deletions cannot hold up reads.
 const REQUESTS_MAX: usize = 64;
 /// The threads yield to the shards, whose cores they share.
 const NICENESS: i32 = 5;
-/// From a write's first failure until its upload is given up. The partition's retention waits meanwhile.
+/// The time from a write's first failure until its upload is abandoned. The partition's retention waits meanwhile.
 const WRITE_RETRY_TIME_MAX: Duration = Duration::from_secs(120);
 const WRITE_BACKOFF_MIN: Duration = Duration::from_millis(200);
 const WRITE_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Clones are the same.
+/// Clones share the same threads and client.
 #[derive(Clone)]
 pub struct Bucket(Arc<Threads>);
 
@@ -76,9 +76,9 @@ struct Client {
     objects: Box<dyn ObjectStore>,
     /// `None` for a directory.
     s3: Option<s3::S3>,
-    /// Of all keys; empty, or with a slash at its end.
+    /// The prefix of all keys; empty, or ending in a slash.
     prefix: String,
-    /// Of a store that is a directory.
+    /// Set if the object store is a directory.
     root: Option<PathBuf>,
     requests: [Semaphore; Operation::ALL.len()],
     /// One permit for each part of an upload that is in memory.
@@ -150,13 +150,13 @@ impl Bucket {
         })))
     }
 
-    /// Whether the store is a directory that is not there, and is not known to be unmounted. Blocks.
+    /// Whether the object store is a missing directory that is not known to be unmounted. Blocks.
     pub fn seems_new(&self) -> bool {
         (self.0.client.root.as_ref())
             .is_some_and(|root| directory::check(root).is_err() && !directory::awaits_mount(root))
     }
 
-    /// Creates a directory store. Blocks.
+    /// Creates the object store if it is a directory. Blocks.
     pub fn create(&self) -> Result<(), String> {
         match &self.0.client.root {
             Some(root) => directory::create(root)
@@ -194,7 +194,7 @@ impl Bucket {
         client.fetch_rate.bytes_per_second.store(fetch, Relaxed);
     }
 
-    /// The task runs to its end even if nobody awaits the result.
+    /// The task runs to completion even if its result is not awaited.
     fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = Result<T, StoreError>> + Send + 'static,
@@ -204,7 +204,7 @@ impl Bucket {
         Outcome(outcome)
     }
 
-    /// tokio's task code is compiled again for each type of task.
+    /// Takes a boxed task, because tokio's task code is compiled again for each type of task.
     fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         if let Some(runtime) = &self.0.runtime {
             runtime.spawn(task);
@@ -259,7 +259,7 @@ impl Store for Bucket {
         let task = async move {
             let request = async {
                 match client.get_decoded(key, None, decode).await {
-                    // Some stores, such as Ceph, deny a key that does not exist.
+                    // Some object stores, such as Ceph, deny a key that does not exist.
                     Err(StoreError::Denied { key, .. }) if !client.is_listed(&key).await? => {
                         Ok(None)
                     }
@@ -272,7 +272,7 @@ impl Store for Bucket {
     }
 
     fn dismiss(&self, error: &StoreError) {
-        // Its cause may deny the replacement too.
+        // A denial stays reported, because its cause may deny the object's replacement too.
         if !matches!(error, StoreError::Denied { .. }) {
             self.metrics().dismiss(Operation::Get, &error.to_string());
         }
@@ -327,7 +327,7 @@ impl Client {
         let checked = async {
             self.check_directory().await?;
             let output = request.await?;
-            // After an unmount, all but a read succeed in the empty mount point.
+            // Checks again: after an unmount, all operations except reads succeed in the empty mount point.
             if !matches!(operation, Operation::Get) {
                 self.check_directory().await?;
             }
@@ -368,7 +368,8 @@ impl Client {
         self.run(Operation::Put, request).await
     }
 
-    /// Unlike the library's few retries, each of these is reported and signed anew, so it also outlasts a change of keys.
+    /// Unlike the library's few retries, each of these is reported and signed again, so a write also survives a change
+    /// of credentials.
     async fn write_with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = object_store::Result<T>>,
@@ -444,7 +445,7 @@ impl Client {
             self.check_directory().await?;
             return Err(StoreError::Missing(key.to_owned()));
         }
-        // A range beyond the end of an object that was cut.
+        // Detects a range beyond the end of a truncated object.
         if let Some(range) = range
             && (self.root.is_some() || text.contains("InvalidRange"))
             && let Ok(found) = self.objects.head(&path).await
@@ -465,7 +466,7 @@ impl Client {
         }
     }
 
-    /// Shows whether the credentials work. Error codes do not: `AccessDenied` is also what a revoked role gets.
+    /// Tests whether the credentials work. Error codes do not show that: a revoked role also gets `AccessDenied`.
     async fn can_list_beside(&self, key: &str) -> bool {
         let folder = key.rsplit_once('/').map_or(key, |it| it.0);
         let Ok(path) = self.path(folder) else {
@@ -522,7 +523,7 @@ impl Client {
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                // One protected object must not keep the others.
+                // One protected object must not prevent the deletion of the others.
                 Err(error) if s3::is_refusal(&error) => outcome = Err(self.failure(&error)),
                 Err(error) => return Err(self.failure(&error)),
             }
@@ -556,7 +557,7 @@ impl Rate {
         let rate = Some(self.bytes_per_second.load(Relaxed)).filter(|it| *it > 0)? as f64;
         let mut debt = lock(&self.debt);
         let seconds = debt.charge(0, Some(rate), now).as_secs_f64();
-        // Timers are coarse, so a debt of a few milliseconds passes.
+        // Timers are coarse, so a debt of a few milliseconds is ignored.
         if seconds > 0.01 {
             return Some(seconds - 0.005);
         }

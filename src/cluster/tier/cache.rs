@@ -1,6 +1,7 @@
-//! What one core has read from the store. A lookup never waits: a miss starts a load, and the host hears of its end.
+//! One core's cache of the object store. A lookup never waits: a miss starts a load, whose completion wakes the
+//! fetches.
 //!
-//! [`reading`] serves consumers, [`readers`] sets their read-ahead by their pace, and [`pool`] divides the memory.
+//! [`reading`] serves consumers, [`readers`] sets their read-ahead by their read rate, and [`pool`] divides the memory.
 
 mod pool;
 mod readers;
@@ -25,7 +26,7 @@ use ringmain_io::local::Notify;
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Loads that wait for memory. Further misses start none, and their fetches come again.
+/// The maximum number of loads that wait for memory. Further misses start no load, and their fetches retry.
 const QUEUED_MAX: usize = 1024;
 
 /// The executor that a cache runs on: a shard, or the simulation.
@@ -34,32 +35,34 @@ pub trait Host: 'static {
     type Store: Store;
 
     fn store(&self) -> &Self::Store;
-    /// The partition's lookups are to be repeated, as after a load.
+    /// Makes the partition's fetches repeat their lookups, as after a load.
     fn wake_fetches(&self, key: PartitionKey);
 }
 
-/// `Ok(None)` while it is being loaded.
+/// `Ok(None)` while the entry is being loaded.
 pub(crate) type Lookup<T> = Result<Option<Arc<T>>, StoreError>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Demand {
-    /// A reader waits for it.
+    /// A reader waits for the entry.
     Now,
-    /// It is loaded only if memory is to spare.
+    /// Read-ahead, which is loaded only if there is spare memory.
     Ahead,
 }
 
 pub struct Cache<H> {
     host: Rc<H>,
-    /// Manifests and `.meta` objects. Apart from the batches, which must not evict what is needed to find them.
+    /// Manifests and `.meta` objects. They have their own pool, so that batches cannot evict the indexes needed to find
+    /// them.
     indexes: Rc<Pool>,
     batches: Rc<Pool>,
     readers: RefCell<Readers>,
-    /// A lookup may now have another result. One that found the queue full waits for the end of a queued load.
+    /// Notified when a lookup may have another result. A lookup that found the queue full waits for the end of a queued
+    /// load.
     changed: Notify,
 }
 
-/// How to load an entry. `decode` also tells its memory.
+/// How to load an entry. `decode` also returns the entry's size in memory.
 struct Load<F> {
     key: String,
     range: Option<Range<u64>>,
@@ -94,12 +97,12 @@ impl<H: Host> Cache<H> {
                 Manifest::decode(&bytes, stamp).map(|it| (it, 2 * bytes.len()))
             },
         });
-        // Its replica keeps it.
+        // The replica keeps the manifest, so the entry can be evicted.
         self.indexes.set_state(id, State::Passed, H::Runtime::now());
         found
     }
 
-    /// Without its producers.
+    /// The result omits the producer snapshot.
     pub fn meta(&self, place: &Place, object: &Object, demand: Demand) -> Lookup<Meta> {
         let stamp = object.stamp;
         let decode = move |bytes: Bytes| {
@@ -117,7 +120,7 @@ impl<H: Host> Cache<H> {
         })
     }
 
-    /// A whole range.
+    /// Looks up a whole range.
     pub fn batches(
         &self,
         place: &Place,
@@ -134,7 +137,7 @@ impl<H: Host> Cache<H> {
         })
     }
 
-    /// A reader has passed the end of the range, so its memory may go to others.
+    /// Marks the range as evictable, because a reader has passed its end.
     pub fn release(&self, place: &Place, object: &Object, range: &BatchRange) {
         let id = range_id(place, object, range);
         self.batches.set_state(id, State::Passed, H::Runtime::now());
@@ -143,13 +146,14 @@ impl<H: Host> Cache<H> {
         }
     }
 
-    /// A reader has passed the end of the object.
+    /// Marks the `.meta` entry as evictable, because a reader has passed the end of the object.
     fn release_meta(&self, place: &Place, object: &Object) {
         let id = (place.key, object.stamp, Item::Meta);
         self.indexes.set_state(id, State::Passed, H::Runtime::now());
     }
 
-    /// Repeats a lookup until it finds something or an object is missing or damaged. An outage lasts until `deadline`.
+    /// Repeats a lookup until it succeeds or an object is missing or damaged. During an outage it retries until
+    /// `deadline`.
     pub async fn wait<T>(
         &self,
         deadline: Duration,
@@ -170,12 +174,12 @@ impl<H: Host> Cache<H> {
         }
     }
 
-    /// Due when a replica has changed, since a lookup that [waits](Self::wait) may depend on its manifest.
+    /// Must be called when a replica has changed, since a lookup that [waits](Self::wait) may depend on its manifest.
     pub fn repeat_lookups(&self) {
         self.changed.notify_all();
     }
 
-    /// Frees what nobody has used for a while.
+    /// Frees idle entries.
     pub fn trim(&self) {
         let now = H::Runtime::now();
         self.indexes.trim(now);
@@ -204,7 +208,7 @@ impl<H: Host> Cache<H> {
         Ok(None)
     }
 
-    /// Loads an entry that the pool lacks. `load` is called once it has its memory.
+    /// Loads an entry that the pool lacks. `load` is called once memory is reserved for it.
     fn start<T, F>(
         &self,
         pool: &Rc<Pool>,

@@ -38,7 +38,8 @@ pub struct SavedTopic {
     pub partition_count: i32,
     pub replication_factor: i16,
     pub configs: Entries,
-    /// The retention that it took from the brokers. A cluster with shorter defaults must not expire its records.
+    /// The retention settings that the topic inherited from the brokers. A cluster with shorter defaults must not
+    /// expire its records.
     pub inherited: Entries,
     pub is_tiered: bool,
     pub generation: u32,
@@ -47,11 +48,11 @@ pub struct SavedTopic {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    /// Of the core's replicas of tiered partitions.
+    /// For the core's replicas of tiered partitions.
     pub high_watermarks: Vec<(TopicId, PartitionIndex, Offset)>,
-    /// In tiered topics.
+    /// The group offsets in tiered topics.
     pub offsets: Vec<SavedOffsets>,
-    /// Of those replicas' partitions that have remote records. By them a restore notices lost objects.
+    /// The tier ranges of the core's partitions that have remote records. A restore uses them to detect lost objects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tiers: Vec<SavedTier>,
 }
@@ -65,7 +66,8 @@ pub struct SavedTier {
     pub end: Offset,
 }
 
-/// The offsets of each partition that a restore has accounted for: it has restored them, or knows that they had expired.
+/// The offsets of each partition that a restore has accounted for, because it restored them or knows that they had
+/// expired.
 pub type RestoredRanges = BTreeMap<PartitionIndex, Range<Offset>>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -95,7 +97,7 @@ fn restored_prefix(cluster_id: &str, origin: TopicId) -> String {
     format!("restores/{cluster_id}/{origin}")
 }
 
-/// The furthest that the cluster has restored a partition of `origin`. `None` if no restore has saved that.
+/// The highest end to which the cluster has restored a partition of `origin`. `None` if no restore has saved one.
 pub async fn load_restored_end(
     store: &impl Store,
     cluster_id: &str,
@@ -138,9 +140,10 @@ pub struct LastProgress {
     pub offsets: Vec<SavedOffsets>,
     /// By topic, partition and generation.
     pub tiers: BTreeMap<(TopicId, PartitionIndex, u32), SavedTier>,
-    /// The objects that were left out.
+    /// The errors of the objects that were skipped.
     pub problems: Vec<String>,
-    /// The same for objects that are denied, and have no group offsets. A core that is gone never replaces its object.
+    /// Notes on skipped objects that are denied and hold no group offsets. They are not problems, because a core that
+    /// is gone never replaces its object.
     pub notes: Vec<String>,
 }
 

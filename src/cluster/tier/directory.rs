@@ -1,4 +1,4 @@
-//! What a directory needs beyond `object_store` to serve as a store. All of it blocks.
+//! What a directory needs beyond `object_store` to serve as an object store. All functions block.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::store::Listed;
 
-/// Tells the store from an empty mount point, where uploads would be lost.
+/// Distinguishes the object store from an empty mount point, where uploads would be lost.
 const MARKER: &str = ".ringmain-tier";
 
 pub(super) fn create(root: &Path) -> io::Result<()> {
@@ -54,7 +54,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     })
 }
 
-/// With the files of unfinished uploads, which `object_store` hides. It follows symbolic links, as reads do.
+/// Includes the files of unfinished uploads, which `object_store` hides. Follows symbolic links, as reads do.
 pub(super) fn list(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
     let (mut found, mut folders) = (Vec::new(), vec![prefix.to_owned()]);
     while let Some(folder) = folders.pop() {

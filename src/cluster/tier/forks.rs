@@ -1,5 +1,5 @@
-//! Catalogs of another history of a cluster, kept so that their tiered topics can still be restored: one that older
-//! metadata has replaced, or that of a node which must not overwrite another writer's.
+//! Catalogs of a diverged history of a cluster, kept so that their tiered topics can still be restored. A fork is a
+//! catalog that older metadata has replaced, or that of a node which must not overwrite another writer's catalog.
 //!
 //! ```text
 //! forks/CLUSTER_ID/CHECKSUM   a Catalog with only those topics

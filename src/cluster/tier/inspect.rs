@@ -1,4 +1,4 @@
-//! Compares manifests with what the store has, for `ringmain tier verify` and `ringmain tier restore`.
+//! Compares manifests with the object store's contents, for `ringmain tier verify` and `ringmain tier restore`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::store::{Store, StoreError};
 use ringmain_base::Offset;
 use ringmain_base::compact::SortCompact;
 
-/// The sizes of a partition's objects, by key, also in its origins.
+/// The sizes of a partition's objects, by key, including those in its origins.
 pub struct Listing(pub BTreeMap<String, u64>);
 
 impl Listing {
@@ -48,8 +48,8 @@ impl Listing {
             .collect()
     }
 
-    /// If two histories have uploaded, the one with the highest manifest need not be the longer one. Then this drops the
-    /// keys above the furthest upload, and returns the end of that manifest.
+    /// If two histories have uploaded, the one with the highest manifest may be the shorter one. In that case, drops
+    /// the keys whose stamps are above that of the furthest upload, and returns the end of that manifest.
     pub async fn keep_longest_history(
         &mut self,
         store: &impl Store,
@@ -69,7 +69,7 @@ impl Listing {
         }
     }
 
-    /// Whether both keys of the object exist, and its batches have their size.
+    /// Checks that both keys of the object exist, and that its `.log` object has the expected size.
     pub fn check(&self, place: &Place, object: &Object) -> Result<(), StoreError> {
         let (key, meta) = (place.log_key(object), place.meta_key(object));
         match self.0.get(&key) {
@@ -98,8 +98,8 @@ pub async fn read_whole(
     Ok(())
 }
 
-/// The highest manifest of the last generation that can be read. Even one that was never committed lists only committed
-/// records. A denied one above `committed` is an error, since it may list uploads that nothing else knows.
+/// The highest readable manifest of the last generation. Even an uncommitted manifest lists only committed records. A
+/// denied manifest above `committed` is an error, since it may list uploads that are recorded nowhere else.
 pub async fn newest_manifest(
     store: &impl Store,
     place: &Place,

@@ -24,7 +24,7 @@ pub const CLAIMED: &str = "claimed";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stamp {
-    /// Of the topic. It rises when tiering is switched off, and with a restore.
+    /// The topic's generation. It rises when tiering is switched off, and with a restore.
     pub generation: u32,
     pub leader_epoch: LeaderEpoch,
     /// A sole replica keeps its leader epoch over a restart.
@@ -60,7 +60,7 @@ pub fn partition_of_key(key: &str) -> Option<PartitionIndex> {
     key.rsplit('/').nth(2)?.parse().ok()
 }
 
-/// Of a `.log` or `.meta` object.
+/// The base offset of a `.log` or `.meta` object.
 pub fn base_of_key(key: &str) -> Option<Offset> {
     let name = key.rsplit('/').next()?;
     let base = name.strip_suffix(".log").or(name.strip_suffix(".meta"))?;
@@ -76,7 +76,7 @@ pub fn base_of_key(key: &str) -> Option<Offset> {
 pub struct Origin {
     pub cluster_id: String,
     pub topic_id: TopicId,
-    /// Of its objects.
+    /// The generation of the origin's objects.
     pub generation: u32,
     /// Whether its objects may be deleted.
     pub is_adopted: bool,
@@ -98,7 +98,7 @@ pub struct Place {
     pub cluster_id: Arc<str>,
     pub key: PartitionKey,
     pub generation: u32,
-    /// By generation.
+    /// Ordered by generation.
     pub origins: Vec<Origin>,
 }
 

@@ -26,7 +26,7 @@ pub struct Manifest {
     /// The log start when it was written.
     pub start: Offset,
     pub end: Offset,
-    /// Of the record before `end`.
+    /// The leader epoch of the record before `end`.
     pub end_epoch: LeaderEpoch,
     /// Contiguous, from the one that contains `start` up to `end`.
     pub objects: Vec<Object>,
@@ -51,7 +51,8 @@ pub struct Object {
 pub struct Meta {
     pub stamp: Stamp,
     pub ranges: Vec<BatchRange>,
-    /// Producer, first offset and marker of each aborted transaction that overlaps the object, by marker.
+    /// The producer, first offset and transaction marker offset of each aborted transaction that overlaps the object,
+    /// ordered by marker offset.
     pub aborted: Vec<(ProducerId, Offset, Offset)>,
     /// A producer snapshot at the object's end. It has no transactions, since all of them are decided.
     pub producers: Vec<u8>,
@@ -62,10 +63,10 @@ pub struct Meta {
 pub struct BatchRange {
     pub position: u64,
     pub bytes: u64,
-    /// Behind its last record.
+    /// The offset after its last record.
     pub end: Offset,
     pub max_timestamp: i64,
-    /// The CRC-32C of what the batches' own ones do not cover, and of those.
+    /// The CRC-32C of the header bytes that the batches' own CRCs do not cover, and of those CRCs.
     pub checksum: u32,
 }
 
@@ -105,7 +106,7 @@ impl Manifest {
         }
     }
 
-    /// From the one that contains `offset` on.
+    /// The objects, starting with the one that contains `offset`.
     pub fn objects_from(&self, offset: Offset) -> &[Object] {
         &self.objects[self.objects.partition_point(|it| it.end <= offset)..]
     }
@@ -132,7 +133,7 @@ impl Manifest {
 }
 
 impl Object {
-    /// Enough for its keys.
+    /// A placeholder that has only the fields needed to build the object's keys.
     pub fn empty_at(stamp: Stamp, base: Offset) -> Self {
         Self {
             stamp,
@@ -161,7 +162,7 @@ impl Meta {
         self.ranges.partition_point(|it| it.end <= offset)
     }
 
-    /// Those with records at or after `from` and before `until`, by first offset.
+    /// The aborted transactions with records at or after `from` and before `until`, ordered by first offset.
     pub fn aborted_within(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|it| it.2 < from);
         let overlapping = self.aborted[first..].iter().filter(|it| it.1 < until);
@@ -217,12 +218,13 @@ impl BatchRange {
     }
 }
 
-/// The beginning of a batch in a [`BatchRange`], with what a read from there needs. The greater one saves more work.
+/// The start of a batch in a [`BatchRange`], with the state that a read from there needs. A greater cursor saves more
+/// work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
-    /// In the object.
+    /// The byte position in the object.
     pub position: u64,
-    /// Behind the earlier batches.
+    /// The offset after the preceding batches.
     pub offset: Offset,
     /// A shorter read yields no batch; 0 if that is not known.
     pub needed_bytes: u64,
@@ -240,8 +242,8 @@ impl Cursor {
         }
     }
 
-    /// Where a read from here ends that is to have about `bytes` from `offset` on. If batches are of one size, that is
-    /// behind a header, which tells the size of the next read.
+    /// The end position of a read from this cursor that should include about `bytes` from `offset` on. If all batches
+    /// have one size, the read ends after a batch header, which gives the size of the next read.
     pub fn part_end(&self, range: &BatchRange, offset: Offset, bytes: u64) -> u64 {
         let rest_bytes = range.span().end - self.position;
         let distance = |to: Offset| to.0.abs_diff(self.offset.0) as f64;
@@ -257,7 +259,7 @@ impl Cursor {
 pub struct Batches {
     bytes: Bytes,
     start: Cursor,
-    /// The offset, the position in `bytes` and the checksum behind each batch.
+    /// The offset, the position in `bytes` and the checksum after each batch.
     ends: Vec<(Offset, usize, u32)>,
     end: Cursor,
 }
@@ -268,9 +270,9 @@ impl Batches {
         Self::decode_part(bytes, range, start, range.span().end, &[])
     }
 
-    /// The bytes from `start` to the position `until`. A batch's CRC omits its base offset and leader epoch, and the range's
-    /// checksum can be compared only at its end. So before that, a batch counts only if it continues the offsets, in the
-    /// epoch that `epochs` gives it. Any other one takes the rest of the range.
+    /// Decodes the bytes from `start` to the position `until`. A batch's CRC omits its base offset and leader epoch,
+    /// and the range's checksum can be compared only at its end. So before the end, a batch is accepted only if it
+    /// continues the offsets, in the epoch that `epochs` gives it. Any other batch requires the rest of the range.
     pub fn decode_part(
         bytes: Bytes,
         range: &BatchRange,
@@ -310,7 +312,7 @@ impl Batches {
             ));
         }
         if !is_partial {
-            // It is the beginning of the next range.
+            // The end cursor is the beginning of the next range.
             end.checksum = 0;
         }
         ends.shrink_to_fit();
@@ -322,7 +324,7 @@ impl Batches {
         })
     }
 
-    /// For an offset of its range.
+    /// `offset` must be within the range of these batches.
     pub fn contains(&self, offset: Offset) -> bool {
         (self.start.offset..self.end.offset).contains(&offset)
     }
@@ -331,7 +333,7 @@ impl Batches {
         self.end
     }
 
-    /// The bytes behind the last batch, which are not verified.
+    /// The bytes after the last batch, which are not verified.
     pub fn remainder(&self) -> &[u8] {
         &self.bytes[self.ends.last().map_or(0, |it| it.1)..]
     }
@@ -357,8 +359,8 @@ impl Batches {
         self.bytes.len() + size_of_val(&self.ends[..])
     }
 
-    /// Whole batches from the one that contains `from`, with the offset behind them. They end at or below `until`, and
-    /// within `bytes_max` unless `at_least_one` asks for a larger first one.
+    /// Returns whole batches, starting with the one that contains `from`, and the offset after them. They end at or
+    /// below `until`, and fit in `bytes_max` unless `at_least_one` allows a larger first batch.
     pub fn select(
         &self,
         (from, until): (Offset, Offset),
@@ -377,7 +379,7 @@ impl Batches {
         }
     }
 
-    /// From the one that contains `from` on.
+    /// Starts with the batch that contains `from`.
     pub fn iter_from(&self, from: Offset) -> impl Iterator<Item = BatchView<'_>> {
         let first = self.ends.partition_point(|it| it.0 <= from);
         (first..self.ends.len()).filter_map(|index| {
@@ -387,7 +389,7 @@ impl Batches {
     }
 }
 
-/// Whether the batch is the first of these offsets but not their last, and has their leader epoch.
+/// Whether the batch starts at the start of `offsets`, ends before their end, and has the expected leader epoch.
 fn continues(
     batch: &BatchView<'_>,
     offsets: std::ops::Range<Offset>,

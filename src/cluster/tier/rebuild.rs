@@ -1,4 +1,4 @@
-//! Rebuilds a lost manifest from the objects that it listed. Nothing is written, and a gap or a doubt is an error.
+//! Rebuilds a lost manifest from the objects that it listed. Nothing is written, and a gap or an ambiguity is an error.
 
 use std::collections::BTreeSet;
 
@@ -18,9 +18,9 @@ pub struct Rebuild<'a, S> {
     pub untimed_from: i64,
 }
 
-/// All that the store has of a partition.
+/// Everything that the object store has of a partition.
 pub struct Newest {
-    /// A rebuilt one has the stamp of its last object.
+    /// A rebuilt manifest has the stamp of its last object.
     pub manifest: Manifest,
     /// The offset from which no stored manifest lists the objects.
     pub rebuilt_from: Option<Offset>,
@@ -66,8 +66,8 @@ impl<S: Store> Rebuild<'_, S> {
         }
     }
 
-    /// The highest manifest with the uploads behind it, which hold only committed records even if they were never
-    /// committed themselves. `None` if there is neither. See [`newest_manifest`] for `committed`.
+    /// The highest manifest extended by the uploads after it, which hold only committed records even if the uploads
+    /// were never committed. `None` if there is neither. See [`newest_manifest`] for `committed`.
     pub async fn newest(&self, committed: Option<Stamp>) -> Result<Option<Newest>, StoreError> {
         let stored = newest_manifest(self.store, self.place, self.listing, committed).await?;
         let mut uploads = self.listing.uploads(self.place);
@@ -100,7 +100,7 @@ impl<S: Store> Rebuild<'_, S> {
         for same_base in uploads.chunk_by(|a, b| a.0 == b.0) {
             let (base, highest) = same_base[same_base.len() - 1];
             let last = manifest.objects.last();
-            // The cluster that a topic was restored from may have gone on.
+            // The cluster that a topic was restored from may have kept uploading.
             if base < manifest.end
                 || last.is_some_and(|it| it.stamp.generation > highest.generation)
             {
@@ -126,7 +126,7 @@ impl<S: Store> Rebuild<'_, S> {
         Ok(())
     }
 
-    /// Attempts to upload one segment are equal. The uploads of two writers need not be.
+    /// Retried uploads of one segment are identical. The uploads of two writers may differ.
     async fn check_equal(&self, base: Offset, stamps: &[Stamp]) -> Result<(), StoreError> {
         for pair in stamps.windows(2) {
             let [one, other] = [pair[0], pair[1]].map(|it| Object::empty_at(it, base));
@@ -213,7 +213,7 @@ impl Manifest {
         }
     }
 
-    /// `epochs` ascend, and may begin before the object and end behind it.
+    /// `epochs` ascend, and may begin before the object and end after it.
     fn append(&mut self, object: Object, epochs: &[(LeaderEpoch, Offset)]) {
         for &(epoch, from) in epochs.iter().take_while(|it| it.1 < object.end) {
             if self.epochs.last().is_none_or(|it| it.0 < epoch) {

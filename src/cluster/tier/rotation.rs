@@ -1,12 +1,14 @@
-//! Objects that change: heartbeats, and what a restore needs. A versioned store keeps every write of a key, and may refuse
-//! more than 1,000 of them. So such an object moves to a new key after [`WRITES_PER_KEY_MAX`] writes, or when its key is refused.
+//! Mutable objects: heartbeats, and what a restore needs. An object store with versioning keeps every write of a key,
+//! and may refuse more than 1,000 of them. So such an object moves to a new key after [`WRITES_PER_KEY_MAX`] writes, or
+//! when its key is refused.
 //!
 //! ```text
 //! KEY                  the first key. It names the object, and is emptied when the object moves
 //! rotated/KEY/SERIAL   the later keys, from 1 on. Each is deleted once the next is written
 //! ```
 //!
-//! The key that the store lists as last modified has the current contents: JSON behind a magic, a version and a CRC-32C.
+//! The key that is listed as last modified has the current contents: a magic, a version and a CRC-32C, followed by
+//! JSON.
 //! Releases up to 0.3.0 know only first keys. They overwrite an emptied one, or report it as damaged, but read nothing stale.
 
 #[cfg(test)]
@@ -19,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::store::{Listed, Store, StoreError};
 use ringmain_storage::framing::{frame, unframe};
 
-/// Leaves room below 1,000 for retries, and for nodes that take turns at one object.
+/// Leaves a margin below 1,000 for retries, and for nodes that alternately write one object.
 const WRITES_PER_KEY_MAX: u32 = 100;
-/// A reader follows an object that moves under it so many times.
+/// How many times a reader follows an object that moves during the read.
 const MOVES_FOLLOWED_MAX: usize = 2;
 const ROTATED: &str = "rotated";
 const MAGIC: &[u8; 4] = b"RMTC";
@@ -30,7 +32,7 @@ const MAGIC: &[u8; 4] = b"RMTC";
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Saved<T> {
     pub saved_at_ms: i64,
-    /// Of this key, with this one. 0 from a release that does not rotate keys.
+    /// The number of writes to this key, including this one. 0 from a release that does not rotate keys.
     #[serde(default, skip_serializing_if = "is_zero")]
     writes: u32,
     pub contents: T,
@@ -58,7 +60,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Saved<T>, String> {
 #[derive(Debug)]
 pub struct Found<T> {
     serial: u64,
-    /// By the store's clock.
+    /// By the object store's clock.
     pub(super) modified_ms: i64,
     /// The error is never [`StoreError::Unavailable`].
     pub saved: Result<Saved<T>, StoreError>,
@@ -73,7 +75,7 @@ impl<T> Found<T> {
         }
     }
 
-    /// Whether its writer is known to move on from a refused key.
+    /// Whether the object's writer is known to rotate to a new key when one is refused.
     pub(super) fn rotates(&self) -> bool {
         self.serial > 0 || self.saved.as_ref().is_ok_and(|it| it.writes > 0)
     }
@@ -116,7 +118,7 @@ impl Folder {
         self.first.iter().find(|it| it.key == key)
     }
 
-    /// With their serials.
+    /// The object's rotated keys, with their serials.
     fn later_of(&self, key: &str) -> Vec<(u64, &Listed)> {
         let prefix = format!("{ROTATED}/{key}/");
         let later = self.later.iter();
@@ -140,7 +142,7 @@ impl Folder {
         keys.max_by_key(|&(serial, modified_ms)| (modified_ms, serial))
     }
 
-    /// `None` if the object does not exist. It asks for no key that was not listed.
+    /// `None` if the object does not exist. Requests only keys that were listed.
     pub async fn load<T: DeserializeOwned + Send + 'static>(
         &self,
         store: &impl Store,
@@ -176,7 +178,7 @@ fn key_at(first_key: &str, serial: u64) -> String {
     }
 }
 
-/// The outer error is the store's, the inner one the object's.
+/// The outer error is a failure of the object store, and the inner one a problem with the object.
 async fn read<T: DeserializeOwned + Send + 'static>(
     store: &impl Store,
     key: String,
@@ -194,7 +196,7 @@ async fn read<T: DeserializeOwned + Send + 'static>(
 #[derive(Debug)]
 pub struct Rotation {
     first_key: String,
-    /// `None` until the store was asked.
+    /// `None` until the object has been loaded.
     position: Option<Position>,
     /// The serials of the keys that had contents at the last load.
     listed: Vec<u64>,
@@ -215,7 +217,7 @@ impl Rotation {
         }
     }
 
-    /// `None` if the object does not exist. The next write goes on from what it finds.
+    /// `None` if the object does not exist. The next write continues from the key that is found.
     pub async fn load<T: DeserializeOwned + Send + 'static>(
         &mut self,
         store: &impl Store,
@@ -253,8 +255,8 @@ impl Rotation {
         Ok(())
     }
 
-    /// Removes the contents that the last load has seen beside the current key. A copy of the store has other modification
-    /// times, by which they could count as current. The next load finds what this fails to remove.
+    /// Removes the contents that the last load saw in keys other than the current one. In a copy of the object store,
+    /// with other modification times, they could seem current. If a removal fails, the next load finds the key again.
     pub async fn discard_stale(&mut self, store: &impl Store) {
         let current = self.position.unwrap_or_default().serial;
         let mut stale = std::mem::take(&mut self.listed);
@@ -286,7 +288,8 @@ impl Rotation {
         let Some(first) = folder.first_of(&self.first_key) else {
             return self.put(store, 0, contents, now_ms).await;
         };
-        // Stores differ in how they refuse a version. A key counts as refused if it fails again after a listing has worked.
+        // Object stores differ in how they refuse a version. A key counts as refused if it fails again after a listing
+        // has worked.
         if has_room && self.put(store, serial, contents, now_ms).await.is_ok() {
             return Ok(());
         }
@@ -298,7 +301,7 @@ impl Rotation {
             return Err(error);
         }
         self.listed.clear();
-        // Readers do not depend on these two, and the next move repeats them.
+        // Readers do not depend on these two cleanups, and the next move repeats them.
         if first.bytes > 0 {
             let _ = store.put(self.first_key.clone(), Bytes::new()).await;
         }

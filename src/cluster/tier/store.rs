@@ -12,10 +12,10 @@ use super::manifest::{Manifest, Meta, Object};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// It is down, slow or throttling, or refuses the credentials.
+    /// The object store is down, slow or throttling, or rejects the credentials.
     #[error("the object store is unavailable: {0}")]
     Unavailable(String),
-    /// The store accepts the credentials, but not for this object. It may be intact, and become readable again.
+    /// The credentials are valid, but not for this object. It may be intact, and become readable again.
     #[error("the object {key} may not be read: {reason}")]
     Denied { key: String, reason: String },
     #[error("the object {0} is missing")]
@@ -37,7 +37,7 @@ impl From<StoreError> for String {
 pub struct Listed {
     pub key: String,
     pub bytes: u64,
-    /// By the store's clock, and perhaps in whole seconds.
+    /// By the object store's clock, and perhaps in whole seconds.
     pub modified_ms: i64,
 }
 
@@ -52,7 +52,7 @@ impl Listed {
 pub trait Store {
     type Upload: Upload;
 
-    /// `decode` runs on the store's threads. Its error means that the object is damaged.
+    /// `decode` runs on the object store's threads. Its error means that the object is damaged.
     async fn get<T: Send + 'static>(
         &self,
         key: String,
@@ -73,7 +73,7 @@ pub trait Store {
     /// All keys that begin with `prefix` and a slash, in no order.
     async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError>;
 
-    /// A key that does not exist is no error.
+    /// A key that does not exist is not an error.
     async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError>;
 
     /// The caller can do without the missing or damaged object, so the node no longer reports it.
@@ -109,7 +109,7 @@ pub(super) fn optional<T>(found: Result<T, StoreError>) -> Result<Option<T>, Sto
 
 /// Dropping it aborts the upload.
 pub trait Upload {
-    /// Resolves when there is room for more.
+    /// Resolves when the upload can accept more bytes.
     async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError>;
 
     /// Resolves when the object is durable.

@@ -1,4 +1,4 @@
-//! The formats and the directory store.
+//! The formats, and a directory as the object store.
 
 use std::sync::Arc;
 
@@ -165,7 +165,7 @@ fn a_read_takes_whole_visible_batches_within_its_limit() {
     let (bytes, meta) = batches();
     let one = bytes.len() / 3;
     let batches = Batches::decode(bytes.into(), &meta.ranges[0]).unwrap();
-    // From, until, the limit, whether one batch may exceed it; batches and the offset behind them.
+    // From, until, the limit, whether one batch may exceed it; the expected batches and the offset after them.
     for row in [
         (0, 9, 3 * one, false, 3, 6),
         (3, 9, 3 * one, false, 2, 6),

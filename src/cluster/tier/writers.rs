@@ -37,7 +37,7 @@ pub struct Writer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Rises with each one.
+    /// Rises with each heartbeat.
     pub sequence: u64,
     /// The last sequence that is durable in the writer's data directory. A copy of that directory has a lower one.
     pub durable_sequence: u64,
@@ -75,7 +75,7 @@ pub fn timeout_of(heartbeat: Option<Heartbeat>) -> Duration {
     2 * interval.min(HEARTBEAT_INTERVAL_MAX) + Duration::from_secs(2)
 }
 
-/// What the store lists for one cluster.
+/// The writers that the object store lists for one cluster.
 #[derive(Debug, Default)]
 pub struct Writers {
     pub processes: BTreeSet<Writer>,
@@ -98,16 +98,16 @@ impl Writers {
     }
 }
 
-/// What one look at a writer's heartbeat shows.
+/// The result of one read of a writer's heartbeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sighting {
     /// `None` if it is damaged or denied, or was deleted after its listing.
     pub heartbeat: Option<Heartbeat>,
-    /// As after its KMS key was disabled.
+    /// Whether reading is denied, for example after the heartbeat's KMS key was disabled.
     pub is_denied: bool,
     /// `None` if it was deleted.
     pub modified_ms: Option<i64>,
-    /// Whether its writer is known to move on from a refused key, which release 0.3.0 does not.
+    /// Whether the writer is known to rotate to a new key when one is refused, which release 0.3.0 does not do.
     pub rotates: bool,
 }
 
@@ -121,7 +121,8 @@ impl Sighting {
         }
     }
 
-    /// Whether the writer has sent a heartbeat since `earlier`. The listing shows that even of one that cannot be read.
+    /// Whether the writer has sent a heartbeat since `earlier`. The listing shows this even for an unreadable
+    /// heartbeat.
     pub fn is_after(&self, earlier: &Self) -> bool {
         match (self.heartbeat, earlier.heartbeat) {
             (Some(now), Some(before)) => now != before,
@@ -149,8 +150,8 @@ pub async fn load_heartbeats(
     Ok(all)
 }
 
-/// A heartbeat that has stopped changing shows a stopped writer only if the store would accept the next one. This finds
-/// out by repeating it as its writer would.
+/// An unchanging heartbeat proves that its writer has stopped only if the object store would accept the next one. This
+/// tests that by rewriting the heartbeat as its writer would.
 pub async fn repeat_heartbeat(
     store: &impl Store,
     key: String,
@@ -168,8 +169,8 @@ pub async fn repeat_heartbeat(
     }
 }
 
-/// A writer whose heartbeat is denied, and whose data directory has sent no later one. A disabled KMS key refuses writes
-/// too, so it may still run.
+/// Returns a writer whose heartbeat is denied, and whose data directory has sent no later one. A disabled KMS key also
+/// blocks writes, so the writer may still be running.
 pub fn locked_out(heartbeats: &Heartbeats) -> Option<&Writer> {
     let has_successor = |writer: &Writer, seen: &Sighting| {
         heartbeats.iter().any(|(other, later)| {
@@ -192,22 +193,23 @@ pub async fn delete_heartbeats(
     for writer in writers {
         let key = writer.key(cluster_id);
         let later = folder.later_keys(&key);
-        // Alone, the first key could show an earlier heartbeat.
+        // Deletes the first key first: on its own, it could expose an earlier heartbeat.
         store.delete(vec![key]).await?;
         store.delete(later).await?;
     }
     Ok(())
 }
 
-/// What a node may do to the store, beside reading. Each level includes those before it.
+/// What a node may do in the object store. Each level includes those before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// It does not know the writers yet, the store may be the wrong one, or another cluster has adopted the objects.
+    /// The node does not know the writers yet, the object store may be the wrong one, or another cluster has adopted
+    /// the objects.
     #[default]
     Read,
-    /// There is another writer, so it only adds keys.
+    /// There is another writer, so the node only adds keys.
     Add,
-    /// It cannot tell yet whether an earlier process has stopped.
+    /// The node cannot tell yet whether an earlier process has stopped.
     Overwrite,
     Delete,
 }
@@ -219,7 +221,7 @@ pub struct Permission {
     /// A node that finds another writer sends no heartbeat until it has something to upload. So an idle copy does not
     /// disturb the original.
     pub is_silent: bool,
-    /// Those that `access` takes into account.
+    /// The writers that `access` takes into account.
     pub writers: BTreeSet<Writer>,
 }
 
@@ -251,7 +253,7 @@ impl WriteGuard {
         lock(&self.0).permission.access
     }
 
-    /// Whether the node may upload. A silent one may after its next check.
+    /// Whether the node may upload. A silent node may upload after its next check.
     pub fn request_upload(&self) -> bool {
         let mut guarded = lock(&self.0);
         guarded.is_upload_requested = true;

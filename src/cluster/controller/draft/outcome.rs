@@ -15,7 +15,7 @@ pub struct PartitionOutcome {
     pub eligible: Vec<NodeId>,
     pub election: Option<Election>,
     pub replica_change: Option<ReplicaChange>,
-    /// Of a running reassignment.
+    /// The target replicas of a running reassignment.
     pub target: Option<Vec<NodeId>>,
 }
 
@@ -27,7 +27,7 @@ impl PartitionOutcome {
 }
 
 impl Drafts {
-    /// `image` is the one that they were decided on.
+    /// `image` must be the image on which the drafts were decided.
     pub fn into_outcomes(self, image: &MetadataImage) -> impl Iterator<Item = PartitionOutcome> {
         self.0.into_iter().filter_map(|(key, draft)| {
             let (topic, before) = image.partition(key)?;

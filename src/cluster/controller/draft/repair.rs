@@ -5,8 +5,8 @@ use crate::image::{NO_LEADER, ReplicaStates};
 use ringmain_base::NodeId;
 
 impl PartitionDraft {
-    /// Leaves leadership to the in-sync replicas that have space, if there are any. The ISR keeps its minimum: below it
-    /// a new leader could not show the last committed records, nor load a coordinator.
+    /// Leaves leadership to the in-sync replicas that have disk space, if there are any. The ISR keeps its minimum
+    /// size: below that, a new leader could neither expose the last committed records nor load a coordinator.
     pub fn avoid_full_disks(&mut self, is_full: impl Fn(NodeId) -> bool) {
         let (full, mut isr): (Vec<NodeId>, Vec<NodeId>) =
             self.partition.isr.iter().partition(|node| is_full(**node));
@@ -21,8 +21,9 @@ impl PartitionDraft {
         self.set_isr(|node| isr.contains(&node));
     }
 
-    /// Lists as offline the replicas on one full disk of several, so that their leader does not add them to an ISR that
-    /// can do without them. The image has no other place for it. An emptied one would be taken to await its rebuild.
+    /// Marks replicas on one full disk of several as offline, so that their leader does not add them to an ISR that
+    /// does not need them. The image has no other field for this. Emptied replicas are exempt, because offline and
+    /// emptied means awaiting a rebuild.
     pub fn hold_out_of_isr(&mut self, is_unwritable: impl Fn(NodeId) -> bool) {
         if self.partition.isr.len() < self.min_in_sync() {
             return;
@@ -38,7 +39,8 @@ impl PartitionDraft {
         states.offline = offline.collect();
     }
 
-    /// Lets the offline replicas be [rebuilt](ReplicaStates::awaits_rebuild) that can be copied from an intact leader.
+    /// Starts a [rebuild](ReplicaStates::awaits_rebuild) of each offline replica that can be copied from an intact
+    /// leader.
     pub fn begin_rebuilds(&mut self, former: &ReplicaStates, can_copy: impl Fn(NodeId) -> bool) {
         for node in self.replica_states.offline.clone() {
             if can_copy(node) {

@@ -1,5 +1,5 @@
-//! How a reassignment changes a partition's replicas: new ones are added first, and old ones go when the new ones are
-//! in sync.
+//! How a reassignment changes a partition's replicas: new replicas are added first, and old ones are removed when the
+//! new ones are in sync.
 
 use super::{PartitionDraft, ReplicaChange};
 use crate::image::{NO_LEADER, Reassignment};
@@ -25,8 +25,8 @@ impl PartitionDraft {
             .max(1)
     }
 
-    /// Starts a reassignment, or gives the running one another target. Of the replicas that only its former target
-    /// had, the complete ones stay until the end. Without a leader all stay: any may be the last copy.
+    /// Starts a reassignment, or changes the target of the running one. Replicas that were only in the former target
+    /// stay until the end if they are complete. Without a leader they all stay, because any may be the last copy.
     pub fn reassign(&mut self, target: Vec<NodeId>) {
         let original = self.original_replicas().to_vec();
         let removing = self.partition.replicas.iter().filter(|node| {
@@ -43,7 +43,7 @@ impl PartitionDraft {
         self.finish_reassignment(|_| false);
     }
 
-    /// Does nothing while the target cannot do without the other replicas.
+    /// Does nothing while the partition still needs the replicas outside the target.
     pub fn finish_reassignment(&mut self, is_intact: impl Fn(NodeId) -> bool) {
         let (partition, configured_min) = (&self.partition, self.configured_min_in_sync);
         let is_ready = |it: &mut Reassignment| {

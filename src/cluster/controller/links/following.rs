@@ -1,4 +1,4 @@
-//! A link follows its source: new topics and partitions, topic settings, ACLs and quotas.
+//! Keeps a cluster link in step with its source: new topics and partitions, topic settings, ACLs and quotas.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub struct SourceTopic {
     pub id: TopicId,
     pub partitions: usize,
     pub replicas: usize,
-    /// None of them is [local](is_local_setting).
+    /// Excludes [local](is_local_setting) settings.
     pub settings: Overrides,
 }
 
@@ -37,12 +37,12 @@ pub struct SourceTopic {
 pub enum Treatment<'a> {
     Create(Phase),
     Follow(&'a TopicImage),
-    /// Its mirror is promoted or sealed, or is of a former topic of that name and so stopped.
+    /// No action: the mirror is promoted or sealed, or has stopped because it copies a former topic of that name.
     Leave,
     Refuse(String),
 }
 
-/// Replication, flushing, throttling, tiering and placement are this cluster's own business.
+/// Settings for replication, flushing, throttling, tiering and placement are not copied from the source.
 pub fn is_local_setting(name: &str) -> bool {
     const PREFIXES: [&str; 5] = ["flush.", "local.", "remote.", "ringmain.", "unclean."];
     PREFIXES.iter().any(|it| name.starts_with(it))
@@ -50,7 +50,7 @@ pub fn is_local_setting(name: &str) -> bool {
         || name.ends_with(".throttled.replicas")
 }
 
-/// The phase in which new mirrors of a link begin. `None` if it makes no more.
+/// Returns the phase in which the link's new mirrors begin, or `None` if it creates no more.
 pub fn first_phase(image: &MetadataImage, name: &str, link: &Link) -> Option<Phase> {
     if !link.is_closing {
         return Some(Phase::Copying);
@@ -102,13 +102,13 @@ pub fn treatment<'a>(
     }
 }
 
-/// As at the source if there are brokers enough, and no fewer than other topics get here.
+/// Defaults to the source's factor, limited by the number of brokers, but is at least this cluster's `default`.
 pub fn replication_factor(image: &MetadataImage, link: &Link, source: usize, default: i16) -> i16 {
     let possible = i16::try_from(source.min(image.uncordoned_broker_count()));
     (link.spec.replication_factor).unwrap_or(possible.unwrap_or(default).max(default))
 }
 
-/// A mirror's own settings once it has followed `source`.
+/// Returns a mirror's overrides after the settings of `source` are applied.
 pub fn followed_settings(local: &TopicImage, source: &SourceTopic) -> Overrides {
     let mut overrides = local.overrides.clone();
     overrides.retain(|name, _| is_local_setting(name));
@@ -132,7 +132,7 @@ impl LinkDraft<'_> {
         let (mut room, mut seen) = (PARTITIONS_PER_REQUEST_MAX, BTreeSet::new());
         for topic in source.topics.iter().filter(|it| seen.insert(&it.name)) {
             match treatment(image, (name, link), phase, (&topic.name, topic.id)) {
-                // The rest follows with the next command.
+                // The remaining partitions are created by the next command.
                 Treatment::Create(phase) if room > 0 => {
                     let count = topic.partitions.min(room);
                     room -= count;

@@ -94,7 +94,7 @@ impl Cluster {
         Some(self.image.registration(NodeId(node))?.epoch)
     }
 
-    /// Of a process that follows a crashed one at the same address.
+    /// The request of a process that replaces a crashed one at the same address.
     pub fn request(&mut self, node: i32) -> RegistrationRequest {
         self.counter += 1;
         RegistrationRequest {

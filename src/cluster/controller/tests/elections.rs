@@ -1,4 +1,4 @@
-//! Who is elected when the ISR is empty, and elections on request.
+//! Elections with an empty ISR, and elections on request.
 
 use super::cluster::{Cluster, KEY};
 use super::*;
@@ -6,7 +6,7 @@ use crate::controller::elect_leaders::{self, ElectionResult, ElectionType};
 use crate::controller::registration::RegistrationRequest;
 use crate::reports::{LogEnds, SharedReports};
 
-/// As any node decides it, from the heartbeats of the running brokers.
+/// Decides the election as any node would, from the heartbeats of the running brokers.
 fn elect(cluster: &mut Cluster, kind: ElectionType) -> ElectionResult {
     let mut reports = SharedReports::default();
     for (&node, report) in &cluster.running {

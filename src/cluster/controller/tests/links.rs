@@ -19,7 +19,7 @@ impl Linked {
         this
     }
 
-    /// Also demands that a snapshot holds the result.
+    /// Also asserts that the result survives a snapshot.
     fn run(&mut self, command: LinkCommand) -> LinkReply {
         let (entries, reply) = links::decide(&self.0, "l", &command, &mut self.1).unwrap();
         self.0 = self.0.with_entries(&entries).unwrap();

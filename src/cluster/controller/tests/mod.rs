@@ -93,7 +93,7 @@ fn image_of_four() -> MetadataImage {
         .unwrap()
 }
 
-/// Decides, and demands that the records fit the image.
+/// Decides the command, and asserts that its records apply to the image.
 fn decided(image: &MetadataImage, command: Command) -> Decision {
     let decision = decide(image, command, &mut context()).unwrap();
     image.with(&decision.records).unwrap();

@@ -18,7 +18,7 @@ fn start_restored(cluster: &mut Cluster, node: i32, offset: i64) {
     });
 }
 
-/// Also starts a new controller, which hears from nobody.
+/// Also starts a new controller, which has received no heartbeats.
 fn recover(cluster: &mut Cluster, lost: &[i32]) -> Option<Risk> {
     let plan = recovery::plan(&cluster.image, &nodes(lost).into_iter().collect());
     cluster.image = cluster.image.with_entries(&plan.entries).unwrap();

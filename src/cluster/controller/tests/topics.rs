@@ -365,7 +365,7 @@ fn topics_are_deleted_by_name_or_by_id() {
 #[test]
 fn deletion_is_refused_as_kafka_refuses_it() {
     type Row<'a> = (&'a [(Option<&'a str>, u128)], usize, usize, Kind, &'a str);
-    // The request, how many are deleted, which result is looked at, and what it says.
+    // The request, the number of deleted topics, the index of the result to check, and its error.
     let table: [Row; 8] = [
         (
             &[(Some("none"), 0)],

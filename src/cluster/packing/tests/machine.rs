@@ -6,15 +6,15 @@ use super::{OVERHEAD, WINDOW_MIN};
 const CORES: usize = 8;
 const PARALLEL_FSYNCS: f64 = 4.0;
 
-/// What clients ask of one node. Its partitions share that evenly.
+/// The clients' load on one node, which its partitions share evenly.
 #[derive(Clone, Copy, Default)]
 struct Demand {
     cpu: f64,
-    /// More CPU, while several cores are in use.
+    /// The extra CPU that is needed while several cores are in use.
     crossing_cpu: f64,
-    /// In budgets of one core.
+    /// In units of one core's budget.
     memory: f64,
-    /// Those of large batches that would be in flight without a limit.
+    /// The fsyncs of large batches that would be in flight without a limit.
     direct_fsyncs: f64,
     partitions: f64,
     /// Per second. Each is a commit on the cores that have one of its batches.
@@ -52,7 +52,7 @@ impl Machine {
         }
     }
 
-    /// What each core of a node would do if nothing held it back.
+    /// The load of each core of a node if no resource were limited.
     fn wanted(&self, node: &Packing, demand: Demand) -> [Load; CORES] {
         let mut loads = [Load::default(); CORES];
         let crossing_cpu = demand.crossing_cpu * f64::from(node.groups.len() > 1);
@@ -77,7 +77,7 @@ impl Machine {
         loads
     }
 
-    /// By node. The processes on a full CPU are slowed alike.
+    /// The probes of each node. The processes on a saturated CPU are slowed equally.
     fn probes(&self, demand: Demand) -> Vec<[Probe; CORES]> {
         let wanted = Vec::from_iter(self.nodes.iter().map(|it| self.wanted(it, demand)));
         let probe = |own: &[Load; CORES], core: usize| {
@@ -116,7 +116,7 @@ impl Machine {
         }
     }
 
-    /// Two minutes of the load, after which nothing changes for an hour.
+    /// Runs the load for two minutes, and asserts that nothing changes in the following hour.
     #[track_caller]
     fn settle(&mut self, demand: Demand) {
         self.run(120, demand);

@@ -19,7 +19,7 @@ pub type Pending = flume::Receiver<Result<Reply, ControllerError>>;
 pub struct Node {
     pub plane: ControlPlane<SimFiles>,
     pub is_ready: bool,
-    /// Its shards neither take images nor report.
+    /// Whether its shards neither apply images nor report.
     pub is_stuck: bool,
     pub published: Vec<Arc<MetadataImage>>,
     pub is_publishing: bool,
@@ -40,7 +40,7 @@ pub struct Network {
     pub nodes: BTreeMap<i32, Node>,
     pub files: BTreeMap<i32, SimFiles>,
     pub clean_stops: BTreeMap<i32, BrokerEpoch>,
-    /// Which node listens where, if not node `n` at `address(n)`.
+    /// Overrides which node listens at an address. By default, node `n` is at `address(n)`.
     pub hosts: BTreeMap<Endpoint, Option<i32>>,
     /// A node's `min.insync.replicas` at its next start, if not 2.
     pub min_in_sync: BTreeMap<i32, i32>,
@@ -48,9 +48,9 @@ pub struct Network {
     pub undelivered: usize,
     /// Keeps no old images, to save memory.
     pub publishes_at_once: bool,
-    /// The messages with which processes have ended, where a test expects that.
+    /// The fatal error of each process, if a test expects failures.
     failures: Option<BTreeMap<i32, String>>,
-    /// Neither run nor refuse connections.
+    /// Nodes that neither run nor refuse connections.
     paused: BTreeMap<i32, Node>,
     voters: i32,
     pub now: Duration,
@@ -231,7 +231,7 @@ impl Network {
         self.nodes.remove(&id);
     }
 
-    /// Does `action`, and returns the message with which that node then ends.
+    /// Runs `action`, and returns the fatal error with which node `id` then stops.
     #[track_caller]
     pub fn expect_failure(&mut self, id: i32, action: impl FnOnce(&mut Self)) -> String {
         self.failures = Some(BTreeMap::new());

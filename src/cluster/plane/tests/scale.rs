@@ -1,5 +1,5 @@
-//! A large cluster's control planes, without logs of records. `RINGMAIN_SCALE_NODES` and `RINGMAIN_SCALE_PARTITIONS`
-//! set the size, and `--nocapture` shows what each step costs the controller.
+//! A large cluster's control planes, without partition logs. `RINGMAIN_SCALE_NODES` and `RINGMAIN_SCALE_PARTITIONS` set
+//! the size, and `--nocapture` shows what each step costs the controller.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,7 @@ impl Network {
         });
     }
 
-    /// The leaders take the node back one after the other, which is the worst case for batching.
+    /// The leaders add the node to their ISRs one after the other, which is the worst case for batching.
     fn rejoin(&mut self, id: i32) {
         self.start_all([id]);
         let image = self.image(id).clone();

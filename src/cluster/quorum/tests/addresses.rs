@@ -1,4 +1,5 @@
-//! Nodes that change their addresses. This network delivers to whoever listens, as connections of peer protocol 2 do.
+//! Nodes that change their addresses. This network delivers to any node at the address, as connections of peer protocol
+//! 2 do.
 
 use super::*;
 
@@ -57,7 +58,7 @@ fn nodes_move_or_swap_addresses_at_once() {
         for lists_ids in [true, false] {
             println!("{ports:?}, {lists_ids}");
             let mut network = with_a_learner(seed, lists_ids);
-            // Those that stay keep running, with the old list.
+            // The nodes that do not move keep running, with the old list.
             for index in (0..4).filter(|it| usize::from(ports[*it]) != it + 1) {
                 configure(&mut network, index, &ports, lists_ids);
                 network.restart(index);

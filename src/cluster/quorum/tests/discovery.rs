@@ -62,7 +62,7 @@ fn one_cluster_forms_and_lasts_through_lost_messages_power_cuts_and_wipes() {
 #[test]
 fn nodes_whose_lists_overlap_never_found_two_clusters() {
     let lists: [&[u16]; 7] = [&[1], &[2], &[3], &[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]];
-    // A node that lists only itself founds its own.
+    // A node that lists only itself founds its own cluster.
     let lists_of = |node| lists.into_iter().filter(move |it| *it != [node]);
     let mut formed = 0;
     for first in lists_of(1) {

@@ -7,10 +7,10 @@ use tokio::sync::Notify;
 use super::REQUESTS_MAX;
 use ringmain_base::sync::lock;
 
-/// For each increase after the first congestion. A probe that fails can cost a whole part.
+/// The successes needed for each increase after the first congestion. A failed probe can cost a whole part.
 const SUCCESSES_PER_INCREASE: usize = 8;
 
-/// What a finished transfer says about the store and the network.
+/// What a finished transfer indicates about the object store and the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
     Clear,

@@ -30,11 +30,11 @@ use ringmain_config::secrets::HIDDEN;
 use ringmain_config::tier::{Credentials, S3Config};
 use ringmain_observability::rate_limit::RateLimit;
 
-/// Between two reads of a file, and after a failure.
+/// The minimum interval between two reads of a file, and before a retry after a failure.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-/// Of a file, or of an issuer's response.
+/// The size limit of a credentials file or an issuer's response.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 type Keys = Arc<AwsCredential>;
@@ -53,7 +53,7 @@ pub(super) struct Provider {
 
 struct Schedule {
     renew_at: Instant,
-    /// Of the keys from the last renewal. `None` also if that has failed.
+    /// The expiry of the keys from the last renewal. Also `None` if that renewal failed.
     expires_at: Option<TimestampMs>,
 }
 
@@ -83,7 +83,7 @@ impl CredentialProvider for Provider {
 }
 
 impl Provider {
-    /// Does not ask the source yet.
+    /// Does not load the credentials yet.
     pub fn new(config: &S3Config) -> Result<Arc<Self>, String> {
         let source = config.credentials.clone();
         let http = http_client(config, source.issuer_url().unwrap_or_default())?;
@@ -113,8 +113,8 @@ impl Provider {
         lock(&self.current).clone()
     }
 
-    /// A request starts a renewal when that is due. It waits for an issuer only if there are no keys, or if they have expired
-    /// unnoticed on an idle node.
+    /// Starts a renewal if one is due. The request waits for the issuer only if there are no keys, or if they have
+    /// expired unnoticed on an idle node.
     async fn keys(&self) -> Result<Keys, String> {
         let lock = || Arc::clone(&self.schedule);
         let mut schedule = match (lock().try_lock_owned(), self.current()) {
@@ -236,7 +236,7 @@ impl Provider {
     }
 }
 
-/// Half of the time that is left, so that an issuer can be down for the other half.
+/// Half of the remaining lifetime, so that an issuer can be down for the other half.
 fn renewal_interval(expires_at: Option<TimestampMs>, now: TimestampMs) -> Duration {
     let left_ms = expires_at.map_or(0, |it| it.0.saturating_sub(now.0).max(0));
     Duration::from_millis(left_ms.unsigned_abs() / 2)
@@ -265,7 +265,7 @@ async fn fetch(request: RequestBuilder) -> Result<String, String> {
     }
 }
 
-/// Its issuer replaces it, so it is read for each renewal.
+/// The token's issuer replaces the file, so it is read for each renewal.
 async fn read_token(path: &Path) -> Result<String, String> {
     let token = read_text(path).await?.trim().to_owned();
     match token.lines().count() {

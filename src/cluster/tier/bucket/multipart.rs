@@ -48,7 +48,7 @@ impl Multipart {
         })
     }
 
-    /// The parts have the order of the calls, and can be sent at the same time.
+    /// The parts are numbered in the order of the calls, and can be sent concurrently.
     pub fn put_part(
         &mut self,
         payload: PutPayload,
@@ -86,14 +86,14 @@ impl Multipart {
         let Err(error) = client.write_with_retries(request).await else {
             return Ok(());
         };
-        // After a lost response, the retry finds no upload. Nobody else writes this key.
+        // After a lost response, the retry finds no upload. No other writer uses this key.
         match s3.head(path).await {
             Ok(found) if found.size == bytes => Ok(()),
             _ => Err(error),
         }
     }
 
-    /// The bucket's lifecycle rule removes what this leaves.
+    /// If the abort fails, the bucket's lifecycle rule removes the parts.
     pub async fn abort(self) {
         let _ = match self.target {
             Target::File(mut file) => file.abort().await,

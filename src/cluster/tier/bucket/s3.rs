@@ -1,4 +1,4 @@
-//! The client of an S3-compatible store, and its errors in words that are safe to log.
+//! The client of an S3-compatible object store, and error messages that are safe to log.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::transport::Transport;
 use ringmain_base::text::{printable, shortened_to};
 use ringmain_config::tier::S3Config;
 
-/// Of a request that fails with a 5xx status, a 429 or a broken connection. Callers try again later in any case.
+/// Retries of a request that fails with a 5xx status, a 429 or a broken connection. Callers retry later in any case.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 pub(super) const MESSAGE_BYTES_MAX: usize = 600;
@@ -44,7 +44,7 @@ pub(super) fn connect(config: &S3Config) -> Result<S3, String> {
         .with_virtual_hosted_style_request(!config.is_path_style)
         .with_bucket_name(&config.bucket)
         .with_region(&config.region)
-        // Not all stores have it.
+        // Not all object stores support bulk deletion.
         .with_disable_bulk_delete(true)
         .with_retry(RetryConfig {
             max_retries: RETRIES_MAX,
@@ -68,7 +68,7 @@ pub(super) fn connect(config: &S3Config) -> Result<S3, String> {
     })
 }
 
-/// Whether the store has refused either the object or the credentials.
+/// Whether the object store has denied access to the object or rejected the credentials.
 pub(super) fn is_refusal(error: &object_store::Error) -> bool {
     let text = error.to_string();
     matches!(error, object_store::Error::PermissionDenied { .. })
@@ -112,7 +112,7 @@ pub(super) fn with_causes(error: &dyn Error) -> String {
     text
 }
 
-/// The rest of an error's body may repeat the request's headers.
+/// Extracts only these two elements, because the rest of an error's body may repeat the request's headers.
 pub(super) fn code_and_message(xml: &str) -> String {
     let found = ["Code", "Message"].map(|name| element(xml, name));
     Vec::from_iter(found.into_iter().flatten()).join(": ")

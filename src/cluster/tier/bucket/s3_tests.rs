@@ -115,7 +115,7 @@ fn s3(endpoint: &str, settings: &str) -> Bucket {
     )
 }
 
-/// Serves for each request of an upload.
+/// A response that is valid for every request of an upload.
 fn stored() -> (u16, String) {
     (
         200,
@@ -239,7 +239,7 @@ fn a_redirect_is_not_followed() {
 #[test]
 fn a_failed_part_or_completion_is_all_that_is_sent_again() {
     let (url, heads) = mock(|_, number| match number {
-        // More than the library retries, and then what it does not retry at all.
+        // More failures than the library retries, and then one that it does not retry at all.
         2..=5 => refusal(503, "SlowDown"),
         6 | 9 => refusal(400, "ExpiredToken"),
         _ => stored(),
@@ -429,7 +429,7 @@ fn a_credentials_file_is_followed_without_a_restart() {
     }
 }
 
-/// The first keys are due for renewal at once, the second request fails, and the next keys last.
+/// The first keys need renewal at once, the second request fails, and the next keys stay valid.
 fn issuer(head: &str, number: usize) -> (u16, String) {
     let expiry = match number {
         0 => "2001-01-01T00:00:00Z",

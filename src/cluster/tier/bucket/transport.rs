@@ -1,4 +1,5 @@
-//! HTTP below `object_store`. A request may take any time while its bytes move, and large transfers adapt their concurrency.
+//! The HTTP layer below `object_store`. A request has no time limit while it makes progress, and large transfers adapt
+//! their concurrency.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex};
@@ -23,12 +24,12 @@ use ringmain_base::sync::lock;
 use ringmain_config::tier::S3Config;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// A request's body shows its progress in steps of this size. One that is no larger never waits behind uploads.
+/// A request's body reports progress in steps of this size. A body of at most this size never waits behind uploads.
 const CHUNK_BYTES: usize = 64 << 10;
-/// What is allocated for a response on the strength of its `Content-Length`.
+/// The most that is preallocated for a response based on its `Content-Length`.
 const RESERVED_BYTES_MAX: u64 = 64 << 20;
 const UPLOADS_AT_FIRST: usize = 4;
-/// So that an object which hangs does not hold up all consumers.
+/// Above 1, so that one hanging object does not hold up all consumers.
 const DOWNLOADS_MIN: usize = 4;
 
 #[derive(Debug, Clone)]
@@ -85,7 +86,7 @@ impl Transport {
                 Ok(response) if matches!(response.status().as_u16(), 408 | 429 | 503 | 504) => {
                     Signal::Congested
                 }
-                // A store that throttles may close the connection before it has read the body.
+                // An object store that throttles may close the connection before it has read the body.
                 Err(error) if error.kind() != HttpErrorKind::Connect => Signal::Congested,
                 _ => Signal::Neutral,
             });
@@ -118,7 +119,7 @@ impl Transport {
     }
 }
 
-/// A body that tells the watchdog when the connection takes a chunk. Nothing is copied.
+/// A body that notifies the watchdog when the connection takes a chunk. Nothing is copied.
 async fn watched(body: HttpRequestBody, watchdog: Arc<Watchdog>) -> Result<Body, HttpError> {
     // Only an object's contents come with a `Content-Length`, which a stream needs.
     if let Some(bytes) = body.as_bytes() {
@@ -137,7 +138,7 @@ async fn watched(body: HttpRequestBody, watchdog: Arc<Watchdog>) -> Result<Body,
     })))
 }
 
-/// The library retries both kinds. All our requests can be repeated.
+/// The library retries both error kinds. All our requests are idempotent.
 fn broken(error: reqwest::Error) -> HttpError {
     let kind = match error.is_connect() {
         true => HttpErrorKind::Connect,
@@ -146,7 +147,7 @@ fn broken(error: reqwest::Error) -> HttpError {
     HttpError::new(kind, error.without_url())
 }
 
-/// Times the silences of one request. reqwest's read timeout would also count the time that sending takes.
+/// The idle timeout of one request. reqwest's read timeout would also count the time that sending takes.
 struct Watchdog {
     silence_max: Duration,
     began_at: Instant,
@@ -173,7 +174,8 @@ impl Watchdog {
         }
     }
 
-    /// Socket buffers drain unseen, and the slower the network, the longer. So the time spent sending is granted once more.
+    /// Socket buffers drain without visible progress, for longer on a slower network. So the deadline is also extended
+    /// by the time spent sending.
     fn note_sent(&self) {
         self.extend(self.silence_max + self.began_at.elapsed());
     }
@@ -205,7 +207,8 @@ impl Watchdog {
         }
     }
 
-    /// Of a request that has succeeded. Transfers that starve each other become fewer before one times out.
+    /// The signal of a successful request. Long idle times count as congestion, so that concurrency drops before a
+    /// transfer times out.
     fn signal(&self) -> Signal {
         match lock(&self.progress).longest_silence {
             silence if silence > self.silence_max / 2 => Signal::Congested,
@@ -215,9 +218,10 @@ impl Watchdog {
     }
 }
 
-/// For requests to `url`: the store, or the issuer of its credentials.
+/// Builds the client for requests to `url`: the object store, or the issuer of its credentials.
 ///
-/// The library's own would follow a redirect to any address, and send plain HTTP with a role's credentials to a proxy.
+/// The library's own client would follow a redirect to any address, and send plain HTTP with a role's credentials to a
+/// proxy.
 pub(super) fn http_client(config: &S3Config, url: &str) -> Result<reqwest::Client, String> {
     // It fails only if a provider is installed already.
     let _ = ringmain_security::tls::ring_provider().install_default();
@@ -251,7 +255,8 @@ pub(super) fn http_client(config: &S3Config, url: &str) -> Result<reqwest::Clien
             return Err(unusable("it has no PEM certificate".to_owned()));
         }
     }
-    // Plain HTTP must work on a system without authorities. An issuer may have a public certificate beside a private store.
+    // Plain HTTP must work on a system without CA certificates. An issuer may have a public certificate while the
+    // object store has a private one.
     let is_private = url == config.endpoint && config.ca_file.is_some();
     builder = match is_private || !url.starts_with("https://") {
         true => builder.tls_certs_only(certificates),

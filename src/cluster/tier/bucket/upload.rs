@@ -1,4 +1,4 @@
-//! Streams an object into the store: with one request if it is small, and else in parts.
+//! Uploads an object as a stream: with one request if it is small, and otherwise in parts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use super::{Bucket, Client, Outcome, unavailable};
 use crate::tier::store::{StoreError, Upload};
 use ringmain_io::ring::across_threads;
 
-/// S3 takes up to 10,000 parts, of at least 5 MiB but for the last. Some stores need them all of one size.
+/// S3 takes up to 10,000 parts, each of at least 5 MiB except the last. Some object stores need them all of one size.
 pub(super) const PART_BYTES: usize = 8 << 20;
-/// Of one upload.
+/// Per upload.
 const PARTS_IN_FLIGHT_MAX: usize = 4;
 
 pub struct BucketUpload {
@@ -45,7 +45,7 @@ impl Upload for BucketUpload {
     }
 
     async fn finish(self) -> Result<(), StoreError> {
-        // If nobody receives it, the outcome says why.
+        // If the receiver is gone, the outcome has the reason.
         let _ = across_threads(self.pieces.send_async(None)).await;
         self.outcome.wait().await
     }
@@ -54,7 +54,7 @@ impl Upload for BucketUpload {
 struct Source {
     client: Arc<Client>,
     pieces: flume::Receiver<Option<Bytes>>,
-    /// Of the last piece, for the next part.
+    /// The remainder of the last piece, for the next part.
     rest: Bytes,
 }
 
@@ -111,7 +111,7 @@ impl Source {
         upload.complete(receipts).await
     }
 
-    /// Only the last one is shorter than [`PART_BYTES`].
+    /// Only the last part is shorter than [`PART_BYTES`].
     async fn next_part(&mut self) -> Result<Part, StoreError> {
         let memory = Arc::clone(&self.client.parts).acquire_owned().await;
         let mut part = Part {

@@ -16,19 +16,20 @@ use ringmain_io::local::{Notify, Semaphore};
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Nothing unread is evicted sooner after its load, so more readers than the memory can serve take turns.
+/// An unread entry stays cached for at least this long after its load, so that readers alternate if memory cannot serve
+/// them all.
 const TURN: Duration = Duration::from_secs(2);
-/// A queued load has its readers repeat their lookups so often, to learn whether they still wait.
+/// A queued load wakes its readers at this interval, to learn from their lookups whether they still wait.
 pub(super) const QUEUE_POLL: Duration = Duration::from_millis(500);
-/// A failed load is not repeated sooner.
+/// A failed load is not retried for this long.
 pub(super) const FAILURE_KEPT: Duration = Duration::from_secs(1);
 /// After these times without a lookup, an entry in that state counts as abandoned.
 const UNREAD_KEPT: Duration = Duration::from_secs(5);
 const REQUESTED_KEPT: Duration = Duration::from_secs(60);
-/// After these, it is freed even if nobody needs its memory.
+/// After these idle times, an entry is freed even if its memory is not needed.
 const PASSED_IDLE_MAX: Duration = Duration::from_secs(30);
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(3600);
-/// An entry counts as at least this part of its pool, which bounds their number.
+/// An entry is charged at least 1/`ENTRIES_MAX` of its pool, which bounds the number of entries.
 const ENTRIES_MAX: usize = 4096;
 
 pub(super) type Id = (PartitionKey, Stamp, Item);
@@ -46,25 +47,25 @@ pub(super) enum Item {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum State {
     Passed,
-    /// Passed, but for the beginning of a batch, which the next load need not download again.
+    /// Read to its end, except for the beginning of a batch, which the next load need not download again.
     Remainder,
     /// Read ahead, or read in part.
     Unread,
-    /// Loaded for a miss, whose reader has yet to get any of it.
+    /// Loaded for a miss, whose reader has not read any of it yet.
     Requested,
     Loading,
-    /// It waits for memory, and has none.
+    /// Waiting for memory.
     Queued,
 }
 
-/// What memory is wanted for.
+/// Why memory is requested, which decides what may be evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Claim {
     ReadAhead,
     Miss,
-    /// A miss whose fetch has had time to take what was loaded for its other partitions, however long ago.
+    /// A miss whose fetch has had time to read what was loaded for its other partitions, however long ago.
     Queued,
-    /// A miss whose reader has waited for a whole turn at the head of the queue.
+    /// A miss whose reader has waited at the head of the queue for [`TURN`].
     Overdue,
 }
 
@@ -127,7 +128,7 @@ impl Pool {
         bytes.clamp(self.capacity_bytes / ENTRIES_MAX, usize::MAX / 4)
     }
 
-    /// `None` if a load is due.
+    /// `None` if the caller must start a load.
     pub fn get<T: Send + Sync + 'static>(&self, id: Id, now: Duration) -> Option<Lookup<T>> {
         let mut entries = self.entries.borrow_mut();
         let entry = entries.get_mut(&id)?;
@@ -198,8 +199,8 @@ impl Pool {
         true
     }
 
-    /// Admits loads in the order of their misses. False if the reader has stopped asking: a slow consumer's loads would
-    /// evict those that it has yet to come back for.
+    /// Admits loads in the order of their misses. Returns false if the reader has stopped its lookups, because a slow
+    /// consumer's loads would evict entries that it has yet to read.
     pub async fn admit_in_turn<R: Runtime>(&self, id: Id, bytes: usize) -> bool {
         let queued_at = R::now();
         self.insert(id, None, State::Queued, 0, queued_at);
@@ -227,7 +228,7 @@ impl Pool {
         is_admitted
     }
 
-    /// Ends a load, whose value takes so many bytes.
+    /// Completes a load, and records the size of its value.
     pub fn complete(
         &self,
         id: Id,
@@ -242,7 +243,7 @@ impl Pool {
         self.released.notify_all();
     }
 
-    /// Frees what nobody has used for a while.
+    /// Frees idle entries.
     pub fn trim(&self, now: Duration) {
         self.entries.borrow_mut().retain(|_, it| {
             let is_kept = match it.state {

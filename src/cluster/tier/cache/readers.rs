@@ -1,7 +1,7 @@
 //! Sequential readers, which are recognized by their offsets, and how far ahead of them loads may go.
 //!
-//! **Invariant:** read-ahead is at most a fifth of what its reader has read since it last lost any to eviction. So whatever
-//! the reader's pace, and wherever it stops, read-ahead wastes no more than that.
+//! **Invariant:** read-ahead is at most a fifth of what its reader has read since it last lost read-ahead to eviction.
+//! So at any read rate, and wherever the reader stops, read-ahead wastes no more than that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use ringmain_storage::log_manager::PartitionKey;
 const READ_AHEAD_DIVISOR: u64 = 5;
 /// Reads count for about this long, so a steady reader has two seconds of read-ahead.
 const HISTORY: Duration = Duration::from_secs(10);
-/// Those that have read within this time share the memory for read-ahead.
+/// Readers that have read within this time share the memory for read-ahead.
 const ACTIVE: Duration = Duration::from_secs(2);
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(100);
-/// A reader that pauses so long would not be back soon for what it has missed.
+/// A reader that pauses this long counts as slow: it would not return soon after a miss.
 const SLOW_PAUSE: Duration = Duration::from_millis(250);
-/// Of one core. Beyond it, the one that was idle for longest begins again as a new one.
+/// Per core. Beyond this, the longest-idle reader is forgotten, and starts again as a new one.
 const READERS_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Readers {
-    /// By the offset behind their last read.
+    /// Keyed by the next offset after each reader's last read.
     all: BTreeMap<(PartitionKey, Offset), Reader>,
     active: usize,
     recount_at: Duration,
@@ -33,23 +33,24 @@ pub(super) struct Readers {
 
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// Its last read. The next may repeat any of that: a response can be throttled, and a share group takes only a part.
+    /// The offsets of the last read. The next read may repeat any of them: a response can be throttled, and a share
+    /// group takes only a part.
     from: Offset,
     next: Offset,
     /// Where loads can begin for those two offsets, and in which objects.
     pub cursors: [Option<(Stamp, Cursor)>; 2],
-    /// All from its position up to here was loaded for it.
+    /// Everything from the reader's position up to this offset was loaded for it.
     pub loaded_end: Offset,
     /// The last [`Cursor::needed_bytes`] that was known.
     batch_bytes: u64,
     recent_bytes: u64,
     read_at: Option<Duration>,
-    /// Of the first miss since its last read.
+    /// The time of the first miss since the last read.
     missed_at: Option<Duration>,
 }
 
 impl Readers {
-    /// The one that goes on at `offset`, or a new one.
+    /// Removes and returns the reader that continues at `offset`, or a new one.
     pub fn take(&mut self, key: PartitionKey, offset: Offset) -> Reader {
         let nearest = self.all.range((key, offset)..).next();
         let id = nearest.and_then(|(id, it)| (id.0 == key && it.from <= offset).then_some(*id));
@@ -60,7 +61,7 @@ impl Readers {
         })
     }
 
-    /// Readers that meet become one.
+    /// Readers that reach the same offset are merged.
     pub fn put(&mut self, key: PartitionKey, reader: Reader) {
         if self.all.len() >= READERS_MAX {
             let oldest = self.all.iter().min_by_key(|(_, it)| it.seen_at());
@@ -90,7 +91,7 @@ impl Reader {
         self.recent_bytes_at(now) / READ_AHEAD_DIVISOR
     }
 
-    /// It has got the batches between two cursors.
+    /// Records that the reader has received the batches between two cursors.
     pub fn handle_read(
         &mut self,
         object: Stamp,
@@ -109,7 +110,7 @@ impl Reader {
         }
     }
 
-    /// Nothing in the cache has `offset`, nor is being loaded for it.
+    /// Called when `offset` is neither cached nor being loaded. If it was evicted, the read-ahead is reset.
     pub fn handle_absent(&mut self, offset: Offset) {
         if offset < self.loaded_end {
             (self.recent_bytes, self.loaded_end) = (0, offset);
@@ -127,7 +128,7 @@ impl Reader {
         wanted_bytes
     }
 
-    /// Since when it waits, if it is slow or its pace is not known yet.
+    /// Returns since when the reader has waited, if it is slow or its read rate is not known yet.
     pub fn handle_miss(&mut self, now: Duration) -> Option<Duration> {
         let since = *self.missed_at.get_or_insert(now);
         let is_slow = self.read_at.is_none_or(|it| since >= it + SLOW_PAUSE);

@@ -1,5 +1,5 @@
-//! A consumer's read. A miss loads what the consumer asks for and the read-ahead that it has earned: a part of a range for
-//! a slow one, and whole ranges, several at a time, for a fast one.
+//! A consumer's read. A miss loads the requested data plus the consumer's read-ahead: part of a range for a slow
+//! consumer, and whole ranges, several at a time, for a fast one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::tier::store::StoreError;
 use ringmain_base::Offset;
 use ringmain_io::runtime::Runtime;
 
-/// Of one reader, however small they are.
+/// Per reader, however small the ranges are.
 const RANGES_AHEAD_MAX: usize = 16;
-/// The memory holds the misses of at least so many readers, unless their batches are larger.
+/// The memory holds the misses of at least this many readers, unless their batches are larger.
 const MISSES_MIN: usize = 8;
 
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +28,7 @@ pub struct RemoteRead {
     pub local_start: Offset,
     pub bytes_max: usize,
     pub at_least_one: bool,
-    /// What the consumer takes at a time, even if this response has less room.
+    /// The consumer's usual read size, even if this response has less space.
     pub load_bytes: usize,
 }
 
@@ -41,7 +41,7 @@ pub enum Found {
     },
     /// There are no records below this offset.
     Gap(Offset),
-    /// With the time of the miss, if the reader is slow and the store has been asked.
+    /// Has the time of the miss, if the reader is slow and a request to the object store has started.
     Loading(Option<Duration>),
 }
 
@@ -51,7 +51,7 @@ struct Reading<'a, H> {
     place: &'a Place,
     request: RemoteRead,
     reader: Reader,
-    /// Its part of the memory.
+    /// This reader's part of the read-ahead memory.
     read_ahead_bytes_max: u64,
     now: Duration,
 }
@@ -202,7 +202,7 @@ impl<H: Host> Reading<'_, H> {
             if let Some(pending) = pool.get::<Batches>(*id, self.now) {
                 return pending.map(|_| *id);
             }
-            // The cursor may be from the damaged object, which may have been put back since.
+            // The cursor may come from the damaged object, which may have been restored since.
             if is_damaged {
                 cache.batches(self.place, target.object, range, Demand::Now)?;
                 return Ok(range_id(self.place, target.object, &range));
@@ -245,8 +245,8 @@ impl<H: Host> Reading<'_, H> {
         Ok(id)
     }
 
-    /// Loads the ranges behind the target that end within the read-ahead from `position`. Indexes are loaded twice as far,
-    /// or an object's ranges would wait for two requests in a row.
+    /// Loads the ranges after the target that end within the read-ahead from `position`. Indexes are loaded twice as
+    /// far ahead, or an object's ranges would wait for two requests in a row.
     fn read_ahead(&mut self, target: &Target<'_>, position: u64) {
         let (cache, place, local_start) = (self.cache, self.place, self.request.local_start);
         let window_bytes = self.read_ahead_bytes();

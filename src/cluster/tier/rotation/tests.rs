@@ -9,7 +9,7 @@ use crate::tier::store::Upload;
 
 const KEY: &str = "catalogs/c/metadata";
 
-/// A store that counts each key's versions, delete markers too, and refuses more than its limit.
+/// An object store that counts each key's versions, including delete markers, and refuses more than its limit.
 #[derive(Default)]
 struct Versioned {
     objects: RefCell<BTreeMap<String, (Bytes, i64)>>,

@@ -1,4 +1,4 @@
-//! Decides which heartbeats are of this cluster. It does no I/O.
+//! Decides which heartbeats belong to this cluster. It does no I/O.
 //!
 //! | A heartbeat of | Is |
 //! |---|---|
@@ -7,9 +7,9 @@
 //! | Another process of a registered directory | Unexplained until that directory's node deletes it |
 //! | A directory that is not registered | Unexplained until a node that has seen it registered deletes it |
 //!
-//! A heartbeat that stops changing explains nothing: its writer may only be cut off from the store.
+//! A heartbeat that stops changing proves nothing: its writer may only be cut off from the object store.
 //!
-//! A denied heartbeat hides its sequence, so its writer may have gone on from where this directory was copied. It allows
+//! A denied heartbeat hides its sequence, so its writer may have continued after this directory was copied. It allows
 //! overwrites once it has stopped changing, and never deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,22 +25,22 @@ pub type Sequences = BTreeMap<u64, u64>;
 
 #[derive(Debug, Default)]
 pub struct Tracker {
-    /// Those that are or were registered.
+    /// The writers that are or were registered.
     members: BTreeSet<Writer>,
-    /// When each heartbeat was first seen, and as what.
+    /// When each heartbeat was first seen, and its state then.
     first_seen: BTreeMap<Writer, (Duration, Sighting)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub access: Access,
-    /// To be reported.
+    /// A conflicting or unexplained writer, which the caller reports.
     pub other_writer: Option<Writer>,
     /// Stopped processes of this cluster, whose heartbeats are to be deleted.
     pub stopped: Vec<Writer>,
     /// Processes that this node has never seen registered, and whose heartbeats do not change.
     pub silent: Vec<Writer>,
-    /// A stopped process whose heartbeat is denied. To be reported.
+    /// A stopped process whose heartbeat is denied, which the caller reports.
     pub denied: Option<Writer>,
 }
 
@@ -89,7 +89,7 @@ impl Tracker {
             if is_own && (!is_recorded || is_running) {
                 (access, other_writer, has_copy) = (Access::Add, Some(writer), true);
             } else if is_peers && self.members.contains(writer) {
-                // Its node deletes it.
+                // The writer's own node deletes this heartbeat.
             } else if is_peers
                 || (!is_own && seen.is_after(&first) && !self.members.contains(writer))
             {

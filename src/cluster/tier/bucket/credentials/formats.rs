@@ -1,4 +1,4 @@
-//! Credentials as files and issuers spell them. No error repeats any of the text.
+//! Parses credentials from files and issuers. No error message quotes the input.
 
 use object_store::aws::AwsCredential;
 
@@ -17,7 +17,7 @@ pub(super) struct Issued {
 }
 
 impl Issued {
-    /// The id and the token become headers, which the signer does not check.
+    /// Validates the id and the token, because they become headers, which the signer does not check.
     pub fn new(
         id: &str,
         secret: &str,
@@ -40,7 +40,7 @@ impl Issued {
     }
 }
 
-/// Of an instance's or a container's role.
+/// Parses the credentials of an instance's or a container's role.
 pub(super) fn from_json(text: &str) -> Result<Issued, String> {
     let json: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| format!("the credentials are not JSON: {error}"))?;
@@ -73,7 +73,7 @@ fn from_fields<'a>(find: impl Fn(&'static str) -> Option<&'a str>) -> Result<Iss
 /// belong to the profile `default`.
 pub(super) fn from_file(text: &str, profile: &str) -> Result<Issued, String> {
     if text.trim_start().starts_with('{') {
-        // A file can change at any time, whenever its keys expire.
+        // Ignores the expiry, because a file can change at any time.
         return from_json(text).map(|it| Issued {
             expires_at: None,
             ..it
@@ -114,12 +114,12 @@ pub(super) fn from_file(text: &str, profile: &str) -> Result<Issued, String> {
     Issued::new(required(0)?, required(1)?, values[2], None)
 }
 
-/// Whether it is at most a comment.
+/// Whether the text is empty or only a comment.
 fn is_blank(text: &str) -> bool {
     matches!(text.trim_start().chars().next(), None | Some('#' | ';'))
 }
 
-/// Without its quotes, and without a comment behind a space.
+/// Strips the value's quotes, and a comment that follows a space.
 fn bare_value(text: &str) -> Result<&str, &'static str> {
     let trimmed = text.trim();
     let (value, rest) = match trimmed.chars().next() {
