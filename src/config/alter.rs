@@ -1,7 +1,6 @@
-//! AlterConfigs and IncrementalAlterConfigs: what a resource's entries become, or why they do
-//! not (KIP-133, 226, 339). Pure; nothing is stored here. The rules, error codes and texts are
-//! those of Kafka's `ConfigAdminManager`, `ConfigurationControlManager` and
-//! `ControllerConfigurationValidator`.
+//! AlterConfigs and IncrementalAlterConfigs (KIP-133, 226, 339): computes a resource's new entries, or an error. Pure;
+//! nothing is stored here. The rules, error codes and messages are those of Kafka's `ConfigAdminManager`,
+//! `ConfigurationControlManager` and `ControllerConfigurationValidator`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,7 +27,7 @@ const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 /// Beyond it: INVALID_REQUEST.
 const BROKER_KEYS_MAX: usize = 2048;
 
-/// A change that is refused, with the text for the client.
+/// A rejected change, with the error message for the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterError {
     /// Kafka's INVALID_CONFIG (40).
@@ -45,11 +44,11 @@ impl From<InvalidValue> for AlterError {
     }
 }
 
-/// What an accepted change leads to.
+/// The result of an accepted change.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Altered {
-    /// The resource's whole new entries. A value equal to the default is kept as well: it stays
-    /// when the default changes.
+    /// All of the resource's new entries. A value equal to the default is stored too, so that it survives a change of
+    /// the default.
     pub entries: Entries,
     /// Settings that were accepted without effect, each with its reason.
     pub warnings: Vec<String>,
@@ -97,7 +96,7 @@ pub enum BrokerScope {
 }
 
 impl BrokerScope {
-    /// The scope that a broker resource's name means, given this broker's own number.
+    /// Parses a broker resource's name into a scope, given this broker's node id.
     pub fn of_resource(name: &str, node_id: i32) -> Result<Self, AlterError> {
         if name.is_empty() {
             return Ok(Self::ClusterDefault);
@@ -133,7 +132,7 @@ pub fn create_topic(
     accepted_topic(defaults, present(given))
 }
 
-/// AlterConfigs on a topic: the given entries replace all that it has.
+/// AlterConfigs on a topic: the given entries replace all existing ones.
 pub fn replace_topic(
     defaults: &TopicDefaults,
     given: &[(String, Option<String>)],
@@ -156,7 +155,7 @@ pub fn alter_topic(
     accepted_topic(defaults, entries)
 }
 
-/// AlterConfigs on a broker resource: the given entries replace all that it has.
+/// AlterConfigs on a broker resource: the given entries replace all existing ones.
 pub fn replace_broker(
     broker: &BrokerConfig,
     scope: BrokerScope,
@@ -194,7 +193,8 @@ fn check_key_count(count: usize) -> Result<(), AlterError> {
     )))
 }
 
-/// The entries, with each key spelled as the change to it does. `0,1` and `0-1` are one list of cores.
+/// Returns the entries with each key spelled as in the change that targets it. `0,1` and `0-1` are the same list of
+/// cores.
 fn respelled(entries: &Entries, changes: &[Change]) -> Entries {
     let names: BTreeMap<String, &String> = changes
         .iter()
@@ -208,7 +208,7 @@ fn respelled(entries: &Entries, changes: &[Change]) -> Entries {
     entries.iter().map(respell).collect_compact()
 }
 
-/// `list_setting` gets the name and the verb of an append or subtract, and finds the list or says why there is none.
+/// For an append or subtract, `list_setting` gets the key and the verb, and returns the list setting or an error.
 pub(super) fn apply_changes(
     current: &Entries,
     changes: &[Change],
@@ -308,9 +308,8 @@ pub(super) fn present(given: &[(String, Option<String>)]) -> Entries {
         .collect_compact()
 }
 
-/// The list after an append or subtract: it starts from the resource's own value, or else from
-/// the table's default. Appending what is there changes nothing; subtracting takes away the
-/// first of each item.
+/// Returns the list after an append or subtract, starting from the resource's own value or else the table's default.
+/// Appending an existing item changes nothing; subtracting removes each item's first occurrence.
 fn edited_list(
     setting: &Setting,
     current: Option<&String>,
@@ -347,7 +346,7 @@ pub(super) fn check_lengths(entries: &Entries) -> Result<(), AlterError> {
     )))
 }
 
-/// Refuses entries that a topic cannot have, alone or together.
+/// Rejects topic entries that are invalid, alone or in combination.
 fn accepted_topic(defaults: &TopicDefaults, entries: Entries) -> Result<Altered, AlterError> {
     check_lengths(&entries)?;
     let mut warnings = Vec::new();
@@ -387,8 +386,7 @@ fn accepted_topic(defaults: &TopicDefaults, entries: Entries) -> Result<Altered,
     Ok(Altered { entries, warnings })
 }
 
-/// Refuses entries that cannot be set on running brokers. Kafka answers INVALID_REQUEST to all
-/// of these.
+/// Rejects entries that cannot be set on running brokers. Kafka returns INVALID_REQUEST for all such entries.
 fn accepted_broker(
     broker: &BrokerConfig,
     scope: BrokerScope,
@@ -397,7 +395,7 @@ fn accepted_broker(
     check_key_count(entries.len())?;
     check_lengths(&entries)?;
     let invalid = |message: String| Err(AlterError::InvalidRequest(message));
-    // Kafka's keys take only what Kafka takes.
+    // Only `ringmain.` keys accept units; Kafka's keys accept the same values as in Kafka.
     for (name, text) in entries.iter_mut().filter(|it| it.0.starts_with(OWN_PREFIX)) {
         match setting_of(name).map(|it| units::plain(name, it, text)) {
             Some(Ok(plain)) => *text = plain,
@@ -494,7 +492,7 @@ fn accepted_broker(
     Ok(Altered { entries, warnings })
 }
 
-/// Looks only at the keys that are being set: one whose core has gone since must not block other changes.
+/// Checks only the keys being set: a stored key whose core no longer exists must not block other changes.
 fn check_cores(
     before: &BrokerConfig,
     after: &BrokerConfig,

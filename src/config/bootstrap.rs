@@ -1,8 +1,8 @@
 //! `controller.quorum.bootstrap.servers`: the controller listeners of a cluster, without node ids.
 //!
-//! A node that lists only itself founds a cluster at once, as Kafka's standalone controller does. Host names are compared
-//! as written and not resolved: a name with several addresses may lead to this node now and to the running cluster a
-//! moment later.
+//! A node that lists only itself bootstraps a new cluster at once, as Kafka's standalone controller does. Host names
+//! are compared as written and not resolved: a name with several addresses may resolve to this node now and to the
+//! running cluster a moment later.
 
 use super::cluster::{
     ControllerListener, VOTERS, has_broker_role, has_controller_role, inter_broker_listener,
@@ -25,7 +25,7 @@ pub(super) fn servers(settings: &BrokerSettings) -> Result<Vec<Endpoint>, Proble
     let servers: Result<Vec<_>, _> = entries.iter().map(|entry| parse(entry)).collect();
     let mut servers = servers?;
     if servers.iter().all(|it| is_own(settings, it)) {
-        // Without an address that others could use, it runs alone.
+        // Without an address that other nodes could use, the node runs alone.
         let entry = servers
             .first()
             .filter(|it| !it.is_wildcard() && it.port != 0);
@@ -70,7 +70,8 @@ pub(super) fn listener(
     })
 }
 
-/// Of a dedicated controller whose lists name no other node. Unlike a single broker, it must let others join.
+/// The listener of a dedicated controller whose lists name no other node. Unlike a single broker, it must let other
+/// nodes join.
 pub(super) fn listener_of_only_voter(
     settings: &BrokerSettings,
 ) -> Result<ControllerListener, Problem> {
@@ -85,7 +86,7 @@ pub(super) fn listener_of_only_voter(
     controller_listener(settings, entry.as_ref())
 }
 
-/// Whether the list has one entry, and that is not this node's or this node is no controller.
+/// Whether the list has exactly one entry, and either the entry is another node's or this node is not a controller.
 pub(super) fn leads_to_one_other_node(settings: &BrokerSettings) -> bool {
     list(settings, SERVERS).len() == 1
         && !has_voters(settings)

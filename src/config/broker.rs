@@ -1,4 +1,4 @@
-//! The broker's settings in force, typed, and the rules that span several of them.
+//! The broker's effective settings, typed, and the rules that span several settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use super::transactions::TransactionsConfig;
 
 pub const ADMIN_LISTENER: &str = "ringmain.admin.listener";
 
-/// What the broker runs with. Every field is derived from the layers in `settings`; the
-/// documentation of each is its row in the table. `None` in a limit is "no limit".
+/// The broker's effective configuration. Every field is derived from the layers in `settings`, and documented by its
+/// row in the table. A limit of `None` means unlimited.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BrokerConfig {
     /// The layers that the rest is derived from, for DescribeConfigs and changes.
@@ -37,7 +37,7 @@ pub struct BrokerConfig {
     pub data_dir: PathBuf,
     /// The first listener for Kafka clients; port 0 picks one. On a dedicated controller, the controller listener.
     pub listen: Endpoint,
-    /// What clients are told instead of the address bound; port 0 stands for the port bound.
+    /// The address advertised to clients instead of the bound one. Port 0 stands for the bound port.
     pub advertised: Option<Endpoint>,
     pub admin: Endpoint,
     pub cores: CoreSelection,
@@ -68,11 +68,11 @@ pub struct BrokerConfig {
     pub default_replication_factor: i16,
     pub auto_create_topics_enable: bool,
     pub delete_topic_enable: bool,
-    /// What topics have where they set nothing themselves.
+    /// The defaults for settings that a topic does not override.
     pub topic_defaults: TopicDefaults,
 
     pub socket_request_max_bytes: usize,
-    /// `None` closes no connection for silence.
+    /// `None` never closes idle connections.
     pub connections_max_idle_ms: Option<u64>,
     pub fetch_max_bytes: usize,
     pub fetch_session_slots: usize,
@@ -88,7 +88,7 @@ pub struct BrokerConfig {
     pub cleaner_threads: usize,
     /// The part of the deduplication buffer that keys may fill, across all cores.
     pub cleaner_key_bytes: usize,
-    /// Of all cores together.
+    /// The total for all cores.
     pub cleaner_dedupe_buffer_bytes: usize,
     pub cleaner_io_max_bytes_per_second: f64,
 
@@ -104,7 +104,7 @@ pub struct BrokerConfig {
 
     pub placement: PlacementConfig,
 
-    /// How long each core's executor looks for work before it sleeps.
+    /// How long each core's executor busy-polls before it sleeps.
     pub poll: Duration,
     pub direct_bytes: usize,
 }
@@ -116,8 +116,7 @@ pub struct LinksConfig {
 }
 
 impl BrokerConfig {
-    /// Derives everything from checked layers. The problems that remain are those of settings
-    /// that do not fit each other.
+    /// Derives the configuration from validated layers. Fails only if settings conflict with each other.
     pub fn from_settings(settings: BrokerSettings) -> Result<Self, Vec<Problem>> {
         let reader = settings.reader();
         let mut problems = Problems(Vec::new());
@@ -233,8 +232,8 @@ impl BrokerConfig {
         })
     }
 
-    /// The same broker with other dynamic settings: those for all brokers, and those for this
-    /// one. Addresses and directory stay as they are.
+    /// Returns a copy with new cluster-wide and per-broker dynamic settings. Addresses and the data directory are
+    /// unchanged.
     pub fn with_dynamic(
         &self,
         dynamic_default_entries: Entries,
@@ -247,7 +246,7 @@ impl BrokerConfig {
         })
     }
 
-    /// The same broker with sizes that were derived from its host, as if its file had them.
+    /// Returns a copy with sizes derived from the machine, added as static settings.
     pub fn with_static(&self, derived: &Entries) -> Self {
         let mut settings = self.settings.clone();
         settings.static_entries.extend(derived.clone());
@@ -255,7 +254,7 @@ impl BrokerConfig {
             .expect("derived sizes fit each other")
     }
 
-    /// The same broker with the port that its admin server has bound, by which commands find that.
+    /// Records the port that the admin server has bound, so that commands can find the server.
     pub fn with_admin_port(self, port: u16) -> Self {
         if self.admin.port == port {
             return self;
@@ -266,8 +265,8 @@ impl BrokerConfig {
     }
 
     fn with_settings(&self, mut settings: BrokerSettings) -> Result<Self, Vec<Problem>> {
-        // The directory may have come from the command line, where it is one path whatever
-        // characters it holds; it is not read as a list again.
+        // A directory from the command line is a single path whatever characters it contains, so it is not parsed as a
+        // list again.
         let directories = settings
             .static_entries
             .insert("log.dirs".to_owned(), ".".to_owned());
@@ -282,7 +281,7 @@ impl BrokerConfig {
     /// One for each disk; never empty. `data_dir` is the first, and in a running node the one with the metadata.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let text = self.settings.static_entries.get("log.dirs");
-        // From the command line it is one path, commas and all.
+        // A directory from the command line is a single path, even if it contains commas.
         let is_one_path = text.is_some_and(|it| **it == *self.data_dir.to_string_lossy());
         match log_dirs(&self.settings) {
             Ok(directories) if directories.len() > 1 && !is_one_path => directories,
@@ -294,7 +293,7 @@ impl BrokerConfig {
 struct Problems(Vec<Problem>);
 
 impl Problems {
-    /// The value, or `None` with the problem noted.
+    /// Returns the value, or records the problem and returns `None`.
     fn collect<T>(&mut self, outcome: Result<T, Problem>) -> Option<T> {
         outcome.map_err(|problem| self.0.push(problem)).ok()
     }
@@ -313,7 +312,7 @@ pub(super) fn node_id(settings: &BrokerSettings) -> Result<NodeId, Problem> {
     }
 }
 
-/// Clients that describe the broker look for its id under the older name, too.
+/// Clients that describe the broker also look for its id under the older name, `broker.id`.
 fn with_broker_id(mut settings: BrokerSettings, node_id: NodeId) -> BrokerSettings {
     let id = node_id.0.to_string();
     settings.static_entries.insert("broker.id".to_owned(), id);
@@ -322,7 +321,7 @@ fn with_broker_id(mut settings: BrokerSettings, node_id: NodeId) -> BrokerSettin
 
 const LOG_DIRS_MAX: usize = 256;
 
-/// The first of them.
+/// Returns the first log directory.
 fn data_dir(settings: &BrokerSettings) -> Result<PathBuf, Problem> {
     log_dirs(settings).map(|mut directories| directories.swap_remove(0))
 }
@@ -400,7 +399,7 @@ fn check_log(settings: &BrokerSettings, defaults: &TopicDefaults, problems: &mut
     ] {
         let value = settings.value(key).and_then(|value| value.as_integer());
         if value == Some(0) {
-            // Kafka's own rule, in its words.
+            // Kafka's rule, with Kafka's message.
             let sentence = "must be unlimited (-1) or, equal or greater than 1";
             problems.0.push(Problem::unusable(key, sentence));
         }
@@ -416,8 +415,8 @@ fn check_log(settings: &BrokerSettings, defaults: &TopicDefaults, problems: &mut
     }
 }
 
-/// The budget has to hold the largest single request, unless it may have shrunk to fit the memory. Such a request is
-/// then the one that may exceed it.
+/// The budget must hold the largest request, unless the budget may have been shrunk to fit the memory. In that case a
+/// single request may exceed it.
 fn check_budget(settings: &BrokerSettings, problems: &mut Problems) {
     let reader = settings.reader();
     let request_bytes = reader.integer("socket.request.max.bytes");

@@ -27,7 +27,7 @@ const CLIENT_KEYS: [&str; 3] = [
     "sasl.mechanism",
     "sasl.oauthbearer.header.urlencode",
 ];
-/// A key this close to a security key is a misspelling of it.
+/// A key within this edit distance of a security key counts as a misspelling.
 const TYPOS_MAX: usize = 2;
 
 /// Holds secrets, so it has no `Debug`.
@@ -38,7 +38,8 @@ pub struct ClientProperties {
     sent_files: Option<SentFiles>,
 }
 
-/// Client properties for a broker to use, with the stores that they name, so that it reads no file.
+/// Client properties sent to a broker, with the contents of the key stores and trust stores, so that the broker reads
+/// no file.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SentProperties {
@@ -74,7 +75,7 @@ impl SentProperties {
 }
 
 impl ClientProperties {
-    /// The error holds no value but that of `security.protocol`.
+    /// The error quotes no value except that of `security.protocol`.
     pub fn read(path: &Path) -> Result<Self, String> {
         ClientFile::read(path)?.properties()
     }
@@ -157,7 +158,7 @@ impl ClientProperties {
         value.filter(|it| !it.is_empty())
     }
 
-    /// An error about [`Self::security_settings`], with the names that the file has.
+    /// Rewrites an error about [`Self::security_settings`] to use the key names written in the file.
     pub fn in_written_names(&self, message: &str) -> String {
         librdkafka::in_written_names(&self.entries, message)
     }
@@ -166,7 +167,8 @@ impl ClientProperties {
         SecuritySettings::of_client(self.entries.clone()).with_sent_files(self.sent_files.clone())
     }
 
-    /// `schema.registry.ssl.*` if there is any, and otherwise `ssl.*`. A mix could pair a store with another's password.
+    /// Uses `schema.registry.ssl.*` if any is set, and otherwise `ssl.*`. Mixing them could pair one key store with
+    /// another's password.
     pub fn schema_registry_tls(&self) -> Result<SecuritySettings, String> {
         const PREFIX: &str = "schema.registry.";
         let mut entries = Entries::new();

@@ -18,11 +18,11 @@ pub const METRICS: &str = "metrics";
 /// Also the longest interval that a client is given, as in Kafka.
 pub const INTERVAL_MS_DEFAULT: i32 = 300_000;
 
-/// Of one value. Beyond it: INVALID_CONFIG, as for the next.
+/// The size limit of one value. Exceeding this limit or the next returns INVALID_CONFIG.
 const VALUE_BYTES_MAX: usize = 8 << 10;
 const PATTERN_COMPILED_BYTES_MAX: usize = 1 << 20;
 
-/// What `match` can ask about a client.
+/// The client attributes that `match` can test.
 pub const ATTRIBUTES: [&str; 6] = [
     "client_instance_id",
     "client_id",
@@ -40,7 +40,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Not for an executor or the quorum's thread.
+    /// May be slow, so it must not run on an executor or the quorum thread.
     pub fn compile(entries: &Entries) -> Result<Self, AlterError> {
         let mut patterns = ATTRIBUTES.map(|_| None);
         for item in list(entries, MATCH) {
@@ -48,7 +48,7 @@ impl Subscription {
             let compiled = JavaRegex::with_size_limit(pattern, PATTERN_COMPILED_BYTES_MAX);
             let compiled =
                 compiled.map_err(|it| illegal_match(&item, &format!("The pattern {it}.")))?;
-            // As in Kafka, the last pattern for an attribute counts.
+            // As in Kafka, the last pattern for an attribute wins.
             patterns[attribute] = Some(compiled);
         }
         Ok(Self {
@@ -61,7 +61,7 @@ impl Subscription {
         })
     }
 
-    /// The values are in the order of [`ATTRIBUTES`]. A search that takes too long is no match.
+    /// The values are in the order of [`ATTRIBUTES`]. A search that takes too long counts as a mismatch.
     pub fn matches(&self, values: [&str; ATTRIBUTES.len()]) -> bool {
         let mut pairs = self.patterns.iter().zip(values);
         pairs.all(|(pattern, value)| {
@@ -72,7 +72,7 @@ impl Subscription {
     }
 }
 
-/// AlterConfigs: the given entries replace all that the subscription has.
+/// AlterConfigs: the given entries replace all of the subscription's entries.
 pub fn replace(given: &[(String, Option<String>)]) -> Result<Entries, AlterError> {
     alter::check_replacement(given)?;
     validate(alter::present(given))
@@ -90,7 +90,7 @@ pub fn alter(current: &Entries, changes: &[Change]) -> Result<Entries, AlterErro
     })?)
 }
 
-/// A subscription's own value is its only synonym and has the source "default": the caller marks it.
+/// A subscription's own value is its only synonym and has the source "default", which the caller must correct.
 pub fn describe(entries: &Entries, names: Option<&[String]>) -> Vec<DescribedSetting> {
     let describe = |row: &'static Setting| {
         let own = own_value(entries, row.name);
@@ -110,7 +110,7 @@ fn setting(name: &str) -> Option<&'static Setting> {
     ROWS.iter().find(|row| row.name == name)
 }
 
-/// A list has each item once.
+/// Removes duplicates from a list.
 fn own_value(entries: &Entries, name: &str) -> Option<Value> {
     let mut value = setting(name)?.parse(entries.get(name)?).ok()?;
     if let Value::List(items) = &mut value {
@@ -137,7 +137,7 @@ fn validate(entries: Entries) -> Result<Entries, AlterError> {
         })?;
         check_length(name, text)?;
         let value = Value::parse(name, setting.kind, text)?;
-        // Kafka has another code for a number out of range than for a text that is no number.
+        // Kafka uses different error codes for an out-of-range number and for a non-numeric value.
         (setting.validator.check(name, &value))
             .map_err(|error| AlterError::InvalidRequest(error.to_string()))?;
         if matches!(value, Value::List(items) if items.iter().any(String::is_empty)) {

@@ -1,8 +1,8 @@
 //! The settings of the metadata quorum and of replication.
 //!
-//! A node is clustered if `controller.quorum.voters` names another node, or if it has
-//! [bootstrap servers](super::bootstrap), or is a dedicated controller. Otherwise it opens no controller listener and is not held to the rules for
-//! peers, so Kafka's single-node files work as they are.
+//! A node is clustered if `controller.quorum.voters` names another node, if it has [bootstrap
+//! servers](super::bootstrap), or if it is a dedicated controller. Otherwise it opens no controller listener and the
+//! rules for peers do not apply, so Kafka's single-node files work unchanged.
 
 use std::time::Duration;
 
@@ -41,12 +41,13 @@ const TIMER_MS_MIN: u64 = 10;
 /// Keeps sums of durations from overflowing.
 const TIMER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// All of it is fixed at startup.
+/// Fixed at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterConfig {
-    /// In the configured order; empty on a single node. Once a cluster has formed, its log decides who votes.
+    /// In the configured order; empty on a single node. Once a cluster has formed, the metadata log determines the
+    /// voters.
     pub voters: Vec<(NodeId, Endpoint)>,
-    /// Empty on a single node, and if `voters` is not.
+    /// Empty on a single node, and if `voters` is set.
     pub bootstrap_servers: Vec<Endpoint>,
     /// `None` on a single node.
     pub controller_listener: Option<ControllerListener>,
@@ -54,7 +55,7 @@ pub struct ClusterConfig {
     pub has_broker_role: bool,
     /// An index into `BrokerConfig::client_listeners`; 0 if there are none.
     pub inter_broker_listener: usize,
-    /// This release's. It is not a setting.
+    /// The metadata levels that this release supports. Not a setting.
     pub metadata_levels: VersionRange,
     pub heartbeat_interval: Duration,
     pub session_timeout: Duration,
@@ -73,7 +74,7 @@ pub struct ClusterConfig {
     pub internal_topics: InternalTopics,
 }
 
-/// What the coordinators' topics should have, given enough brokers.
+/// The replication settings of the coordinators' internal topics, given enough brokers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InternalTopics {
     pub offsets_replicas: usize,
@@ -93,7 +94,7 @@ impl ClusterConfig {
         self.controller_listener.is_some()
     }
 
-    /// Whether this node is its only bootstrap server, and so needs nobody to form a cluster.
+    /// Whether this node is its own only bootstrap server, and so forms a cluster by itself.
     pub fn is_standalone(&self) -> bool {
         let own = self.controller_listener.as_ref();
         own.is_some_and(|own| self.bootstrap_servers == std::slice::from_ref(&own.advertised))
@@ -110,7 +111,7 @@ impl ClusterConfig {
         }
     }
 
-    /// The setting that leads this node to the quorum, for messages.
+    /// The name of the setting through which this node finds the quorum, for messages.
     pub fn quorum_setting(&self) -> &'static str {
         match self.bootstrap_servers.is_empty() {
             true => VOTERS,
@@ -167,14 +168,14 @@ impl ClusterConfig {
             },
         };
         match config.clone().with_listeners(settings, node) {
-            // These arise only with security, which must not fall back to running alone.
+            // These errors arise only with security settings, where the node must not fall back to running alone.
             Err(
                 problem @ Problem::Unusable {
                     key: PROTOCOL_MAP | PROTOCOL,
                     ..
                 },
             ) => Err(problem),
-            // Such a file has always run as a single node, whatever else it says of clusters.
+            // For compatibility, such a file runs as a single node even if its other cluster settings are invalid.
             Err(_)
                 if bootstrap::lists_only_itself(settings)
                     && config.voters.is_empty()
@@ -217,7 +218,7 @@ impl ClusterConfig {
     }
 }
 
-/// Whether the list has one voter, which cannot be this node, and no bootstrap server leads to another node instead.
+/// Whether the voter list has exactly one voter, which is not this node, and the bootstrap servers name no other node.
 pub(super) fn joins_one_voter(settings: &BrokerSettings, node: NodeId) -> bool {
     let [entry] = &settings.reader().list(VOTERS)[..] else {
         return false;
@@ -264,7 +265,7 @@ fn voters(
     Ok(voters)
 }
 
-/// As a value of `controller.quorum.voters`.
+/// Formats the voters as a value of `controller.quorum.voters`.
 pub fn format_voters(voters: &[(NodeId, Endpoint)]) -> String {
     let entries = voters.iter().map(|(id, address)| format!("{id}@{address}"));
     entries.collect::<Vec<_>>().join(",")

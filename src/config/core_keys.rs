@@ -8,7 +8,7 @@ use super::table::{self, Setting};
 const PREFIX: &str = "ringmain.core.";
 pub(super) const OWN_PREFIX: &str = "ringmain.";
 
-/// Holds every other core of 256. It bounds the work of parsing a key.
+/// Long enough to list every second core of 256. Bounds the work of parsing a key.
 const LIST_BYTES_MAX: usize = 512;
 
 pub(super) const COORDINATOR: &str = "ringmain.coordinator.bytes";
@@ -56,7 +56,7 @@ impl<'a> CoreKey<'a> {
             .filter_map(|(key, text)| Some((Self::parse(key)?, text.as_str())))
     }
 
-    /// The error is advice.
+    /// The error tells the user how to fix the key.
     fn read(key: &'a str) -> Result<Self, &'static str> {
         const SYNTAX: &str = "write `ringmain.core.LIST.KEY` with a list of cores such as `2`, `0-3` or `0_2` \
                               (in a variable: `2`, `0___3` or `0__2`), or `ringmain.KEY` for all cores";

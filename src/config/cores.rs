@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use ringmain_base::compact::CollectCompact;
 
-/// The largest core number taken: more than any machine has, and small enough that a range
-/// cannot fill the memory.
+/// The largest accepted core number: more than any machine has, and small enough that a range cannot exhaust the
+/// memory.
 const CORE_MAX: usize = 4095;
 
-/// What was asked for.
+/// The requested cores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CoreSelection {
     /// Every core that the process may run on.
     All,
-    /// These cores, ascending, each once.
+    /// These cores, ascending and without duplicates.
     List(Vec<usize>),
 }
 
@@ -33,7 +33,7 @@ pub enum InvalidCores {
 }
 
 impl CoreSelection {
-    /// Reads `all`, or a list as taskset takes it: numbers and ranges with commas between them.
+    /// Parses `all`, or a list in `taskset` syntax: comma-separated numbers and ranges.
     pub fn parse(text: &str) -> Result<Self, InvalidCores> {
         if text.trim() == "all" {
             return Ok(Self::All);
@@ -81,7 +81,7 @@ impl CoreSelection {
     }
 }
 
-/// A core list in the form that it is read: `0-3`, `0,2`. Expects ascending numbers.
+/// Formats ascending core numbers as a list such as `0-3` or `0,2`.
 pub fn format_cores(cores: &[usize]) -> String {
     let runs = cores.chunk_by(|before, after| before.checked_add(1) == Some(*after));
     let parts: Vec<String> = runs

@@ -1,5 +1,5 @@
-//! DescribeConfigs: every setting of a topic or broker with its value, where that comes from,
-//! and what stands behind it (KIP-133, 226, 569). Pure; the handler only copies it to the wire.
+//! DescribeConfigs (KIP-133, 226, 569): every setting of a topic or broker with its value, source and synonyms. Pure;
+//! the handler only copies the result to the wire.
 
 use std::collections::BTreeSet;
 
@@ -25,13 +25,13 @@ pub struct DescribedSetting {
     pub source: Source,
     pub is_sensitive: bool,
     pub read_only: bool,
-    /// The values that lie under each other, the one in force first.
+    /// The values in order of precedence, the effective one first.
     pub synonyms: Vec<DescribedSynonym>,
     pub kind: Kind,
     pub documentation: String,
 }
 
-/// One value in the chain behind a setting.
+/// One entry in a setting's synonym chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedSynonym {
     pub name: &'static str,
@@ -47,7 +47,7 @@ pub fn describe_topic(
     names: Option<&[String]>,
 ) -> Vec<DescribedSetting> {
     let defaults = TopicDefaults::from_broker(broker);
-    // Tools that copy a description to Kafka, or to an earlier release, must not meet Confluent's names.
+    // Hide Confluent's names, because tools copy descriptions to Kafka or to an earlier release, which lack them.
     let is_hidden = |name| {
         table::is_internal(name)
             || schema_registry::is_topic_setting(name)
@@ -89,8 +89,7 @@ pub fn describe_broker(broker: &BrokerSettings, names: Option<&[String]>) -> Vec
         .collect()
 }
 
-/// What is set for all brokers (the broker resource with the empty name): the dynamic defaults
-/// only.
+/// Describes the cluster-wide dynamic defaults only (the broker resource with the empty name).
 pub fn describe_cluster_default(
     broker: &BrokerSettings,
     names: Option<&[String]>,
@@ -111,13 +110,13 @@ pub fn describe_cluster_default(
 /// A key with a variable part, such as a listener's name.
 pub struct DescribedFamilySetting {
     pub key: String,
-    /// Under the name without the prefix.
+    /// Described under the name without the prefix.
     pub described: DescribedSetting,
-    /// How many of the synonyms, from the first, stand for `key`.
+    /// How many of the leading synonyms belong to `key` itself.
     pub prefixed_synonyms: usize,
 }
 
-/// The keys with a variable part that somebody has set, by name.
+/// Describes the keys with a variable part that are set, sorted by name.
 pub fn describe_families(
     broker: &BrokerSettings,
     scope: BrokerScope,
@@ -188,19 +187,18 @@ fn printed(setting: &Setting, value: Option<&Value>) -> Option<String> {
     shown(setting, &value?.to_string())
 }
 
-/// A secret is left out whole, since tools would write a masked value back.
+/// A secret is omitted entirely, because tools would write a masked value back.
 fn shown(setting: &Setting, text: &str) -> Option<String> {
     let is_secret = setting.kind == Kind::Password
         || (holds_secret(setting, text) && table::broker_setting(setting.name).is_some());
     (!is_secret).then(|| text.to_owned())
 }
 
-/// The values of a broker setting and its stand-ins, layer by layer from above, the table's
-/// defaults last; texts as they were given.
+/// Returns the values of a broker setting and its synonyms, highest layer first and the table's defaults last. The
+/// texts are as they were given.
 ///
-/// Kafka drops entries until one bears the asked name. Where that would hide a value that the
-/// operator set (`log.retention.hours` behind `retention.ms`), Ringmain keeps it, so that the
-/// source reported is the true one.
+/// Kafka drops entries until one has the requested name. Where that would hide a value that the operator set
+/// (`log.retention.hours` behind `retention.ms`), Ringmain keeps the entry, so that the reported source is correct.
 pub(super) fn broker_chain(broker: &BrokerSettings, name: &'static str) -> Vec<DescribedSynonym> {
     let family: Vec<&'static Setting> = table::broker_synonyms(name)
         .into_iter()

@@ -5,7 +5,7 @@ use std::path::{Path, absolute};
 use super::{BrokerConfig, Entries};
 
 pub const CORDONED_DIRS: &str = "cordoned.log.dirs";
-/// A broker's own dynamic setting, by which the controller knows that it has no directory for new replicas.
+/// A per-broker dynamic setting that informs the controller that the broker has no directory for new replicas.
 pub const ALL_DIRS_CORDONED: &str = "ringmain.log.dirs.cordoned";
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 

@@ -21,7 +21,7 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, String> {
         [0, 1..=0x7F, ..] => (UTF_16BE, 0),
         _ => Encoding::for_bom(bytes).unwrap_or_else(|| match str::from_utf8(bytes) {
             Ok(_) => (UTF_8, 0),
-            // It has all of Latin-1's printable characters.
+            // Windows-1252 includes all of Latin-1's printable characters.
             Err(_) => (WINDOWS_1252, 0),
         }),
     };

@@ -27,12 +27,12 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Whether it names every interface, so that no client could connect to the name itself.
+    /// Whether the host is a wildcard address, which clients cannot connect to.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
 
-    /// The address of the host to bind to: the first that this machine has, if any. Blocks while a name is looked up.
+    /// Resolves the address to bind, preferring the first that is local to this machine. Blocks during the DNS lookup.
     ///
     /// # Errors
     /// The host has no address.
@@ -55,8 +55,8 @@ impl Endpoint {
     }
 }
 
-/// The wildcard of IPv6 where it stands for both kinds, as it does on Linux unless
-/// `net.ipv6.bindv6only` is set; otherwise that of IPv4.
+/// Returns the IPv6 wildcard if it is dual-stack, as on Linux unless `net.ipv6.bindv6only` is set. Otherwise returns
+/// the IPv4 wildcard.
 fn every_interface() -> IpAddr {
     let probe = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
     match probe.map(|socket| ipv6_v6only(&socket)) {
@@ -65,7 +65,7 @@ fn every_interface() -> IpAddr {
     }
 }
 
-/// Where a name has both kinds, Java's clients try only IPv4.
+/// If a name has both IPv4 and IPv6 addresses, Java's clients try only IPv4.
 fn ipv4_first(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let mut addresses: Vec<_> = addresses.collect();
     addresses.sort_compact_by_key(SocketAddr::is_ipv6);
@@ -82,7 +82,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// The text is no `HOST:PORT`.
+/// The text is not a valid `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expects HOST:PORT such as 127.0.0.1:9092, found `{0}`")]
 pub struct InvalidEndpoint(pub String);
@@ -117,12 +117,12 @@ impl FromStr for Endpoint {
 /// One entry of `listeners` or `advertised.listeners`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// In capitals, as Kafka compares them.
+    /// In upper case, as Kafka compares listener names.
     pub name: String,
     pub endpoint: Endpoint,
 }
 
-/// The entries of a `NAME://HOST:PORT,…` list, or the sentence that says what is wrong.
+/// Parses a `NAME://HOST:PORT,…` list. The error is a sentence for the user.
 pub fn parse_listeners(text: &str) -> Result<Vec<Listener>, String> {
     text.split(',')
         .map(str::trim)

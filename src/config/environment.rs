@@ -10,7 +10,7 @@ use ringmain_base::compact::SortCompact;
 const PREFIX: &str = "KAFKA_";
 pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
-/// The image's scripts and the JVM read these. They are no settings.
+/// Variables for the image's scripts and the JVM, which are not settings.
 const NOT_SETTINGS: &[&str] = &[
     "GC_LOG_OPTS",
     "HEAP_OPTS",
@@ -27,7 +27,7 @@ const NOT_SETTINGS: &[&str] = &[
     "VERSION",
 ];
 
-/// What the image's default file has.
+/// The defaults in the image's configuration file.
 pub(super) const DEFAULT_LISTENERS: &str = "PLAINTEXT://:9092";
 pub(super) const DEFAULT_ADVERTISED_LISTENERS: &str = "PLAINTEXT://localhost:9092";
 
@@ -88,8 +88,8 @@ pub(super) fn listeners_for(advertised: &str) -> Option<String> {
     Some(entries.collect::<Vec<_>>().join(",")).filter(|list| !list.is_empty())
 }
 
-/// The file that `-DNAME=` names among a JVM's options. As there, the last one counts, and it may be a URL or have a
-/// second `=`.
+/// Returns the file that `-DNAME=` names in a JVM's options. As in the JVM, the last occurrence wins, and the value may
+/// be a URL or start with a second `=`.
 pub(super) fn java_file_property<'a>(options: &'a OsStr, name: &str) -> Option<&'a Path> {
     let option = format!("-D{name}=");
     let mut words = options.to_str()?.split_ascii_whitespace().rev();

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration: each problem is one line that says what to do.
+//! Configuration errors. Each message is one line and suggests a remedy.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -8,7 +8,6 @@ use super::endpoint::InvalidEndpoint;
 use super::secrets::without_credentials;
 use super::value::InvalidValue;
 
-/// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     #[error("cannot read the configuration: {reason}; check the path given to {option}")]
@@ -48,7 +47,7 @@ pub enum Problem {
         key: String,
         problem: InvalidEndpoint,
     },
-    /// A setting whose value makes no sense, alone or beside another one.
+    /// A setting whose value is invalid, alone or in combination with another.
     #[error("`{key}` {sentence}")]
     Unusable { key: &'static str, sentence: String },
 }
@@ -69,7 +68,7 @@ fn did_you_mean(nearest: Option<&'static str>) -> String {
     }
 }
 
-/// A problem or warning with the place that it comes from, printed as `FILE:LINE: …`.
+/// A problem or warning with its source location, printed as `FILE:LINE: …`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located<T> {
     /// For a setting from the environment or the command line, the name of the variable or option.

@@ -9,7 +9,7 @@ pub(super) struct Family {
     pub prefix: &'static str,
     /// The row that gives the key its type, limits and update mode. It need not be in the table.
     pub setting_of: fn(&str) -> Option<&'static Setting>,
-    /// The same text for all spellings of a key.
+    /// Normalizes a key, so that all its spellings are equal.
     pub identity: fn(&str) -> String,
     /// What to do about a key that has no row.
     pub advice: fn(&str) -> &'static str,

@@ -15,13 +15,12 @@ use ringmain_base::compact::SortCompact;
 pub struct FileEntry<'text> {
     /// The whole dotted name.
     pub key: String,
-    /// Where its value stands, counted from 1.
+    /// The line of the value, counted from 1.
     pub line: usize,
     pub value: DeValue<'text>,
 }
 
-/// The entries in the order of the file. A file that is no TOML yields the first problem and
-/// its line.
+/// Returns the entries in file order. For invalid TOML, returns the first problem and its line.
 pub fn parse(text: &str) -> Result<Vec<FileEntry<'_>>, (Option<usize>, Problem)> {
     let table = DeTable::parse(text).map_err(|error| {
         let line = error.span().map(|span| line_of(text, span.start));
@@ -68,15 +67,14 @@ fn syntax_message(message: &str) -> String {
     message
 }
 
-/// The text that a TOML value means to `setting`: what Kafka's properties file would hold.
-/// Numbers and booleans may be quoted, and lists be arrays; anything else of another type is
-/// a problem.
+/// Converts a TOML value for `setting` to the text that Kafka's properties file would hold. Numbers and booleans may be
+/// quoted, and lists may be arrays. Any other type mismatch is an error.
 pub fn text_of(setting: &Setting, value: &DeValue<'_>) -> Result<String, Problem> {
     let wrong_type = || Problem::WrongType {
         key: setting.name.to_owned(),
         expected: setting.kind.with_article(),
         found: match setting.kind {
-            // Whatever it is, it was meant as a secret.
+            // Do not describe the value, which was meant to be a secret.
             Kind::Password => "something else".to_owned(),
             _ => describe_value(value),
         },
@@ -97,7 +95,7 @@ pub fn text_of(setting: &Setting, value: &DeValue<'_>) -> Result<String, Problem
                 )),
             }
         }
-        // It takes a number or a word.
+        // This setting accepts a number or a keyword.
         (Kind::String, DeValue::Integer(number)) if setting.name == super::pools::CORES_MIN => {
             Ok(number.to_string())
         }

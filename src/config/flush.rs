@@ -1,5 +1,6 @@
-//! What operators are told where records are acknowledged before fsync. A Kafka file may ask for that in passing: there,
-//! any value of these keys means more fsyncs than the default, and here any value above 1 means fewer.
+//! Warnings for configurations that acknowledge records before fsync. A file written for Kafka may enable that
+//! unintentionally: in Kafka any value of these keys means more fsyncs than the default, but here any value above 1
+//! means fewer.
 
 use serde::Serialize;
 
@@ -9,7 +10,7 @@ pub const TOPIC_KEY: &str = "flush.messages";
 const CONSEQUENCE: &str = "records are acknowledged before fsync, and a power cut can lose them";
 const TOPICS_NAMED_MAX: usize = 5;
 
-/// For a value of either key.
+/// Whether a value of either key allows acknowledgement before fsync.
 pub fn is_relaxed(value: &str) -> bool {
     value.trim().parse::<i64>().is_ok_and(|it| it > 1)
 }
@@ -24,12 +25,12 @@ pub fn warning(key: &str, value: &str) -> Option<String> {
     })
 }
 
-/// Where a cluster acknowledges before fsync.
+/// The brokers and topics that acknowledge before fsync.
 #[derive(Debug, Default, Serialize)]
 pub struct RelaxedFlush {
-    /// By their default for topics.
+    /// The brokers whose topic default does so.
     pub brokers: Vec<i32>,
-    /// By a setting of their own.
+    /// The topics whose own setting does so.
     pub topics: Vec<String>,
 }
 

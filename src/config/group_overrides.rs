@@ -11,7 +11,7 @@ use super::table::group::ROWS;
 use super::table::{Setting, broker_setting, is_internal};
 use super::value::Value;
 
-/// AlterConfigs: the given entries replace all that the group has.
+/// AlterConfigs: the given entries replace all of the group's entries.
 pub fn replace(
     broker: &BrokerSettings,
     given: &[(String, Option<String>)],
@@ -39,8 +39,8 @@ pub fn alter(
     validate(broker, entries)
 }
 
-/// The values in force, with the broker's settings as synonyms. A group's own value is the first synonym and has
-/// the source "default": the caller marks it.
+/// Returns the effective values, with the broker's settings as synonyms. A group's own value is the first synonym and
+/// has the source "default", which the caller must correct.
 pub fn describe(
     broker: &BrokerSettings,
     overrides: &Entries,

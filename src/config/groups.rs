@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::layers::BrokerSettings;
 
-/// Where `group.coordinator.append.linger.ms` leaves the choice to the broker.
+/// Used if `group.coordinator.append.linger.ms` leaves the choice to the broker.
 const APPEND_LINGER_MS: u64 = 5;
 
-/// Each field is the setting that it is read from; their documentation is in the table.
+/// Each field is documented by its setting's row in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupsConfig {
     pub initial_rebalance_delay_ms: i32,
@@ -25,7 +25,7 @@ pub struct GroupsConfig {
     pub append_linger_ms: u64,
     pub commit_timeout: Duration,
     pub load_buffer_bytes: usize,
-    /// Whether groups of the newer protocol are coordinated.
+    /// Whether the consumer group protocol (KIP-848) is enabled.
     pub serves_consumers: bool,
     pub consumer_session_timeout_ms: i32,
     pub consumer_heartbeat_interval_ms: i32,
@@ -36,7 +36,7 @@ pub struct GroupsConfig {
     pub consumer_assignors: Vec<String>,
 }
 
-/// Which way groups with members may change their kind.
+/// The directions in which a non-empty group may convert between the classic and the consumer protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerMigration(String);
 

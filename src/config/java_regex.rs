@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use fancy_regex::{Regex, RegexBuilder};
 
-/// Steps back in one search. Only patterns with lookaround, back references or atomic groups backtrack.
+/// The backtracking limit of one search. Only patterns with lookaround, back references or atomic groups backtrack.
 const BACKTRACKS_MAX: usize = 200_000;
 /// The library's default.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
@@ -24,11 +24,11 @@ pub struct JavaRegex {
     /// Anchored at both ends.
     whole: Regex,
     anywhere: Regex,
-    /// Of group 1 and up.
+    /// The names of groups 1 and up.
     group_names: Vec<Option<String>>,
 }
 
-/// The search was given up, so whether the pattern matches is unknown.
+/// The search hit the backtracking limit, so whether the pattern matches is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooSlow;
 
@@ -56,7 +56,7 @@ impl JavaRegex {
                 .delegate_size_limit(bytes_max)
                 .build();
             compiled.map_err(|error| match error {
-                // Its position is one in the rewritten pattern.
+                // Omit the error's position, which refers to the rewritten pattern.
                 fancy_regex::Error::ParseError(_, error) => format!("is invalid: {error}"),
                 error => format!("is invalid or not supported: {error}"),
             })
@@ -141,7 +141,7 @@ enum Item {
 struct Translator<'a> {
     rest: &'a str,
     flags: Flags,
-    /// Those in force after each open group.
+    /// The flags to restore when each open group closes.
     outer_flags: Vec<Flags>,
     group_names: Vec<Option<String>>,
 }
@@ -244,7 +244,7 @@ impl<'a> Translator<'a> {
                 '[' => self.class(depth)?,
                 '&' if self.eat("&") => "&&".to_owned(),
                 character => match self.item(character)? {
-                    // A `-` after it is literal, as in `[\w-.]`.
+                    // A `-` after a class is literal, as in `[\w-.]`.
                     Item::Class(inner) => inner,
                     Item::Character(first) => self.range_from(first)?,
                 },
@@ -455,7 +455,7 @@ impl<'a> Translator<'a> {
         u32::from_str_radix(digits, radix).ok()
     }
 
-    /// The next character that is no comment or ignored white space.
+    /// Returns the next character, skipping comments and ignored white space.
     fn next_token(&mut self) -> Option<char> {
         loop {
             match self.next()? {

@@ -10,7 +10,7 @@ const SERVICE_NAME: &str = "sasl.kerberos.service.name";
 /// librdkafka's default. Java has none.
 const SERVICE_NAME_DEFAULT: &str = "kafka";
 
-/// Who a node or a client is.
+/// The Kerberos identity of a node or a client.
 #[derive(Debug, PartialEq, Eq)]
 pub struct KerberosLogin {
     pub source: TicketSource,
@@ -24,7 +24,7 @@ pub enum TicketSource {
         principal: String,
         path: String,
     },
-    /// What `kinit` has left. `None` stands for the system's default.
+    /// A ticket cache that `kinit` has filled. `None` stands for the system's default.
     Cache {
         principal: Option<String>,
         name: Option<String>,

@@ -1,4 +1,4 @@
-//! Where a setting's value comes from: the layers that lie over each other.
+//! The layers of settings, in order of precedence.
 //!
 //! ```text
 //!   topic's own             DYNAMIC_TOPIC_CONFIG
@@ -7,7 +7,7 @@
 //!   file and command line   STATIC_BROKER_CONFIG
 //!   the table               DEFAULT_CONFIG
 //! ```
-//! The first layer from above that has a value gives it.
+//! The highest layer that has a value wins.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,8 +37,8 @@ impl Source {
     }
 }
 
-/// The three layers of explicit broker settings. Values in them were checked when they came in;
-/// one that no longer parses, after an upgrade, is passed over.
+/// The three layers of explicit broker settings. Their values were validated when they were set; a value that no longer
+/// parses after an upgrade is ignored.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct BrokerSettings {
     pub static_entries: Entries,
@@ -75,7 +75,7 @@ impl BrokerSettings {
         }
     }
 
-    /// The explicit layers, the one that goes first in front.
+    /// The explicit layers, highest precedence first.
     pub fn layers(&self) -> [(Source, &Entries); 3] {
         [
             (Source::DynamicBroker, &self.dynamic_broker_entries),
@@ -84,8 +84,7 @@ impl BrokerSettings {
         ]
     }
 
-    /// The value in force of a broker setting; `None` is Kafka's null, and what an unknown name
-    /// has.
+    /// Returns a broker setting's effective value. `None` is Kafka's null, or an unknown name.
     pub fn value(&self, name: &str) -> Option<Value> {
         let setting = table::broker_setting(name)?;
         self.explicit_value(setting)
@@ -153,7 +152,7 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
         }
     }
 
-    /// A number that the table keeps from being negative, as any unsigned type it fits.
+    /// Reads a number that the table guarantees to be non-negative, as any unsigned type that it fits.
     pub fn unsigned<T: TryFrom<i64>>(&self, name: &str) -> T {
         let number = self.integer(name);
         match T::try_from(number) {
@@ -177,7 +176,7 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
         self.unless_zero(name).map(Duration::from_millis)
     }
 
-    /// A number of a few digits, whatever its sign.
+    /// Reads a small signed number, such as a compression level.
     pub fn level(&self, name: &str) -> i32 {
         i32::try_from(self.integer(name)).unwrap_or(0)
     }

@@ -1,14 +1,12 @@
-//! Settings: what can be set, what is set, and what that means to the broker.
+//! Settings: their definitions, sources, validation and effective values.
 //!
-//! In reading order: [`table`] lists every setting with type, default, limits and documentation;
-//! [`value`] and [`validator`] read and check single values; [`layers`] say which of several
-//! values goes first; [`broker`] and [`topic`] derive the typed settings in force; [`load`] gets
-//! them from files, environment and command line; [`describe`] and [`alter`] are the logic behind
-//! DescribeConfigs and AlterConfigs. `families` has the keys with a variable part, and `per_core` the settings in force
-//! on each core.
+//! In reading order: [`table`] lists every setting with type, default, limits and documentation; [`value`] and
+//! [`validator`] parse and check single values; [`layers`] defines their precedence; [`broker`] and [`topic`] derive
+//! the typed effective settings; [`load`] reads them from files, environment and command line; [`describe`] and
+//! [`alter`] are the logic behind DescribeConfigs and AlterConfigs. `families` has the keys with a variable part, and
+//! `per_core` each core's effective settings.
 //!
-//! Deliberately absent: any second place that knows a default or a limit. What the broker reads
-//! is derived from the table.
+//! Defaults and limits are deliberately defined only in the table. Everything that the broker reads is derived from it.
 
 pub mod alter;
 mod bootstrap;

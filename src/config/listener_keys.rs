@@ -37,7 +37,7 @@ impl<'a> ListenerKey<'a> {
         let with_mechanism = |mechanism: &'static str| {
             let start = scope.len().checked_sub(mechanism.len())?;
             let (listener, written) = scope.split_at_checked(start)?;
-            // The name of a variable cannot have hyphens.
+            // An environment variable's name cannot contain hyphens.
             let written = written.replace(['.', '_'], "-");
             let is_match =
                 written.eq_ignore_ascii_case(mechanism) && is_per_mechanism(setting.name);
@@ -58,7 +58,8 @@ impl<'a> ListenerKey<'a> {
         self.with_listener(self.listener)
     }
 
-    /// For a variable, where `SASL_SSL` written with one underscore has become `sasl.ssl`.
+    /// The canonical key for an environment variable, where `SASL_SSL` written with one underscore has become
+    /// `sasl.ssl`.
     pub fn canonical_of_variable(&self) -> String {
         self.with_listener(&self.listener.replace('.', "_"))
     }
@@ -76,7 +77,7 @@ pub(super) fn canonical(key: &str) -> String {
     ListenerKey::parse(key).map_or_else(|| key.to_owned(), |it| it.canonical())
 }
 
-/// As in Kafka, a listener has none of its own.
+/// Whether the key sets a per-IP connection limit for a listener. As in Kafka, listeners have no such limit.
 pub(super) fn is_address_limit(key: &str) -> bool {
     split(key).is_some_and(|(_, setting)| setting.name.starts_with("max.connections.per.ip"))
 }
@@ -92,7 +93,7 @@ fn advice(key: &str) -> &'static str {
     }
 }
 
-/// What stands between `listener.name.` and the longest setting that ends the key, and that setting.
+/// Splits a key into the part after `listener.name.` and the longest setting name that ends the key.
 fn split(key: &str) -> Option<(&str, &'static Setting)> {
     let rest = key.strip_prefix(LISTENER_PREFIX)?;
     rest.match_indices('.')

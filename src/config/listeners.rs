@@ -24,14 +24,15 @@ pub struct ClientListener {
 }
 
 impl ClientListener {
-    /// The address that its clients are told. Port 0 stands for the port that was bound.
+    /// Returns the advertised address, with port 0 replaced by the bound port.
     pub fn advertised_at(&self, bound_port: u16) -> Endpoint {
         let Endpoint { host, port } = self.advertised.as_ref().unwrap_or(&self.bind).clone();
         let port = if port == 0 { bound_port } else { port };
         Endpoint { host, port }
     }
 
-    /// Says that clients are sent to an address on which it does not listen, as far as that shows without a DNS lookup.
+    /// Returns a notice if the advertised address differs from the bound one, as far as that shows without a DNS
+    /// lookup.
     pub fn forwarding_notice(&self) -> Option<String> {
         let (name, bind, advertised) = (&self.name, &self.bind, self.advertised.as_ref()?);
         let address_of = |it: &Endpoint| match it.host.eq_ignore_ascii_case("localhost") {
@@ -190,8 +191,8 @@ pub(super) fn controller_listener(
     Ok(ControllerListener { bind, advertised })
 }
 
-/// For a broker-only file that names the controller listener but does not bind it, as Kafka's do: the host of the
-/// inter-broker listener, with port 0. A node receives its metadata there.
+/// For a broker-only file that names the controller listener but does not bind it, as in Kafka. Uses the inter-broker
+/// listener's host with port 0. The node receives its metadata on this listener.
 pub(super) fn implicit_controller_listener(
     settings: &BrokerSettings,
 ) -> Option<Result<ControllerListener, Problem>> {
@@ -209,9 +210,9 @@ pub(super) fn implicit_controller_listener(
         .then(listener)
 }
 
-/// The value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. A list that
-/// is unusable even then is replaced by one PLAINTEXT listener if that helps, and if nothing asks for security;
-/// the problem is returned for a warning.
+/// Returns the value of `listeners` under `--listen`, which moves the first client listener to `endpoint`. If the list
+/// is still unusable and no security is configured, one PLAINTEXT listener replaces it, provided that fixes the
+/// problem. The problem is then returned for a warning.
 pub(super) fn with_listen_option(
     settings: &BrokerSettings,
     endpoint: &Endpoint,
@@ -244,8 +245,8 @@ pub(super) fn with_listen_option(
     }
 }
 
-/// Whether a listener, or a setting of TLS or SASL, shows that the operator does not want plain text. The lists may be
-/// malformed.
+/// Whether a listener or a TLS or SASL setting shows that the operator does not want plaintext. Tolerates malformed
+/// lists.
 pub(super) fn asks_for_security(settings: &BrokerSettings) -> bool {
     let lists = [LISTENERS, ADVERTISED].map(|key| text(settings, key).to_ascii_uppercase());
     let map = text(settings, PROTOCOL_MAP);
@@ -276,7 +277,7 @@ pub(super) fn all_names(settings: &BrokerSettings) -> Vec<String> {
     names
 }
 
-/// The position among [`client_listeners`] of the one that the setting `key` names.
+/// Returns the index in [`client_listeners`] of the listener that the setting `key` names.
 pub(super) fn client_listener_index(
     settings: &BrokerSettings,
     key: &'static str,
@@ -295,7 +296,8 @@ pub(super) fn client_listener_index(
     })
 }
 
-/// A controller listener that the map leaves out is PLAINTEXT only beside listeners that all are.
+/// A controller listener that is missing from the protocol map defaults to PLAINTEXT only if all other listeners are
+/// PLAINTEXT.
 fn check_controller_protocol(settings: &BrokerSettings, name: &str) -> Result<(), Problem> {
     let is_secured = |it: &String| security_protocol(settings, it) != SecurityProtocol::Plaintext;
     match protocol_of(name, &text(settings, PROTOCOL_MAP)) {

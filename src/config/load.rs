@@ -30,12 +30,12 @@ use super::{
 
 pub use files::read_bytes;
 
-/// What the command line says; each of its settings goes before the files.
+/// The command-line options, which override the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Overrides {
     /// `--config FILE`
     pub config: Option<PathBuf>,
-    /// `--profile FILE`: what suits the machine, where the configuration says nothing else.
+    /// `--profile FILE`: machine-specific defaults, which the configuration overrides.
     pub profile: Option<PathBuf>,
     /// `--data-dir DIR`
     pub data_dir: Option<PathBuf>,
@@ -58,11 +58,11 @@ pub struct ExtraSources {
     pub reads_environment: bool,
 }
 
-/// Something that the operator should know and that keeps nothing from working.
+/// A problem that the operator should know about, but that does not prevent startup.
 pub type Warning = Located<String>;
 
 impl BrokerConfig {
-    /// Reads the files that are named, and lays the command line over them.
+    /// Reads the named files, and applies the command line on top.
     pub fn load(overrides: Overrides) -> Result<(Self, Vec<Warning>), ConfigError> {
         Self::load_with(overrides, &ExtraSources::default(), |_| false)
     }
@@ -104,8 +104,8 @@ impl BrokerConfig {
         loading.finish(overrides, is_single_node)
     }
 
-    /// As [`BrokerConfig::load`], with the texts of the files given, those that go first last; the
-    /// paths name them in messages, and their extensions help to tell the format.
+    /// Like [`BrokerConfig::load`], with the files' texts given in ascending precedence. The paths name the files in
+    /// messages, and their extensions help to detect the format.
     pub fn from_texts(
         files: &[(&Path, &str)],
         overrides: Overrides,
@@ -122,7 +122,7 @@ impl BrokerConfig {
 #[derive(Default)]
 struct Loading {
     entries: Entries,
-    /// The keys below `config.providers.`, which are no settings of the broker.
+    /// The keys below `config.providers.`, which are not broker settings.
     provider_parameters: Entries,
     /// Where each key is set.
     places: BTreeMap<String, Place>,
@@ -175,7 +175,7 @@ impl Loading {
         });
     }
 
-    /// Warns at the place that sets `key`.
+    /// Adds a warning at the location that sets `key`.
     fn warn_of(&mut self, key: &str, warning: Option<String>) {
         if let (Some(warning), Some(place)) = (warning, self.places.get(key)) {
             self.warnings.push(place.clone().locate(warning));
@@ -301,7 +301,8 @@ impl Loading {
         self.problem(None, Problem::Endpoint { key, problem });
     }
 
-    /// A single node could never join another cluster, and release 0.1.0 ran it alone with such a setting.
+    /// Ignores settings that would make an existing single-node cluster join another cluster. It never could, and
+    /// release 0.1.0 ran it alone with such settings.
     fn keep_single_node_alone(
         &mut self,
         overrides: &Overrides,
@@ -348,7 +349,7 @@ impl Loading {
                 "listeners",
                 (own.bind.port == 0).then(|| warning.to_owned()),
             );
-            // A node of a cluster learns the number of brokers when it has joined.
+            // A clustered node knows the number of brokers only after it has joined.
             return;
         }
         for (key, warning) in replicas::unsatisfied(settings, 1) {
@@ -356,7 +357,7 @@ impl Loading {
         }
     }
 
-    /// Lays the command line over the other sources.
+    /// Applies the command line on top of the other sources.
     fn finish(
         mut self,
         overrides: Overrides,
@@ -365,7 +366,7 @@ impl Loading {
         self.apply_command_line(&overrides);
         self.check_zookeeper();
         self.keep_single_node_alone(&overrides, is_single_node);
-        // A directory from the command line is one path, commas and all.
+        // A directory from the command line is a single path, even if it contains commas.
         if overrides.data_dir.is_some() {
             self.entries.remove("log.dirs");
         }

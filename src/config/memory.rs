@@ -6,7 +6,7 @@
 //! ```
 //! The quarter is for what has no budget: partitions, connections, metadata, socket buffers and the allocator's slack.
 //! HTTP requests may hold half of it.
-//! A budget that differs between cores counts with its mean, so what one core gains, the defaults of all give up.
+//! A budget that differs between cores counts with its mean, so raising it on one core shrinks the defaults on all.
 
 use super::broker::BrokerConfig;
 use super::core_keys::{COORDINATOR, CoreKey, NETWORK_IN, PRODUCER_STATE, TAIL_CACHE};
@@ -23,14 +23,14 @@ const REQUEST: &str = "socket.request.max.bytes";
 const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
 
 const MIB: u64 = 1 << 20;
-/// The code, and the threads that are no shards.
+/// For the code, and the threads other than shards.
 const PROCESS_BYTES: u64 = 32 * MIB;
 /// A shard's stacks, rings and I/O buffers.
 const SHARD_BYTES: u64 = 8 * MIB;
 /// With less for its budgets, a shard could not hold a few requests of the usual 1 MiB.
 const SHARD_BUDGET_BYTES_MIN: u64 = 40 * MIB;
 
-/// Each setting that sizes a budget, how often a shard may use that size, and its least default.
+/// Each setting that sizes a budget, the multiple of that size that a shard may use, and its minimum default.
 ///
 /// The commit log counts because its batches stay in memory until they are written back, and are read at a recovery.
 /// Requests count twice, for the copy in the log.
@@ -42,16 +42,16 @@ const SETTINGS: [(&str, u64, u64); 5] = [
     (PRODUCER_STATE, 1, MIB),
 ];
 
-/// The budgets that are no settings, at their full size.
+/// The sum of the non-configurable budgets at their full size.
 const INTERNAL_BYTES: u64 = (INDEX_CACHE_BYTES
     + NOTED_KEYS_BYTES_MAX
     + QUEUED_BATCH_BYTES_PER_CORE_MAX
     + UNSENT_REPLY_BYTES_PER_CORE_END) as u64;
 
-/// They never shrink below this part of their size.
+/// The non-configurable budgets never shrink below this fraction of their full size.
 const INTERNAL_FACTOR_MIN: f64 = 1.0 / 128.0;
 
-/// A shard's budgets that are no settings, in bytes.
+/// A shard's non-configurable budgets, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InternalBudgets {
     pub index_cache: usize,
@@ -67,9 +67,9 @@ pub struct HttpBudgets {
     pub requests: usize,
     /// The buffers of one listener's connections.
     pub connections: usize,
-    /// The registry takes no schema beyond it.
+    /// The schema registry rejects new schemas beyond this size.
     pub schemas: usize,
-    /// The registry stops reading a topic that others have filled beyond it.
+    /// The schema registry stops reading its topic if other writers have filled it beyond this size.
     pub loaded_schemas: usize,
 }
 
@@ -99,7 +99,7 @@ impl BrokerConfig {
         HttpBudgets::new(self.memory_bytes, self.schema_registry.listen.is_some())
     }
 
-    /// They get what the static budgets leave, and keep their size while the broker runs.
+    /// The internal budgets get the memory that the static budgets leave, and are fixed while the broker runs.
     pub fn internal_budgets(&self, shards: usize) -> InternalBudgets {
         let factor = self.internal_factor(shards);
         let shrunk = |bytes: usize| (bytes as f64 * factor) as usize;
@@ -111,7 +111,7 @@ impl BrokerConfig {
         }
     }
 
-    /// Says so if the budgets in force exceed the memory, and exceed those of `before`.
+    /// Returns a message if the effective budgets exceed the memory and have grown since `before`.
     pub fn memory_excess(&self, before: &Self) -> Option<String> {
         let (memory, shards) = (self.memory_bytes?, self.settings.running_cores()?.len());
         let configured = configured_bytes(&self.settings, shards);
@@ -138,8 +138,8 @@ impl BrokerConfig {
     }
 }
 
-/// Refuses to `set` budgets that outgrow the memory of a running broker. Releases have accepted any node-wide
-/// `ringmain.producer.state.bytes`, so that key alone is never refused.
+/// Rejects a change that sets budgets beyond a running broker's memory. Earlier releases accepted any node-wide
+/// `ringmain.producer.state.bytes`, so that key alone is never rejected.
 pub(super) fn check_growth(
     before: &BrokerConfig,
     after: &BrokerConfig,
@@ -157,20 +157,20 @@ pub(super) fn check_growth(
     }
 }
 
-/// The most shards that work in so much memory; may be 0.
+/// Returns the most shards that fit in `memory_bytes`; may be 0.
 pub fn shards_max(memory_bytes: u64) -> usize {
     let shards = for_shards(memory_bytes) / (SHARD_BYTES + SHARD_BUDGET_BYTES_MIN);
     usize::try_from(shards).unwrap_or(usize::MAX)
 }
 
-/// The least memory for these settings, once [`shrunk_defaults`] are among them.
+/// Returns the minimum memory for these settings, which must already include [`shrunk_defaults`].
 pub fn needed_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
     let internal = (INTERNAL_BYTES as f64 * INTERNAL_FACTOR_MIN) as u64;
     let budgets = configured_bytes(settings, shards).saturating_add(internal);
     whole_bytes(budgets.max(SHARD_BUDGET_BYTES_MIN), shards)
 }
 
-/// The memory in which nothing shrinks.
+/// The memory at which no budget needs to shrink.
 #[cfg(test)]
 fn ample_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
     whole_bytes(
@@ -192,7 +192,7 @@ pub fn shrunk_defaults(settings: &BrokerSettings, memory_bytes: u64, shards: usi
             }
         };
         let scaled = |name| ((number(settings, name) as f64 * factor) as u64) / MIB * MIB;
-        // Clients notice this one, so it shrinks only where a single request could end the process.
+        // Clients notice this limit, so it shrinks only if a single request could exhaust the memory.
         set(
             REQUEST,
             (memory_bytes / 8).max(number(settings, "message.max.bytes") + MIB),
@@ -220,7 +220,7 @@ pub fn shrunk_defaults(settings: &BrokerSettings, memory_bytes: u64, shards: usi
     entries
 }
 
-/// Of the average shard.
+/// The sum of the configurable budgets of an average shard.
 fn configured_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
     let overrides = Overrides::of(settings);
     let budgets = SETTINGS
@@ -236,12 +236,12 @@ fn for_shards(memory_bytes: u64) -> u64 {
     (memory_bytes - memory_bytes / 4).saturating_sub(PROCESS_BYTES)
 }
 
-/// For all budgets of one shard.
+/// The memory available for all budgets of one shard.
 fn share_bytes(settings: &BrokerSettings, memory_bytes: u64, shards: usize) -> u64 {
     gross_share_bytes(memory_bytes, shards) - registry_share_bytes(settings, memory_bytes, shards)
 }
 
-/// What each shard gives up to a schema registry. It keeps its minimum.
+/// The memory that each shard cedes to the schema registry. A shard always keeps its minimum.
 fn registry_share_bytes(settings: &BrokerSettings, memory_bytes: u64, shards: usize) -> u64 {
     let (parsing, schemas) = registry_bytes(memory_bytes);
     let spare = gross_share_bytes(memory_bytes, shards).saturating_sub(SHARD_BUDGET_BYTES_MIN);

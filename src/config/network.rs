@@ -11,7 +11,7 @@ const RATE: &str = "max.connection.creation.rate";
 const PER_IP: &str = "max.connections.per.ip";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// What a listener can have of its own.
+/// The limits that can be set per listener.
 pub(super) const LISTENER_LIMITS: [&str; 2] = [MAX, RATE];
 
 /// The limits that can change at runtime.
@@ -23,7 +23,7 @@ pub struct ConnectionLimits {
     pub by_host_name: BTreeMap<String, usize>,
     /// At least 1.
     pub per_second: u32,
-    /// By the name in lower case. They apply in addition to the node's.
+    /// By lower-case listener name. These apply in addition to the node's limits.
     pub by_listener: BTreeMap<String, ListenerLimits>,
     /// Values that cannot be applied, as key and reason. In a file or in stored metadata they only
     /// cause a warning, so that an upgrade never keeps a broker from starting.
@@ -68,7 +68,7 @@ impl ConnectionLimits {
                 format!("0 would lock out every client; list the allowed ones in {OVERRIDES}");
             limits.ignored.push((PER_IP, reason));
         }
-        // The layer that counts comes last.
+        // Apply the layer with the highest precedence last.
         for (_, entries) in settings.layers().into_iter().rev() {
             for (key, text) in entries {
                 limits.add_listener_limit(key, text);

@@ -16,9 +16,9 @@ pub struct MetricsLimits {
 /// The limits on what clients push (KIP-714).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientMetricsLimits {
-    /// Of one push, compressed or not.
+    /// The size limit of one push, both compressed and decompressed.
     pub push_bytes: i32,
-    /// Of all series of the node.
+    /// The size limit of all series on the node.
     pub series_bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The settings in force on each core, and the rules for `ringmain.core.LIST.KEY`.
+//! Each core's effective settings, and the rules for `ringmain.core.LIST.KEY`.
 //!
 //! A key that lists the core overrides the node-wide key, whatever their layers, as a listener's key does in Kafka.
 //! Among those that list it, the highest [layer](super::layers) wins, and within a layer the shortest list.
@@ -21,12 +21,12 @@ use ringmain_base::compact::SortCompact;
 #[cfg(test)]
 mod tests;
 
-/// Startup records the node's cores and the keys that it fitted to the host as static entries. The table has no rows
-/// for them, so they can be neither set nor described.
+/// Startup records the node's cores, and the keys that it fitted to the machine, as static entries. The table has no
+/// rows for them, so they can be neither set nor described.
 const FITTED_CORES: &str = "ringmain.fitted.cores";
 const FITTED_KEYS: &str = "ringmain.fitted.keys";
 
-/// One setting as a core has it.
+/// One setting's effective value on a core.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EffectiveSetting {
@@ -39,7 +39,7 @@ pub struct EffectiveSetting {
     pub key: String,
 }
 
-/// What a shard applies.
+/// The typed settings of one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CoreConfig {
     pub poll: Duration,
@@ -51,7 +51,7 @@ pub struct CoreConfig {
 }
 
 impl BrokerConfig {
-    /// The settings that can differ between cores, by name, as `core` has them.
+    /// Returns the effective values on `core` of the settings that can differ between cores, sorted by name.
     pub fn effective_settings(&self, core: usize) -> Vec<EffectiveSetting> {
         let overrides = Overrides::of(&self.settings);
         let fitted = self.settings.static_entries.get(FITTED_KEYS);
@@ -75,7 +75,7 @@ impl BrokerConfig {
         BY_CORE.map(describe).into()
     }
 
-    /// Parses the settings on each call: keep the result.
+    /// Parses the settings on each call, so cache the result.
     pub fn of_core(&self, core: usize) -> CoreConfig {
         let overrides = Overrides::of(&self.settings);
         let value = |name| overrides.listing(name, core).map(|it| it.1);
@@ -90,7 +90,7 @@ impl BrokerConfig {
         }
     }
 
-    /// The same broker on these cores, ascending. Unpinned shards count as cores 0 and up.
+    /// Returns a copy that records the node's cores, which must be ascending. Unpinned shards count as cores 0 and up.
     pub fn on_cores(&self, cores: &[usize]) -> Self {
         self.with_static(&Entries::from([(
             FITTED_CORES.to_owned(),
@@ -98,7 +98,7 @@ impl BrokerConfig {
         )]))
     }
 
-    /// [`Self::with_static`], with the entries marked as fitted to the host.
+    /// Like [`Self::with_static`], and marks the entries as fitted to the machine.
     pub fn with_fitted(&self, fitted: &Entries) -> Self {
         let keys: Vec<&str> = fitted.keys().map(String::as_str).collect();
         let mut entries = fitted.clone();
@@ -186,7 +186,7 @@ impl<'a> Overrides<'a> {
         })
     }
 
-    /// The same, if a key lists the core.
+    /// Like `effective`, but `None` unless a key lists the core.
     fn listing(&self, name: &str, core: usize) -> Option<(&'a str, u64, Source)> {
         let mut keys = self.keys.iter();
         keys.find(|(it, ..)| it.setting.name == name && it.cores.binary_search(&core).is_ok())

@@ -1,4 +1,4 @@
-//! Partitions that an operator has put on a core: `ringmain.placement.pinned`.
+//! Partitions that an operator has pinned to a core: `ringmain.placement.pinned`.
 
 /// `orders-3:1`: partition 3 of `orders` belongs on core 1.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -9,7 +9,7 @@ pub struct PinnedPartition {
 }
 
 impl PinnedPartition {
-    /// Nothing where it does not read so.
+    /// Returns `None` if the text is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let (partition, core) = text.rsplit_once(':')?;
         let (topic, partition) = partition.rsplit_once('-')?;

@@ -43,7 +43,7 @@ pub(super) const FAMILY: Family = Family {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolSettings {
-    /// Ascending. Without any, the node does not have the pool.
+    /// Ascending. If empty, the pool does not exist on this node.
     pub cores: Vec<usize>,
     /// In upper case.
     pub listeners: Vec<String>,
@@ -56,7 +56,7 @@ pub enum PoolKey {
 }
 
 impl PoolKey {
-    /// With the pool's name, which may be invalid.
+    /// Returns the pool's name, which may be invalid, and the kind of key.
     pub fn parse(key: &str) -> Option<(&str, Self)> {
         match key.strip_prefix(PREFIX)?.rsplit_once('.')? {
             (name, "cores") => Some((name, Self::Cores)),
@@ -108,12 +108,12 @@ fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
     }
 }
 
-/// The pool that a topic with these settings of its own asks for.
+/// Returns the pool that a topic's overrides name.
 pub fn pool_of_topic(overrides: &Entries) -> Option<&str> {
     Some(overrides.get(TOPIC_POOL)?.trim()).filter(|name| !name.is_empty())
 }
 
-/// The pools by name, from entries of which later ones override earlier ones. Invalid entries are skipped.
+/// Builds the pools by name. Later entries override earlier ones, and invalid entries are skipped.
 pub fn from_entries<'a>(
     entries: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> BTreeMap<String, PoolSettings> {

@@ -56,7 +56,7 @@ pub(super) fn is_continued(line: &str) -> bool {
     (line.len() - line.trim_end_matches('\\').len()) % 2 == 1
 }
 
-/// `lines` begin with a property's first.
+/// `lines` must begin with a property's first line.
 fn joined_keys(lines: &[&str]) -> Vec<String> {
     let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let is_key = |it: &&str| {
@@ -86,7 +86,7 @@ impl Property {
     }
 }
 
-/// Whatever its name, a file that works as TOML is TOML. Otherwise the extension decides, and failing that the syntax.
+/// A file that is valid TOML is TOML, whatever its name. Otherwise the extension decides, and failing that the syntax.
 pub(super) fn is_properties(path: &Path, text: &str) -> bool {
     let has_extension = |name| {
         path.extension()

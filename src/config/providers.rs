@@ -112,13 +112,13 @@ impl<'a> Providers<'a> {
     }
 
     /// The error completes a sentence about the setting. As in Kafka, a placeholder of an unknown provider is literal
-    /// text, unless the setting [`must_resolve`] it.
+    /// text, unless [`must_resolve`] is true for the setting.
     pub fn resolve(&self, setting: &Setting, text: &str) -> Result<String, String> {
         let (mut resolved, mut position) = (String::new(), 0);
         for placeholder in placeholders(text) {
             let Some(provider) = self.by_name.get(placeholder.provider) else {
                 if must_resolve(setting) {
-                    // It is not quoted: it may be part of a literal password.
+                    // The placeholder is not quoted, because it may be part of a literal password.
                     return Err(format!(
                         "has a placeholder ${{PROVIDER:...}} whose provider `{PROVIDERS}` does not name; add it there"
                     ));

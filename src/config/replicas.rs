@@ -1,11 +1,11 @@
-//! Settings that ask for more replicas than there can be.
+//! Settings that require more replicas than there are brokers.
 
 use super::layers::BrokerSettings;
 
 const DEFAULT_FACTOR: &str = "default.replication.factor";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// Each setting that a cluster of so many brokers cannot satisfy, with a warning. Defaults are left out.
+/// Returns a warning for each explicit setting that a cluster of `brokers` brokers cannot satisfy.
 pub fn unsatisfied(settings: &BrokerSettings, brokers: usize) -> Vec<(&'static str, String)> {
     const FEWER_COPIES: &str = "`acks=all` is acknowledged with fewer copies";
     const FEWER_REPLICAS: &str = "the internal topic gets fewer replicas";

@@ -10,7 +10,7 @@ use super::{cluster, listeners};
 use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
 
 pub const LISTEN: &str = "ringmain.schema.registry.listen";
-/// A broker with a registry sets it among its own dynamic settings.
+/// A per-broker dynamic setting that a broker sets if it runs a registry.
 pub const RUNNING: &str = "ringmain.schema.registry.running";
 /// A setting of the registry's topic. It is metadata, so it outlasts a loss of the topic's records.
 pub const USED_IDS: &str = "ringmain.schema.ids.used";
@@ -36,7 +36,7 @@ const RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.RecordNameStra
 const TOPIC_RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
 pub(super) const STRATEGY_CLASSES: [&str; 3] = [TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME];
 
-/// Another registry, for the console of a node that runs none. It holds secrets, so it has no `Debug`.
+/// An external registry, for the console of a node that runs none. It holds secrets, so it has no `Debug`.
 pub struct OutsideRegistry {
     pub url: String,
     /// `USER:PASSWORD`.
@@ -58,7 +58,7 @@ pub fn is_topic_setting(name: &str) -> bool {
     (TOPIC_SETTINGS.iter()).any(|(switch, strategy)| name == *switch || name == *strategy)
 }
 
-/// Brokers have no defaults for these, so a topic's own entries tell.
+/// These settings have no broker defaults, so only the topic's overrides matter.
 pub fn validation(overrides: &Entries) -> SchemaValidation {
     let [key, value] = TOPIC_SETTINGS.map(|(switch, strategy)| {
         is_true(overrides, switch).then(|| match overrides.get(strategy).map(|it| it.trim()) {
@@ -70,7 +70,8 @@ pub fn validation(overrides: &Entries) -> SchemaValidation {
     SchemaValidation { key, value }
 }
 
-/// Refuses to turn a topic's validation on, for a broker that runs no registry. Where it is on already, other changes pass.
+/// For a broker without a registry: rejects turning a topic's validation on. If validation is already on, other changes
+/// are allowed.
 pub fn check_change_without_registry(before: &Entries, after: &Entries) -> Result<(), String> {
     let mut switches = TOPIC_SETTINGS.iter().map(|(switch, _)| switch);
     match switches.find(|it| is_true(after, it) && !is_true(before, it)) {

@@ -12,7 +12,7 @@ pub const HIDDEN: &str = "[hidden]";
 /// Kafka does not treat these as passwords, but they are credentials or may contain some.
 const ALSO_SECRET: [&str; 2] = ["ringmain.tier.s3.access.key.id", "sasl.kerberos.kinit.cmd"];
 
-/// Whether any value that somebody gives the setting is a secret.
+/// Whether every explicit value of the setting is a secret.
 pub fn is_secret_setting(setting: &Setting) -> bool {
     setting.kind == Kind::Password || ALSO_SECRET.contains(&setting.name)
 }
@@ -35,14 +35,14 @@ pub fn has_credentials(setting: &Setting, value: &str) -> bool {
         || (!has_principals && (value.rsplit('@').skip(1).any(is_user_info) || has_query()))
 }
 
-/// For the text before an `@`. The `a:9093,2` in a list of voters is none.
+/// Whether the text before an `@` is a URL's user info. The `a:9093,2` in a voter list is not.
 fn is_user_info(text: &str) -> bool {
     let last = text.rsplit(',').next().unwrap_or_default();
     text.contains(':') && last.trim().parse::<u32>().is_err()
 }
 
-/// A message about settings, without the user and the query of any address that it quotes. Text between backticks counts
-/// as one address, whatever it has.
+/// Removes the user info and the query from every address in a message about settings. Text between backticks counts as
+/// one address, whatever it contains.
 pub fn without_credentials(message: &str) -> String {
     let parts = message.split_inclusive('`').enumerate();
     let words = parts.flat_map(|(index, part)| {
@@ -98,13 +98,13 @@ pub fn assigns_secret(text: &str) -> bool {
         || text.contains("private key-----")
 }
 
-/// An unknown key without the part that may be a value whose separator is missing.
+/// Returns an unknown key without the part that may be a value whose separator is missing.
 pub(super) fn shown_key(key: &str) -> String {
     let is_in_key = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-');
     let ends = secret_names().filter_map(|name| Some(key.find(name)? + name.len()));
     match ends.chain(key.find(|c| !is_in_key(c))).min() {
         Some(end) if end < key.len() => match key[end..].chars().next() {
-            // It looks like a plain space, but is part of the key.
+            // Non-ASCII white space looks like a plain space, but is part of the key.
             Some(space) if space.is_whitespace() && !space.is_ascii() => {
                 format!("{}<U+{:04X}>...", &key[..end], u32::from(space))
             }

@@ -86,7 +86,7 @@ pub struct SecuritySettings {
     entries: Entries,
     /// The most specific first.
     prefixes: Vec<String>,
-    /// For settings that came in a request: the files that came with them, by path. No other may be read.
+    /// For settings received in a request: the files sent with them, by path. No other file may be read.
     sent_files: Option<SentFiles>,
 }
 
@@ -142,12 +142,12 @@ impl SecuritySettings {
         narrowed
     }
 
-    /// The value that somebody set, trimmed. It may be empty.
+    /// The explicitly set value, trimmed. It may be empty.
     pub fn explicit(&self, key: &str) -> Option<&str> {
         self.find(key).map(|(_, value)| value.trim())
     }
 
-    /// The value in force, trimmed; `None` if it is null or empty.
+    /// The effective value, trimmed; `None` if it is null or empty.
     pub fn get(&self, key: &str) -> Option<&str> {
         let value = self.explicit(key);
         let value = value.or_else(|| table::broker_setting(key)?.default);

@@ -36,7 +36,7 @@ pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
     }
 }
 
-/// For a key that is set, but that other settings leave without effect.
+/// Returns a warning if `key` is set, but has no effect because of other settings.
 pub(super) fn warning(settings: &BrokerSettings, key: &str) -> Option<String> {
     let names = || listeners::all_names(settings);
     let is_unused = |is_user: fn(SecurityProtocol) -> bool| {

@@ -1,4 +1,4 @@
-//! The settings of a share group: its own configs over the broker's.
+//! A share group's effective settings: its own configs override the broker's.
 
 use std::time::Duration;
 
@@ -79,8 +79,8 @@ impl ShareConfig {
     }
 }
 
-/// Warnings about the broker's defaults that lie outside their bounds, each with the key that was set. Kafka refuses
-/// them, but earlier releases have started with them.
+/// Returns a warning, with the key that was set, for each broker default outside its bounds. Kafka rejects such values,
+/// but earlier releases of Ringmain accepted them.
 pub(super) fn out_of_bounds(settings: &BrokerSettings) -> Vec<(String, String)> {
     let reader = settings.reader();
     let mut warnings = Vec::new();

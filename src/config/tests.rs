@@ -1,4 +1,4 @@
-//! From file and command line to the settings in force, and the messages on the way.
+//! Loading effective settings from a file and the command line, with its errors and warnings.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -437,7 +437,7 @@ fn a_topics_own_values_go_before_the_brokers() {
         ("retention.ms".to_owned(), " -1 ".to_owned()),
         ("segment.bytes".to_owned(), "2097152".to_owned()),
         ("compression.type".to_owned(), "zstd".to_owned()),
-        // Stored by another version: passed over.
+        // Entries stored by another version are ignored.
         ("max.message.bytes".to_owned(), "many".to_owned()),
         ("from.the.future".to_owned(), "1".to_owned()),
     ]);

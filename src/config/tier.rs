@@ -1,4 +1,4 @@
-//! The settings of tiered storage: the node's object store, and what a topic does with it.
+//! The settings of tiered storage, for the node's object store and for topics.
 
 mod credentials;
 
@@ -22,7 +22,7 @@ const SSE: &str = "ringmain.tier.s3.sse";
 const KMS_KEY: &str = "ringmain.tier.s3.sse.kms.key.id";
 const REGION: &str = "ringmain.tier.s3.region";
 
-/// Their coordinators read them from the local log, and a restore leaves them out.
+/// The internal topics. Their coordinators read them from the local log, and a restore omits them.
 pub const INTERNAL_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__transaction_state",
@@ -56,7 +56,7 @@ pub struct S3Config {
     pub region: String,
     pub is_path_style: bool,
     pub ca_file: Option<PathBuf>,
-    /// How long a request may be silent.
+    /// How long a request may make no progress.
     pub request_timeout: Duration,
     pub credentials: Credentials,
     /// As in the header `x-amz-server-side-encryption`.
@@ -192,7 +192,7 @@ fn http_url(settings: &BrokerSettings, key: &'static str) -> Result<Option<Strin
     Ok(Some(url))
 }
 
-/// The node's settings for its work with the store. Some change while it runs.
+/// The node's settings for object store tasks. Some are dynamic.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TierTuning {
     pub task_interval: Duration,
@@ -237,7 +237,7 @@ impl BrokerConfig {
         })
     }
 
-    /// Of each shard. By default all of them take at most half of the memory that has no other budget.
+    /// The cache size per shard. By default, all shards together take at most half of the unbudgeted memory.
     pub fn tier_cache_bytes(&self, shards: usize) -> usize {
         let bytes: u64 = self.settings.reader().unsigned(CACHE);
         let share = self.memory_bytes.map(|it| it / 8 / shards.max(1) as u64);
@@ -245,7 +245,8 @@ impl BrokerConfig {
         usize::try_from(bytes.min(share.unwrap_or(bytes))).unwrap_or(usize::MAX)
     }
 
-    /// For a topic with these entries of its own; `None` unless it is tiered, and this node has a store.
+    /// Returns the tier settings of a topic with these overrides; `None` unless the topic is tiered and this node has
+    /// an object store.
     pub fn tier_config(&self, overrides: &Entries) -> Option<TierConfig> {
         let is_tiered = is_tiered(overrides) && self.topic_defaults.has_object_store();
         is_tiered.then(|| TierConfig {
@@ -255,7 +256,7 @@ impl BrokerConfig {
         })
     }
 
-    /// Whether every replica has the same settings under both.
+    /// Whether both configurations give every replica the same settings.
     pub fn has_same_replica_settings(&self, other: &Self) -> bool {
         let tiered = Entries::from([(ENABLE.to_owned(), "true".to_owned())]);
         self.topic_defaults == other.topic_defaults
@@ -263,7 +264,7 @@ impl BrokerConfig {
     }
 }
 
-/// What is in force for the replicas of a tiered topic. `None` is no limit.
+/// The effective settings of a tiered topic's replicas. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TierConfig {
     pub local_retention_ms: Option<u64>,
@@ -272,7 +273,7 @@ pub struct TierConfig {
     /// A closed segment is uploaded once it has reached either of these (KIP-1241).
     pub copy_lag_ms: Option<u64>,
     pub copy_lag_bytes: Option<u64>,
-    /// The active segment is closed so long after its first append.
+    /// The active segment is rolled this long after its first append.
     pub upload_delay_ms_max: Option<u64>,
     /// An empty follower begins at the tier end (KIP-1023).
     pub skips_uploaded: bool,
@@ -307,12 +308,12 @@ pub(super) fn is_true(overrides: &Entries, name: &str) -> bool {
     text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
 }
 
-/// Brokers have no default for it, so a topic's own entries tell.
+/// The setting has no broker default, so only the topic's overrides matter.
 pub fn is_tiered(overrides: &Entries) -> bool {
     is_true(overrides, ENABLE)
 }
 
-/// KIP-950: switching tiering off deletes what was uploaded, which must be asked for.
+/// KIP-950: disabling tiering deletes the uploaded data, so the change must request that explicitly.
 pub fn check_change(topic: &str, before: &Entries, after: &Entries) -> Result<(), String> {
     if is_tiered(after) && INTERNAL_TOPICS.contains(&topic) {
         return Err(format!("The internal topic {topic} cannot be tiered."));

@@ -1,4 +1,4 @@
-//! The settings of a topic in force: its own over the broker's defaults.
+//! A topic's effective settings: its overrides on top of the broker's defaults.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::value::Value;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::schema_ids::SchemaValidation;
 
-/// The value of each topic setting where the topic has none of its own.
+/// The value of each topic setting for topics that do not override it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicDefaults {
     values: BTreeMap<&'static str, Value>,
@@ -45,8 +45,8 @@ impl TopicDefaults {
         self.has_schema_registry
     }
 
-    /// The value in force of a topic setting, given the topic's own entries. An own value that
-    /// does not parse, which only another version can have stored, is passed over.
+    /// Returns a topic setting's effective value, given the topic's overrides. An override that does not parse, which
+    /// only another version can have stored, is ignored.
     pub fn effective(&self, name: &str, overrides: &Entries) -> Option<Value> {
         let own = overrides.get(name).and_then(|text| {
             let setting = table::topic_setting(name)?;
@@ -63,8 +63,8 @@ impl Default for TopicDefaults {
     }
 }
 
-/// A broker's value in the topic setting's unit. Any negative retention time means "for ever",
-/// which topics write as -1.
+/// Converts a broker's value to the topic setting's unit. Any negative retention time means unlimited, which topics
+/// write as -1.
 fn converted(topic_setting: &str, factor: i64, value: Value) -> Value {
     let number = match value {
         Value::Long(number) if topic_setting == "retention.ms" => number,
@@ -74,14 +74,14 @@ fn converted(topic_setting: &str, factor: i64, value: Value) -> Value {
     Value::Long(number.saturating_mul(factor).max(-1))
 }
 
-/// Which clock dates the records of a topic.
+/// Whether the producer or the broker sets the records' timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
     CreateTime,
     LogAppendTime,
 }
 
-/// In which compression a topic stores its batches.
+/// The compression that a topic stores its batches with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
     /// As the producer sent them.
@@ -93,15 +93,15 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// What happens to old segments. Neither is possible (KIP-1114): everything is kept.
+/// What happens to old segments. If both flags are false, everything is kept (KIP-1114).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanupPolicy {
     pub delete: bool,
     pub compact: bool,
 }
 
-/// A topic's settings in force, typed. `None` in a limit is "no limit"; the documentation of
-/// each field is its row in the table.
+/// A topic's effective settings, typed. A limit of `None` means unlimited. Each field is documented by its row in the
+/// table.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
     pub cleanup_policy: CleanupPolicy,
@@ -135,7 +135,7 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// What is in force for a topic with these entries of its own.
+    /// Computes the effective settings of a topic with these overrides.
     pub fn from_overrides(defaults: &TopicDefaults, overrides: &Entries) -> Self {
         let reader = Reader(|name: &str| defaults.effective(name, overrides));
         let policies = reader.list("cleanup.policy");
@@ -158,7 +158,7 @@ impl TopicConfig {
             delete_retention_ms: reader.unsigned("delete.retention.ms"),
             file_delete_delay_ms: reader.unsigned("file.delete.delay.ms"),
             flush_messages: reader.unsigned("flush.messages"),
-            // The broker's setting behind it has no lower limit in Kafka.
+            // The broker synonym has no lower limit in Kafka.
             flush_ms: reader.limit("flush.ms").unwrap_or(0),
             index_interval_bytes: reader.unsigned("index.interval.bytes"),
             max_compaction_lag_ms: reader.unsigned("max.compaction.lag.ms"),
@@ -179,7 +179,7 @@ impl TopicConfig {
             schema_validation: super::schema_registry::validation(overrides),
             segment_bytes: reader.unsigned("segment.bytes"),
             segment_index_bytes: reader.unsigned("segment.index.bytes"),
-            // Likewise without a lower limit on the broker.
+            // The broker synonyms of these settings have no lower limit either.
             segment_jitter_ms: reader.limit("segment.jitter.ms").unwrap_or(0),
             segment_ms: reader.limit("segment.ms").unwrap_or(1).max(1),
             unclean_leader_election_enable: reader.boolean("unclean.leader.election.enable"),

@@ -2,7 +2,7 @@
 
 use super::layers::BrokerSettings;
 
-/// Each field is the setting that it is read from; their documentation is in the table.
+/// Each field is documented by its setting's row in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionsConfig {
     pub timeout_ms_max: i32,

@@ -1,5 +1,5 @@
-//! Units in the values of settings. They are converted where a value comes in, so all that is stored, replicated or
-//! described is a plain number.
+//! Units in setting values. They are converted on input, so every stored, replicated or described value is a plain
+//! number.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::table::{self, Setting};
 use super::value::{InvalidValue, Kind, Value};
 use ringmain_base::units::{parse_bytes, parse_duration};
 
-/// What a setting counts, by the end of its name.
+/// A setting's unit, derived from its name's suffix.
 #[derive(Debug, Clone, Copy)]
 enum Unit {
     Bytes,
@@ -31,7 +31,7 @@ const UNITS: [(&str, Unit); 12] = [
     (".hours", Unit::Time(Duration::from_secs(3600), "hours")),
 ];
 
-/// For our commands and console, which convert for Kafka's keys too. Unknown keys are left to the broker.
+/// For the commands and the console, which convert units for Kafka's keys too. Unknown keys are left to the broker.
 pub fn plain_topic_value(key: &str, text: &str) -> Result<String, InvalidValue> {
     table::topic_setting(key).map_or_else(|| Ok(text.to_owned()), |it| plain(key, it, text))
 }

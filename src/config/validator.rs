@@ -1,4 +1,4 @@
-//! The limits that a setting's value has to keep, and Kafka's words for breaking them.
+//! Constraints on setting values, with Kafka's error messages.
 
 use std::collections::HashSet;
 
@@ -42,7 +42,7 @@ impl Validator {
         })
     }
 
-    /// The part of the value that is wrong, and why.
+    /// On failure, returns the invalid part of the value and the reason.
     fn verdict(self, name: &str, value: &Value) -> Result<(), (String, String)> {
         match (self, value) {
             (Self::AtLeast(min), _) => at_least(value, min),

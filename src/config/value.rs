@@ -17,7 +17,7 @@ pub enum Kind {
     /// 64 bits.
     Long = 5,
     Double = 6,
-    /// Texts with commas between them.
+    /// Comma-separated strings.
     List = 7,
     /// The name of a Java class.
     Class = 8,
@@ -75,7 +75,7 @@ pub enum Value {
     Password(String),
 }
 
-/// A value that a setting cannot take, in the words of Kafka's `ConfigException`.
+/// An invalid value, with the message of Kafka's `ConfigException`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("Invalid value {value} for configuration {name}: {reason}")]
 pub struct InvalidValue {
@@ -85,9 +85,9 @@ pub struct InvalidValue {
 }
 
 impl Value {
-    /// Reads `text` as Kafka's `ConfigDef.parseType` does: blanks around it do not count.
+    /// Parses `text` like Kafka's `ConfigDef.parseType`, ignoring surrounding white space.
     pub fn parse(name: &str, kind: Kind, text: &str) -> Result<Self, InvalidValue> {
-        // Java's `trim` cuts everything up to the space.
+        // Java's `trim` strips all characters up to U+0020.
         let trimmed = text.trim_matches(|c: char| c <= ' ');
         let invalid = |reason: String| InvalidValue {
             name: name.to_owned(),

@@ -1,8 +1,9 @@
-//! A node that was given `zookeeper.connect` and no quorum. Several of them look like a cluster, and share nothing.
+//! Warnings for a node that has `zookeeper.connect` and no quorum. Several such nodes look like a cluster, but share
+//! nothing.
 
 pub const IGNORED: &str = "ringmain.zookeeper.ignored";
 
-/// Settings stand between backticks.
+/// Setting names are in backticks.
 pub const ACTION: &str = "Other brokers with the same ZooKeeper are separate clusters, with their own topics and records. \
     To form one cluster, list the nodes in `controller.quorum.voters`; to run alone, remove `zookeeper.connect`.";
 

@@ -7,7 +7,6 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Names with values.
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 fn given(pairs: &[(&str, Option<&str>)]) -> Vec<(String, Option<String>)> {
@@ -49,7 +48,7 @@ fn set_and_delete_leave_other_entries_alone() {
         alter(&current, &[change(DELETE, "retention.ms", "")]),
         Ok(entries(&[("segment.ms", "7")]))
     );
-    // Kafka lets what is not set, or not even known, be deleted.
+    // Kafka allows deleting a key that is unset, or even unknown.
     assert_eq!(
         alter(&current, &[change(DELETE, "no.such.setting", "")]),
         Ok(entries(&current))
@@ -74,7 +73,7 @@ fn a_value_equal_to_the_default_is_kept_as_set() {
 
 #[test]
 fn alter_configs_replaces_everything_that_was_set() {
-    // It is not told what was there: nothing of it can survive.
+    // `replace_topic` does not get the current entries, so none can survive.
     let replaced = replace_topic(
         &TopicDefaults::default(),
         &given(&[("segment.ms", Some("9"))]),
@@ -450,7 +449,7 @@ fn what_cannot_be_set_on_running_brokers_is_refused() {
 #[test]
 #[ignore = "gate"]
 fn any_change_whatever_is_answered() {
-    // Every setting with every operation and odd operands: an answer, never a panic.
+    // Every setting with every operation and unusual operands must return a result, never panic.
     let config = broker("");
     let topics = table::topic_settings().map(|setting| setting.name);
     let brokers = table::broker_settings().map(|setting| setting.name);

@@ -42,13 +42,13 @@ impl ClientFile {
         ClientProperties::parse(&self.text)
     }
 
-    /// As they are written: not checked, and with librdkafka's names.
+    /// The entries as written: unvalidated, and with librdkafka's names untranslated.
     pub fn entries(&self) -> Result<Entries, String> {
         let properties = parse(&self.text)?.into_iter();
         Ok(properties.map(|it| (it.key, it.value)).collect())
     }
 
-    /// Fails if the file would not give the same value back.
+    /// Fails if the value would not be read back unchanged.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         let written = match librdkafka::LITERALS.contains(&key) {
             true => value.to_owned(),
@@ -69,7 +69,7 @@ impl ClientFile {
         Ok(())
     }
 
-    /// `new_line` takes the place of the key's first line, or else goes to the end.
+    /// `new_line` replaces the key's first line, or is appended if the key is absent.
     fn replaced(&self, key: &str, mut new_line: Option<String>) -> Result<Self, String> {
         let properties = parse(&self.text)?;
         let escaped = librdkafka::escape_literals(&self.text);

@@ -1,5 +1,5 @@
-//! The `KafkaClient` section of the JAAS file that `KAFKA_OPTS` names. As in Kafka's tools, it is the log-in of a client whose
-//! properties have none.
+//! The `KafkaClient` section of the JAAS file that `KAFKA_OPTS` names. As in Kafka's tools, it supplies the credentials
+//! if the client properties have none.
 
 use std::ffi::OsStr;
 
@@ -11,7 +11,7 @@ const SECTION: &str = "KafkaClient";
 /// The value of `sasl.jaas.config` for `mechanism`. `None` if no file is named, or it has only other sections.
 ///
 /// # Errors
-/// The file or its section cannot be used. Going on without it could log in as somebody else.
+/// The file or its section is unusable. Ignoring it could authenticate as a different user.
 pub(super) fn login(kafka_options: &OsStr, mechanism: &str) -> Result<Option<String>, String> {
     let Some(path) = jaas::named_file(kafka_options) else {
         return Ok(None);

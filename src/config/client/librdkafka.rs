@@ -32,12 +32,12 @@ const RENAMED: [(&str, &str); 8] = [
     ("ssl.certificate.pem", "ssl.keystore.certificate.chain"),
     ("ssl.key.pem", "ssl.keystore.key"),
 ];
-/// A file's setting, and Java's for its content.
+/// librdkafka's key for a file path, and Java's key for the file's content.
 const FILES: [(&str, &str); 2] = [
     ("ssl.certificate.location", "ssl.keystore.certificate.chain"),
     ("ssl.key.location", "ssl.keystore.key"),
 ];
-/// Other settings decide the same, or they are about Windows.
+/// These keys are implied by other settings, or apply only to Windows.
 const IGNORED: [&str; 4] = [
     "sasl.oauthbearer.grant.type",
     "sasl.oauthbearer.method",
@@ -68,9 +68,9 @@ pub(super) fn escape_literals(text: &str) -> String {
     lines.collect()
 }
 
-/// Adds Java's keys for librdkafka's. Where a file has both, Java's counts.
+/// Adds the Java equivalents of librdkafka's keys. If a file has both, the Java key wins.
 pub(super) fn translate(entries: &mut Entries, protocol: SecurityProtocol) -> Result<(), String> {
-    // It stands for the system's authorities, which are the default.
+    // `probe` means the system's CA certificates, which are the default.
     entries.retain(|key, value| !(key.ends_with(".ca.location") && value == "probe"));
     if let Some(algorithm) = entries.get_mut("ssl.endpoint.identification.algorithm")
         && algorithm.eq_ignore_ascii_case("none")
@@ -120,7 +120,7 @@ fn login(entries: &Entries) -> Result<Option<String>, String> {
         options.extend(get(ISSUER_CA).map(|it| ("ssl.truststore.location".to_owned(), it)));
         return Ok(Some(jaas_entry(OAUTH_MODULE, options.into_iter())));
     }
-    // GSSAPI is the default, but a file that says nothing of Kerberos has rather forgotten its mechanism.
+    // GSSAPI is the default, but a file without Kerberos keys has more likely omitted its mechanism by mistake.
     let names_kerberos = || entries.keys().any(|it| it.starts_with("sasl.kerberos."));
     if get("sasl.mechanism").map_or_else(names_kerberos, |it| it == "GSSAPI") {
         let options = match (get(KEYTAB), get(PRINCIPAL)) {
@@ -130,7 +130,7 @@ fn login(entries: &Entries) -> Result<Option<String>, String> {
                 ("principal", principal),
             ],
             (Some(_), None) => return Err(format!("`{KEYTAB}` needs `{PRINCIPAL}`")),
-            // librdkafka gives the principal only to kinit, and then acts as whoever has a ticket.
+            // librdkafka passes the principal only to kinit, and then uses whichever principal has a cached ticket.
             (None, Some(principal)) => vec![("useTicketCache", "true"), ("principal", principal)],
             (None, None) => vec![("useTicketCache", "true")],
         };
@@ -153,7 +153,7 @@ fn login(entries: &Entries) -> Result<Option<String>, String> {
     }
 }
 
-/// A message about Java's keys, with the names that the file has.
+/// Rewrites a message about Java's keys to use the key names written in the file.
 pub(super) fn in_written_names(entries: &Entries, message: &str) -> String {
     let pairs = RENAMED.into_iter().chain(FILES);
     let written = pairs.filter(|(key, _)| entries.contains_key(*key));

@@ -19,7 +19,7 @@ use ringmain_base::compact::CollectCompact;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Loading {
-    /// `option` is the one that names the file.
+    /// `option` is the command-line option that names the file.
     pub(super) fn read_file(&mut self, path: &Path, option: &'static str) {
         let decoded = read_bytes(path)
             .map_err(|error| Problem::Unreadable {
@@ -41,7 +41,7 @@ impl Loading {
         }
     }
 
-    /// Its settings override those read earlier.
+    /// The file's settings override those read earlier.
     pub(super) fn read_text(&mut self, path: &Path, text: &str, option: &'static str) {
         if properties::is_properties(path, text) {
             self.read_properties(path, text, option);
@@ -101,7 +101,7 @@ impl Loading {
             let here = Place::line(path, *line);
             let setting = setting_of(key);
             if follows_secret && !cannot_be_secret(key, value) {
-                // What reads as a key may be the second line of a private key or of a JAAS entry.
+                // The apparent key may be the second line of a private key or of a JAAS entry.
                 let sentence = "has a line that is no setting; to continue a value, end the line before it with a backslash";
                 self.problem(Some(here), Problem::unusable(option, sentence));
                 continue;

@@ -80,7 +80,7 @@ impl Loading {
         }
     }
 
-    /// Until Kafka 3.0, these described one PLAINTEXT listener where the lists of listeners did not.
+    /// Before Kafka 3.0, the host and port keys defined one PLAINTEXT listener if the listener lists were unset.
     fn read_host_and_port(&mut self, variables: &ImageVariables) {
         let Some(place) = variables.first_place(&[ADVERTISED_KEYS, BIND_KEYS].concat()) else {
             return;

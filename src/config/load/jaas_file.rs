@@ -29,7 +29,7 @@ impl Loading {
             return;
         };
         let place = Place::named(path);
-        // Only warnings: a listener that needs what the file does not give refuses to start.
+        // Warnings suffice: a listener that lacks the credentials it needs refuses to start.
         let sections = match providers::read_text(path).and_then(|it| jaas::parse_file(&it)) {
             Ok(sections) => sections,
             Err(reason) => {

@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use super::*;
 
-/// The settings as they were given, and the warnings; or the error.
+/// The configuration and its warnings, or the error.
 pub(super) type Loaded = Result<(BrokerConfig, Vec<String>), String>;
 
 pub(super) fn load(name: &str, bytes: &[u8], extra: &ExtraSources) -> Loaded {

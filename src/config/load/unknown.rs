@@ -1,5 +1,5 @@
-//! Keys that are no settings. Kafka ignores them, so inherited files are full of them. Most get a warning; one that may be
-//! a misspelling of a setting that protects access or data is an error.
+//! Unknown keys. Kafka ignores them, so inherited files are full of them. Most get a warning, but a likely misspelling
+//! of a security or durability setting is an error.
 
 use strsim::damerau_levenshtein;
 
@@ -15,7 +15,7 @@ const CLIENT_KEYS: [&str; 4] = [
     "sasl.oauthbearer.header.urlencode",
     "security.protocol",
 ];
-/// A key this close to a setting is a near miss, whatever its words.
+/// A key within this edit distance of a setting is a near miss, regardless of its words.
 const TYPOS_MAX: usize = 2;
 /// No plugin has keys under these first words.
 const RESERVED_WORDS: [&str; 6] = [
@@ -26,7 +26,7 @@ const RESERVED_WORDS: [&str; 6] = [
     "security",
     "ssl",
 ];
-/// Parts of the names of the other settings that decide who gets in, and whether data survives.
+/// Parts of the names of the other settings that affect access control or durability.
 const CRITICAL_PARTS: [&str; 20] = [
     "allow.everyone",
     "broker.id",
@@ -50,7 +50,7 @@ const CRITICAL_PARTS: [&str; 20] = [
     "unclean.",
 ];
 
-/// Where a key was written, which says how surely it was meant as a setting.
+/// Where a key was written, which indicates how likely it was meant as a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     /// Other programs use the prefix `KAFKA_` too.
@@ -124,7 +124,7 @@ impl Loading {
     }
 }
 
-/// The warning, or the error.
+/// Returns the warning for an unknown key, or an error.
 fn judge(written: &str, origin: Origin) -> Result<String, Problem> {
     let key = secrets::shown_key(written);
     if let Some(reason) = why_ignored(written) {
@@ -140,7 +140,7 @@ fn judge(written: &str, origin: Origin) -> Result<String, Problem> {
             .is_some_and(|it| is_critical(it) && damerau_levenshtein(&dotted, it) <= TYPOS_MAX),
         _ if !is_well_formed(written) || has_reserved_word(&dotted) => true,
         Origin::Kafka => nearest.is_some_and(is_critical),
-        // A key after a table's header gets its name as a prefix.
+        // In TOML, a key after a table header gets the table's name as a prefix.
         Origin::Toml => {
             let mut ends = written
                 .match_indices('.')
@@ -181,12 +181,13 @@ fn first_word(key: &str) -> &str {
 
 fn has_reserved_word(key: &str) -> bool {
     let word = first_word(key);
-    // Short words are one letter from too many others.
+    // Short words must match exactly, because too many other words are one edit away.
     let is_meant = |it: &&str| word == *it || (it.len() > 4 && damerau_levenshtein(word, it) <= 1);
     RESERVED_WORDS.iter().any(is_meant)
 }
 
-/// The setting that a key was meant to be. A plugin's key may end as a setting does, but starts with a word of its own.
+/// Returns the setting that a key probably misspells. A plugin's key may end like a setting, but has its own first
+/// word.
 fn near_miss(key: &str) -> Option<&'static str> {
     let is_meant = |name: &&str| {
         damerau_levenshtein(key, name) <= TYPOS_MAX

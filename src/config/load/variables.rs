@@ -25,7 +25,7 @@ const SECRET_FILES: [(&str, &str); 5] = [
     ("ssl.truststore.filename", "ssl.truststore.location"),
 ];
 
-/// A container's engine sets `HOSTNAME`. Without `--kafka-env` the kernel is asked.
+/// Uses `HOSTNAME`, which container engines set, under `--kafka-env`, and the kernel's node name otherwise.
 pub(super) fn host_name(extra: &ExtraSources) -> String {
     let system = rustix::system::uname();
     let variable = extra
@@ -56,7 +56,7 @@ impl Loading {
             };
             let Variable { name, key, value } = variable;
             let here = Place::named(&name);
-            // It asked ZooKeeper for any id.
+            // With ZooKeeper, -1 requested a generated id.
             if key == "broker.id" && value.as_deref() == Some("-1") {
                 continue;
             }

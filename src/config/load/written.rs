@@ -26,7 +26,7 @@ impl Written {
         }
     }
 
-    /// False if what reads as a key may be a secret, or end in one.
+    /// False if the apparent key may be a secret, or end in one.
     pub fn has_public_key(&self) -> bool {
         is_setting(&self.key)
             || (!self.value.is_empty()
@@ -36,8 +36,8 @@ impl Written {
     }
 }
 
-/// Those of the files, the variables and `--override`, in the order in which they apply. Comments are left out, and so is
-/// a file that cannot be read.
+/// Returns the settings of the files, the variables and `--override`, in the order in which they apply. Omits comments
+/// and unreadable files.
 pub fn settings(overrides: &Overrides, extra: &ExtraSources) -> Vec<Located<Written>> {
     let mut all = Vec::new();
     for path in [&overrides.profile, &overrides.config]
@@ -71,7 +71,7 @@ pub fn settings(overrides: &Overrides, extra: &ExtraSources) -> Vec<Located<Writ
     all
 }
 
-/// With their lines. A file that does not parse is read line by line.
+/// Returns a file's settings with their line numbers. A file that does not parse is read line by line.
 fn of_file(path: &Path, text: &str) -> Vec<(usize, Written)> {
     let is_properties = properties::is_properties(path, text);
     let parse = |text: &str| match is_properties {

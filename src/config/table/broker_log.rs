@@ -1,5 +1,4 @@
-//! Broker settings of the log: where it lives, how it is cut, flushed and kept, and the defaults
-//! of topics.
+//! Broker settings of the log: directories, segment rolling, flushing, retention, and topic defaults.
 
 use super::reasons::*;
 use super::{Setting, settings};

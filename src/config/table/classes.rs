@@ -5,7 +5,7 @@ use super::reasons::{AUTHORIZER, OTHER_CLASS, ZOOKEEPER_AUTHORIZER};
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
 
-/// Why `setting` cannot name `class`; `None` if it can, or if it names no classes.
+/// Returns why `setting` cannot name `class`; `None` if it can, or if it is not a class setting.
 pub(super) fn refusal(setting: &str, class: &str) -> Option<&'static str> {
     let built_in: &[&str] = match setting {
         _ if class.is_empty() => return None,

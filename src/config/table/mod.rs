@@ -1,9 +1,8 @@
-//! The one table of settings: what is in here is parsed, described, validated and documented
-//! from here, and nowhere else. Names, types, defaults and limits are those of Kafka 4.4 (its
-//! `KafkaConfig` and `LogConfig` definitions); settings of our own start with `ringmain.`.
+//! The settings table: the single source for parsing, describing, validating and documenting settings. Names, types,
+//! defaults and limits are those of Kafka 4.4 (its `KafkaConfig` and `LogConfig` definitions). Ringmain's own settings
+//! start with `ringmain.`.
 //!
-//! Deliberately absent: the settings that Kafka has removed ([`removed`] explains them to whoever
-//! still has one).
+//! Deliberately absent: the settings that Kafka has removed. [`removed`] has advice for files that still contain them.
 
 mod broker_cluster;
 mod broker_coordinators;
@@ -36,7 +35,7 @@ use ringmain_base::compact::CollectCompact;
 
 pub use removed::removed;
 
-/// How much an operator has to care; Kafka's three levels.
+/// Kafka's three levels of importance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Importance {
     High,
@@ -58,16 +57,16 @@ pub enum UpdateMode {
 /// What Ringmain does with a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
-    /// It does what its documentation says.
+    /// The setting works as documented.
     Effective,
-    /// It is accepted and changes nothing, for this reason.
+    /// The setting is accepted but has no effect, for this reason.
     Inert(&'static str),
-    /// Another value than the default is refused, for this reason: taking it silently would
-    /// promise something that is not there.
+    /// Any value but the default is rejected, for this reason. Accepting it silently would imply behavior that does not
+    /// exist.
     Refused(&'static str),
 }
 
-/// One row: everything there is to know about a setting.
+/// One row of the table: the definition of a setting.
 #[derive(Debug)]
 pub struct Setting {
     pub name: &'static str,
@@ -82,7 +81,7 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// The value that `text` means, checked against type and limits.
+    /// Parses `text`, and checks it against the setting's type and limits.
     pub fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         let value = Value::parse(self.name, self.kind, text)?;
         self.validator.check(self.name, &value)?;
@@ -90,7 +89,7 @@ impl Setting {
         Ok(value)
     }
 
-    /// The default, typed. The table's own test holds that every default parses.
+    /// The typed default. A test checks that every default parses.
     pub fn default_value(&self) -> Option<Value> {
         let text = self.default?;
         Some(self.parse(text).expect("the table's defaults are valid"))
@@ -107,7 +106,7 @@ impl Setting {
         }
     }
 
-    /// What a person who sets it has to know.
+    /// Returns the warning for an operator who sets this setting, if any.
     pub fn warning(&self) -> Option<String> {
         let name = self.name;
         match self.support {
@@ -116,7 +115,7 @@ impl Setting {
         }
     }
 
-    /// What the setting is for, and where it has no effect, that and why.
+    /// Returns the setting's description, with the reason if it has no effect.
     pub fn documentation(&self) -> String {
         match self.support {
             Support::Effective => self.summary.to_owned(),
@@ -130,8 +129,8 @@ impl Setting {
     }
 }
 
-/// Makes rows out of `[name, kind, default, validator, importance, update, support, summary]`,
-/// so that a row stays two lines that read well.
+/// Builds rows from `[name, kind, default, validator, importance, update, support, summary]`, so that each row fits on
+/// two readable lines.
 macro_rules! settings {
     ($([
         $name:literal, $kind:ident, $default:tt, $validator:expr, $importance:ident,
@@ -177,12 +176,10 @@ pub fn broker_settings() -> impl Iterator<Item = &'static Setting> {
     BROKER_INDEX.values().copied()
 }
 
-/// The topic setting of that name.
 pub fn topic_setting(name: &str) -> Option<&'static Setting> {
     TOPIC_INDEX.get(name).copied()
 }
 
-/// The broker setting of that name.
 pub fn broker_setting(name: &str) -> Option<&'static Setting> {
     BROKER_INDEX.get(name).copied()
 }
@@ -216,8 +213,8 @@ pub struct Synonym {
 const MINUTE_MS: i64 = 60 * 1000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-/// The broker settings behind a topic setting, the one that goes first in front (Kafka's
-/// `ServerTopicConfigSynonyms`). Empty for settings that exist on topics only.
+/// Returns the broker synonyms of a topic setting, highest precedence first (Kafka's `ServerTopicConfigSynonyms`).
+/// Empty for settings that exist only on topics.
 pub fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
     macro_rules! synonyms {
         ($($name:literal $(* $factor:expr)?),+) => {
@@ -266,8 +263,7 @@ pub fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
     }
 }
 
-/// A broker setting and those that stand in for it when it is not set, itself included; the one
-/// that goes first in front (Kafka's `brokerConfigSynonyms`).
+/// Returns a broker setting and its synonyms, highest precedence first (Kafka's `brokerConfigSynonyms`).
 pub fn broker_synonyms(name: &'static str) -> Vec<&'static str> {
     let family: &[&'static str] = match name {
         "log.roll.ms" | "log.roll.hours" => &["log.roll.ms", "log.roll.hours"],
@@ -285,8 +281,8 @@ pub fn broker_synonyms(name: &'static str) -> Vec<&'static str> {
     family.to_vec()
 }
 
-/// The known broker setting that `unknown` was probably meant to be: for a topic setting the
-/// broker's name of it, else the nearest by letters, if any is near enough.
+/// Suggests a broker setting for `unknown`: the broker synonym if `unknown` is a topic setting, or else the nearest
+/// name by edit distance, if one is close enough.
 pub fn nearest_broker_setting(unknown: &str) -> Option<&'static str> {
     if let Some(synonym) = topic_synonyms(unknown).first() {
         return Some(synonym.name);

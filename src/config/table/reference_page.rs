@@ -84,7 +84,7 @@ fn sections(
     text
 }
 
-/// Empty if the row of a topic setting says it all.
+/// Empty if the row would only repeat that of a topic setting.
 fn broker_row(setting: &Setting) -> String {
     match setting.update {
         UpdateMode::ReadOnly => row(setting, ""),

@@ -1,6 +1,6 @@
 //! Settings that older Kafka files still hold and that Kafka 4 no longer knows.
 
-/// What to do about a setting that Kafka 4 removed; `None` if it never was one.
+/// Returns advice for a setting that Kafka 4 removed; `None` for any other name.
 pub fn removed(name: &str) -> Option<&'static str> {
     let advice = match name {
         _ if name.starts_with("zookeeper.") => {

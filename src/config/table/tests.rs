@@ -28,7 +28,7 @@ fn names_are_unique() {
 
 #[test]
 fn every_default_parses_keeps_its_limits_and_prints_as_written() {
-    // Kafka's own defaults that break Kafka's own limits would be found here as well.
+    // This would also catch a Kafka default that violates Kafka's own limits.
     for setting in all_rows() {
         if let Some(text) = setting.default {
             let value = setting.parse(text);
@@ -164,7 +164,7 @@ fn a_typing_error_finds_the_setting_that_was_meant() {
         ),
         ("retention.hours", Some("log.retention.hours")),
         ("ringmain.core", Some("ringmain.cores")),
-        // A topic's name for what the broker calls otherwise.
+        // Topic settings whose broker synonyms have other names.
         ("retention.ms", Some("log.retention.ms")),
         ("max.message.bytes", Some("message.max.bytes")),
         ("colour.of.the.bikeshed", None),

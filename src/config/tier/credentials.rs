@@ -91,7 +91,7 @@ impl Credentials {
         })
     }
 
-    /// Stands for the source in messages.
+    /// The setting that identifies the source in messages.
     pub fn setting(&self) -> &'static str {
         match self {
             Self::Keys { .. } => ACCESS_KEY,
@@ -112,7 +112,7 @@ impl Credentials {
     }
 }
 
-/// The first of its settings that is set.
+/// Requires exactly one configured source, and returns the first of its settings that is set.
 fn sole_source(settings: &BrokerSettings) -> Result<&'static str, Problem> {
     let mut named = SOURCES
         .into_iter()
