@@ -1,5 +1,5 @@
-//! What consumers of the classic protocol say inside its requests (Kafka's ConsumerProtocolSubscription and
-//! ConsumerProtocolAssignment): the coordinator need not know, unless it takes over the assigning.
+//! The consumer protocol that is embedded in classic group requests (Kafka's ConsumerProtocolSubscription and
+//! ConsumerProtocolAssignment). It is opaque to the coordinator, unless the coordinator takes over the assignment.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ pub type NamedPartitions = Vec<(Text, Vec<PartitionIndex>)>;
 pub struct EmbeddedSubscription {
     pub version: i16,
     pub topics: Vec<Text>,
-    /// What the consumer keeps while it joins; nothing before version 1.
+    /// The partitions that the consumer keeps while it rejoins; empty before version 1.
     pub owned: NamedPartitions,
     pub rack: Option<Text>,
 }
@@ -35,7 +35,7 @@ impl EmbeddedSubscription {
             _ => Vec::new(),
         };
         if version >= 2 {
-            reader.read_i32()?; // the generation of what it owns
+            reader.read_i32()?; // the generation of the owned partitions
         }
         let rack = match version {
             3.. => reader.read_nullable_string_lossy(false)?.map(storable),
@@ -50,7 +50,7 @@ impl EmbeddedSubscription {
     }
 }
 
-/// An assignment without anything for the assignor itself.
+/// Encodes an assignment without user data.
 pub fn encode_assignment(version: i16, partitions: &NamedPartitions) -> Bytes {
     let mut bytes = BytesMut::with_capacity(64);
     bytes.put_i16(version);
@@ -66,7 +66,7 @@ pub fn encode_assignment(version: i16, partitions: &NamedPartitions) -> Bytes {
     bytes.freeze()
 }
 
-/// The partitions of an assignment; `None` where an assignor of the client's own has put more into it.
+/// Decodes an assignment's partitions. Returns `None` if a custom client-side assignor has added user data.
 pub fn decode_assignment(bytes: &[u8]) -> Result<Option<NamedPartitions>, WireError> {
     if bytes.is_empty() {
         return Ok(Some(Vec::new()));
@@ -78,7 +78,7 @@ pub fn decode_assignment(bytes: &[u8]) -> Result<Option<NamedPartitions>, WireEr
     Ok((!has_more).then_some(partitions))
 }
 
-/// The topics of which an assignment has partitions; none if it is unreadable.
+/// The topics in an assignment; empty if it cannot be decoded.
 pub(crate) fn assigned_topics(bytes: &[u8]) -> impl Iterator<Item = Text> {
     let mut reader = Reader::new(bytes);
     let topics = reader
@@ -99,13 +99,13 @@ fn read_partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, WireError
     Ok(topics)
 }
 
-/// Replacement characters can make a name longer than a record holds. No topic has such a name,
-/// cut or not.
+/// Truncates a name that replacement characters have made too long for a record. No topic has such a name, truncated or
+/// not.
 fn storable(text: Cow<'_, str>) -> Text {
     utf8::truncate(&text).into()
 }
 
-/// True where there was any.
+/// Returns true if there was user data.
 fn skip_user_data(reader: &mut Reader<'_>) -> Result<bool, WireError> {
     let length = reader.read_bytes_length(false)?.unwrap_or(0);
     reader.take(length)?;

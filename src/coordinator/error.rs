@@ -1,4 +1,4 @@
-//! What a coordinator answers instead of doing what was asked.
+//! The group coordinator's errors.
 
 /// Each has exactly one Kafka error code, named in its comment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

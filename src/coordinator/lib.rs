@@ -1,24 +1,21 @@
-//! Coordinators, as pure state machines: who is in a group, who owns which partitions, and how far
-//! each group has read.
+//! Coordinators, as pure state machines: group membership, partition assignments, and committed offsets.
 //!
 //! ```text
 //!   event --decide--> Decision { records, replies, timers }
-//!                        |          |        `-- the host calls back with Event::Timeout
-//!                        |          `-- given out when the records are committed
+//!                        |          |        `-- the runtime calls back with Event::Timeout
+//!                        |          `-- sent when the records are committed
 //!                        `-- appended to the partition of __consumer_offsets, then: replay
 //! ```
 //!
 //! The broker gets the decision within `machine::input::Effects`, beside share records and rebalances.
 //!
-//! Reading order: [`messages`] (events and decisions), [`records`] (what is stored, in Kafka's own
-//! formats), [`machine`] (all groups of one partition), [`group`] (the classic protocol),
-//! [`consumer`] (the newer protocol), `share` (share groups), [`embedded`] (what consumers say inside the
-//! classic one),
-//! [`offsets`] (committed offsets), [`memory`] (what all of it may take), `notices` (for the event log),
-//! [`transaction`].
+//! Reading order: [`messages`] (events and decisions), [`records`] (what is stored, in Kafka's own formats),
+//! [`machine`] (all groups of one partition), [`group`] (the classic protocol), [`consumer`] (the consumer protocol,
+//! KIP-848), `share` (share groups), [`embedded`] (the consumer data inside classic requests), [`offsets`] (committed
+//! offsets), [`memory`] (the memory budget), `notices` (for the event log), [`transaction`].
 //!
-//! **Invariant:** what the log says of a group changes in [`GroupCoordinator::replay`] only, in
-//! operation and when a partition is loaded alike.
+//! **Invariant:** a group's stored state changes only in [`GroupCoordinator::replay`], both in operation and when a
+//! partition is loaded.
 //!
 //! **Invariant:** a timeout that counts from a stored time also ends by the coordinator's *age*, the monotonic time since
 //! it began to load its partition. So a clock that was ahead, here or on an earlier coordinator, cannot prolong it.

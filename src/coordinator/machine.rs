@@ -39,7 +39,7 @@ use transactions::Transactions;
 pub use progress::GroupProgress;
 pub use rewinding::Takeover;
 
-/// Kafka's settings of groups, by their names there.
+/// The group settings, each documented with its Kafka name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupSettings {
     /// `group.initial.rebalance.delay.ms`
@@ -56,21 +56,21 @@ pub struct GroupSettings {
     pub consumer: ConsumerSettings,
 }
 
-/// Those of the newer protocol: `group.consumer.…`.
+/// The settings of the consumer protocol: `group.consumer.…`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerSettings {
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
     /// `max.size`
     pub members_max: usize,
-    /// `migration.policy`: whether groups with members may change their kind.
+    /// `migration.policy`: whether groups with members may change their type.
     pub upgrades: bool,
     pub downgrades: bool,
     /// The default one first.
     pub assignors: Vec<Assignor>,
 }
 
-/// What can be set for each group while the broker runs.
+/// The dynamic configs of each group.
 pub trait GroupConfigs {
     /// `None` for a group without configs of its own.
     fn settings(&self, group: &str) -> Option<GroupSettings>;
@@ -78,7 +78,7 @@ pub trait GroupConfigs {
     fn assignment_interval(&self, group: &str) -> Duration;
 }
 
-/// The state machine. What the log says changes in [`GroupCoordinator::replay`] only.
+/// The state machine. Its stored state changes only in [`GroupCoordinator::replay`].
 pub struct GroupCoordinator {
     settings: Rc<GroupSettings>,
     configs: Option<Rc<dyn GroupConfigs>>,
@@ -88,20 +88,20 @@ pub struct GroupCoordinator {
     /// The groups that have offsets of each topic.
     groups_by_topic: BTreeMap<Text, BTreeSet<Text>>,
     transactions: Transactions,
-    /// As of the last decision, whose records are replayed at this age.
+    /// The coordinator's age at the last decision, whose records are replayed at this age.
     age: Duration,
 }
 
-/// One group: what the log says of it, and what its members are doing.
+/// One group: its stored state, and the in-memory state of its members.
 struct Group {
     stored: Option<Rc<GroupMetadata>>,
     offsets: Offsets,
     classic: ClassicGroup,
-    /// The coordinator's age when the classic group came into its state.
+    /// The coordinator's age when the classic group entered its state.
     state_changed_at: Duration,
-    /// Of a group of the newer protocol; the classic one is deserted then.
+    /// Set for a consumer group (KIP-848); `classic` is empty then.
     consumer: Option<ConsumerGroup>,
-    /// Of a share group, which has nothing else.
+    /// Set for a share group, whose other fields are empty.
     share: Option<Box<ShareGroup>>,
     charge: Charge,
 }
@@ -121,13 +121,14 @@ impl Group {
         }
     }
 
-    /// Neither the log nor any client has anything to do with it.
+    /// Whether the group has no stored state and no clients.
     fn is_void(&self) -> bool {
         let is_stored = self.stored.is_some() || self.consumer.is_some() || self.share.is_some();
         !is_stored && self.offsets.is_empty() && self.classic.is_deserted()
     }
 
-    /// A group that the log knows only by its offsets needs this record if its last `deleted` ones go.
+    /// Returns the record that keeps a group in existence if it is stored only through its offsets, and the `deleted`
+    /// offsets are its last.
     fn record_to_keep(&self, id: &Text, deleted: usize) -> Option<Record> {
         let is_stored = self.stored.is_some() || self.consumer.is_some();
         let is_emptied = deleted > 0 && self.offsets.iter().nth(deleted).is_none();
@@ -152,8 +153,7 @@ impl Group {
 }
 
 impl GroupCoordinator {
-    /// Knows nothing yet: the partition's records are to be replayed, then
-    /// [`Event::Loaded`] handled.
+    /// Creates an empty coordinator. The caller must replay the partition's records, and then send [`Event::Loaded`].
     pub fn new(settings: Rc<GroupSettings>, budget: Rc<MemoryBudget>) -> Self {
         Self {
             settings,
@@ -167,12 +167,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// The topics from now on. Groups look at them with their next heartbeats.
+    /// Replaces the topics. Groups check them at their next heartbeats.
     pub fn set_topics(&mut self, topics: Arc<dyn Topics>) {
         self.topics = topics;
     }
 
-    /// Group configs from now on. They apply to a member from its next heartbeat.
+    /// Replaces the group configs. They apply to a member from its next heartbeat.
     pub fn set_configs(&mut self, configs: Rc<dyn GroupConfigs>) {
         self.configs = Some(configs);
     }
@@ -191,7 +191,7 @@ impl GroupCoordinator {
         self.groups.len()
     }
 
-    /// Applies a record of the log. An offset is taken for one of the topic that has its name now.
+    /// Applies a record of the log. An offset is attributed to the topic that currently has its topic name.
     pub fn replay(&mut self, record: &Record) {
         let topic_id = match record {
             Record::Offset { topic, .. } => self.current_topic_id(topic),
@@ -200,7 +200,7 @@ impl GroupCoordinator {
         self.replay_with(record, topic_id);
     }
 
-    /// Applies a record that was just decided, or one that is loaded. `topic_id` is that of an offset.
+    /// Applies a record that was just decided or is being loaded. `topic_id` is the topic id of an offset record.
     fn replay_with(&mut self, record: &Record, topic_id: Option<TopicId>) {
         let (id, time) = match record {
             Record::Offset { group, value, .. } => {
@@ -219,7 +219,7 @@ impl GroupCoordinator {
             _ => false,
         };
         if known.is_none() {
-            // What forgets something of a group that is not there forgets nothing.
+            // A tombstone for an unknown group has no effect.
             let Some(time) = time else { return };
             self.groups
                 .insert(id.clone(), Group::new(&self.budget, time));
@@ -261,7 +261,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Does something with a group that is there; drops it if nothing is left of it.
+    /// Runs `act` on an existing group, and drops the group if it has no state afterwards.
     fn on_group<T>(&mut self, id: &Text, act: impl FnOnce(&mut Group) -> T) -> Option<T> {
         let group = self.groups.get_mut(id)?;
         let outcome = act(group);
@@ -273,8 +273,8 @@ impl GroupCoordinator {
         Some(outcome)
     }
 
-    /// Decides what an event leads to. The decision's records have to be replayed before the next
-    /// event. `age` is the monotonic time since the load began.
+    /// Handles an event. The caller must replay the decision's records before the next event. `age` is the monotonic
+    /// time since the load began.
     pub fn decide(
         &mut self,
         now: TimestampMs,
@@ -307,7 +307,7 @@ impl GroupCoordinator {
         out
     }
 
-    /// Has the classic part of a group deal with something.
+    /// Runs an action on a group's classic state.
     fn turn<T>(
         &mut self,
         now: TimestampMs,
@@ -335,7 +335,7 @@ impl GroupCoordinator {
         Some(outcome)
     }
 
-    /// Has a group of the newer protocol deal with something.
+    /// Runs an action on a consumer group.
     fn consumer_turn<T>(
         &mut self,
         now: TimestampMs,
@@ -514,7 +514,7 @@ impl GroupCoordinator {
         self.check_member_size(protocols_bytes(&request.protocols), known_bytes)
     }
 
-    /// Passes if a member that now takes `known_bytes` may take `bytes`, in a record and in memory.
+    /// Checks that a member may grow from `known_bytes` to `bytes`, within the record size limit and the memory budget.
     fn check_member_size(&self, bytes: usize, known_bytes: usize) -> Result<(), GroupError> {
         if bytes > GROUP_RECORD_BYTES_MAX {
             return Err(GroupError::GroupTooLarge);
@@ -589,7 +589,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Lets go of all who wait for a group: the partition goes, or is loaded again.
+    /// Fails all pending requests, because the partition is unloaded or reloaded.
     pub fn abandon(&mut self) -> Vec<(Caller, Reply)> {
         self.groups_by_topic.clear();
         let groups = std::mem::take(&mut self.groups).into_values();
@@ -600,7 +600,7 @@ impl GroupCoordinator {
 
     // --- views -------------------------------------------------------------------------------
 
-    /// All but the share groups.
+    /// Lists all groups except share groups.
     pub fn list(&self) -> impl Iterator<Item = ListedGroup> {
         let groups = self
             .groups
@@ -627,8 +627,8 @@ impl GroupCoordinator {
         self.groups_by_topic.keys()
     }
 
-    /// The records that stand for the next group after `id` (the first one for `None`), and its id:
-    /// all groups' records together say what the whole log says.
+    /// Returns the id and records of the next group after `id` (the first group for `None`). Together, all groups'
+    /// records are equivalent to the whole log.
     pub fn records_after(&self, id: Option<&Text>) -> Option<(Text, Vec<Record>)> {
         let from = id.map_or(Bound::Unbounded, |id| Bound::Excluded(id.clone()));
         let (id, group) = self.groups.range((from, Bound::Unbounded)).next()?;
@@ -668,7 +668,7 @@ fn empty_group(id: &Text, since: TimestampMs) -> Record {
     }
 }
 
-/// The memory that assignments would take beyond those that they replace.
+/// The additional memory that these assignments need over those that they replace.
 fn growth(group: &Group, assignments: &[(Text, Bytes)]) -> usize {
     let members = group.classic.members();
     let growth = assignments.iter().map(|(id, assignment)| {
@@ -678,7 +678,7 @@ fn growth(group: &Group, assignments: &[(Text, Bytes)]) -> usize {
     growth.sum()
 }
 
-/// Members need a group with a name; offsets may be committed without one, as ever.
+/// Membership needs a non-empty group id. As in Kafka, offsets may be committed with an empty one.
 fn check_group_id(request: &Request) -> Result<(), GroupError> {
     let id = request.group();
     let may_be_empty = match request {

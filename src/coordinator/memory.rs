@@ -3,9 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The budget that all coordinators of a core share. What is stored already is loaded whatever it
-/// says; beyond it new members and new offsets are refused (COORDINATOR_NOT_AVAILABLE, which
-/// clients retry).
+/// The budget that all coordinators of a core share. Stored state is always loaded, even beyond the budget. Above it,
+/// new members and new offsets are rejected (COORDINATOR_NOT_AVAILABLE, which clients retry).
 #[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: Cell<usize>,
@@ -20,7 +19,7 @@ impl MemoryBudget {
         })
     }
 
-    /// What is stored stays, even if it exceeds the new size.
+    /// Existing state is kept, even if it exceeds the new size.
     pub fn resize(&self, bytes_max: usize) {
         self.bytes_max.set(bytes_max);
     }
@@ -29,13 +28,13 @@ impl MemoryBudget {
         self.used_bytes.get()
     }
 
-    /// Whether so many bytes more may be taken. Nothing more is always allowed.
+    /// Whether `bytes` more fit in the budget. Zero always fits.
     pub fn has_room(&self, bytes: usize) -> bool {
         bytes == 0 || self.used_bytes.get().saturating_add(bytes) <= self.bytes_max.get()
     }
 }
 
-/// A share of the budget; dropping it gives it back.
+/// A part of the budget, which is released on drop.
 #[derive(Debug)]
 pub struct Charge {
     budget: Rc<MemoryBudget>,
@@ -50,7 +49,7 @@ impl Charge {
         }
     }
 
-    /// Counts so many bytes from now on.
+    /// Sets the charged size.
     pub fn set(&mut self, bytes: usize) {
         let others = self.budget.used_bytes.get().saturating_sub(self.bytes);
         self.budget.used_bytes.set(others.saturating_add(bytes));

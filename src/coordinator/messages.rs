@@ -1,5 +1,4 @@
-//! What comes into a coordinator and what it decides. Requests and replies are owned and `Send`:
-//! they cross cores.
+//! A coordinator's events and decisions. Requests and replies are owned and `Send`, because they cross cores.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -9,7 +8,7 @@ use super::records::{CommittedOffset, Record};
 use super::{GroupError, Text};
 use ringmain_base::{PartitionIndex, ProducerSession, ShardId};
 
-/// Who waits for a reply. The host knows how to reach them; each gets exactly one.
+/// Identifies a request's sender to the runtime. Each caller gets exactly one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Caller {
     pub shard: ShardId,
@@ -22,24 +21,24 @@ pub enum Event {
         from: Caller,
         request: Request,
     },
-    /// A timer that a decision set has run out.
+    /// A timer that a decision set has expired.
     Timeout(Timer),
     /// All records of the partition were replayed.
     Loaded,
-    /// Topics are gone, and with them their offsets: those whose topic id no longer exists, and of those without an
-    /// id the ones under these names.
+    /// Topics were deleted. Deletes the offsets whose topic id no longer exists, and the offsets without an id that
+    /// have one of these topic names.
     TopicsDeleted(Vec<Text>),
-    /// Time to look for offsets and groups that nobody needs any more.
+    /// Triggers the periodic expiry of unused offsets and groups.
     ExpireOffsets,
 }
 
-/// What a client asks of the group that it names.
+/// A client's request for one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     Join(JoinRequest),
     Sync(SyncRequest),
     Heartbeat(Membership),
-    /// Of a member that speaks the newer protocol (KIP-848).
+    /// From a member that uses the consumer protocol (KIP-848).
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     Leave {
         group: Text,
@@ -48,11 +47,11 @@ pub enum Request {
     CommitOffsets(CommitRequest),
     FetchOffsets {
         group: Text,
-        /// A member's id and epoch, where it asks as one (KIP-848).
+        /// The member id and epoch, if a member sends the request (KIP-848).
         member: Option<(Text, i32)>,
-        /// `None` is all that the group has.
+        /// `None` requests all of the group's offsets.
         topics: Option<Vec<TopicPartitions>>,
-        /// Offsets that a transaction may still change are errors.
+        /// If set, offsets that a transaction may still change are returned as errors.
         must_be_stable: bool,
     },
     DeleteOffsets {
@@ -77,40 +76,40 @@ pub struct TopicPartitions {
     pub partitions: Vec<PartitionIndex>,
 }
 
-/// A member as it presents itself.
+/// The member identity in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
     pub group: Text,
-    /// -1 claims none.
+    /// -1 if the request has no generation.
     pub generation: i32,
-    /// Empty claims none.
+    /// Empty if the request has no member id.
     pub member: Text,
     /// `group.instance.id` of a static member (KIP-345).
     pub instance: Option<Text>,
 }
 
-/// What a member says; what it leaves out is as it was.
+/// A ConsumerGroupHeartbeat request. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
-    /// The generation is the member's epoch: 0 joins, -1 leaves, -2 leaves for a while (static members).
+    /// The generation is the member's epoch: 0 joins, -1 leaves, -2 leaves temporarily (static members).
     pub membership: Membership,
     pub client_id: Text,
     pub client_host: Text,
     pub rack: Option<Text>,
     pub rebalance_timeout_ms: Option<i32>,
-    /// Ascending, each once.
+    /// Sorted and distinct.
     pub topics: Option<Vec<Text>>,
     /// A regular expression for topics.
     pub pattern: Option<Text>,
     pub assignor: Option<Text>,
-    /// The partitions that it has.
+    /// The partitions that the member owns.
     pub owned: Option<Partitions>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRequest {
     pub group: Text,
-    /// Empty where the member has no id yet.
+    /// Empty if the member has no id yet.
     pub member: Text,
     pub instance: Option<Text>,
     pub client_id: Text,
@@ -122,13 +121,13 @@ pub struct JoinRequest {
     pub protocols: Vec<Protocol>,
     /// For the id of a new member.
     pub new_id: Uuid,
-    /// Whether a new member has to come again with its id (KIP-394; from version 4 on).
+    /// Whether a new member must rejoin with its assigned id (KIP-394; from version 4 on).
     pub needs_known_id: bool,
-    /// Whether a leader may be told to assign nothing (KIP-814; from version 9 on).
+    /// Whether a leader may be told to skip the assignment (KIP-814; from version 9 on).
     pub can_skip_assignment: bool,
 }
 
-/// A way to assign partitions, and what the member has to say for it.
+/// An assignment protocol, and the member's metadata for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
     pub name: Text,
@@ -144,7 +143,7 @@ pub struct SyncRequest {
     pub assignments: Vec<(Text, Bytes)>,
 }
 
-/// By its id, or by its instance id with an empty member id.
+/// A member that is identified by its id, or by its instance id with an empty member id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeavingMember {
     pub member: Text,
@@ -154,12 +153,12 @@ pub struct LeavingMember {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitRequest {
     pub membership: Membership,
-    /// How long to keep the offsets, where the client says it (versions 2 to 4).
+    /// How long to keep the offsets, if the client specifies it (versions 2 to 4).
     pub retention_ms: Option<i64>,
     pub offsets: Vec<OffsetToCommit>,
-    /// Of the metadata that has their topics.
+    /// The version of the metadata in which the offsets' topics were looked up.
     pub topics_version: i64,
-    /// The transaction that they are a part of.
+    /// The transaction that the offsets are part of.
     pub transaction: Option<Transaction>,
 }
 
@@ -182,7 +181,8 @@ pub struct Transaction {
     pub verification: Option<Verification>,
 }
 
-/// Shows that the transaction's coordinator was asked for the request of this caller, and after what.
+/// A token that shows that the transaction was verified with its coordinator for this caller's request. A transaction
+/// marker that arrives meanwhile invalidates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verification(pub(super) Caller);
 
@@ -208,7 +208,7 @@ impl OffsetToCommit {
     }
 }
 
-/// The answer to the request of the same name.
+/// The reply to the corresponding request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     Join(Result<Joined, JoinRefusal>),
@@ -219,8 +219,8 @@ pub enum Reply {
     Leave(Result<Vec<Result<(), GroupError>>, GroupError>),
     /// One for each offset of the request, in its order.
     CommitOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// The answer to a commit in a transaction that is not known here: ask its coordinator whether the
-    /// group's partition is in it, and come again with this (KIP-890).
+    /// The reply to a commit in an unknown transaction. The caller must verify with the transaction coordinator that
+    /// the group's partition is in the transaction, and then retry with this token (KIP-890).
     VerifyTransaction(Verification),
     FetchOffsets(Result<Vec<FetchedTopic>, GroupError>),
     /// One for each partition of the request, in its order.
@@ -234,13 +234,13 @@ pub enum Reply {
 pub struct ConsumerBeat {
     pub member: Text,
     pub epoch: i32,
-    /// When to come again.
+    /// The heartbeat interval.
     pub interval_ms: i32,
-    /// All that the member is to have now; `None` where nothing changed.
+    /// The member's whole assignment; `None` if it is unchanged.
     pub assignment: Option<Partitions>,
 }
 
-/// A member of a new generation.
+/// A member's successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
     pub member: Text,
@@ -248,7 +248,7 @@ pub struct Joined {
     pub protocol_type: Option<Text>,
     pub protocol: Option<Text>,
     pub leader: Text,
-    /// Told to a leader that came back and need not assign anew.
+    /// Set for a returning leader that need not compute a new assignment.
     pub skip_assignment: bool,
     /// Only the leader gets them.
     pub members: Vec<JoinedMember>,
@@ -264,7 +264,7 @@ pub struct JoinedMember {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefusal {
     pub error: GroupError,
-    /// The id to come back with; empty for none.
+    /// The member id to rejoin with, or empty.
     pub member: Text,
 }
 
@@ -278,7 +278,7 @@ pub struct Assigned {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedTopic {
     pub topic: Text,
-    /// `None` where nothing is committed.
+    /// `None` if no offset is committed.
     pub partitions: Vec<(PartitionIndex, Result<Option<CommittedOffset>, GroupError>)>,
 }
 
@@ -296,7 +296,7 @@ pub struct DescribedMember {
     pub instance: Option<Text>,
     pub client_id: Text,
     pub client_host: Text,
-    /// Empty while the group is not stable, as the assignment is.
+    /// Empty while the group is not stable, like `assignment`.
     pub metadata: Bytes,
     pub assignment: Bytes,
 }
@@ -325,7 +325,7 @@ pub struct DescribedConsumer {
     pub is_classic: bool,
 }
 
-/// A line of a listing.
+/// An entry of a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
     pub group: Text,
@@ -350,27 +350,27 @@ impl GroupKind {
     }
 }
 
-/// What an event leads to.
+/// The result of an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decision {
     /// To be appended and replayed, in this order, before the next event.
     pub records: Vec<Record>,
-    /// To be given out when all records so far are committed.
+    /// To be sent when all records so far are committed.
     pub replies: Vec<(Caller, Reply)>,
     pub timers: Vec<TimerChange>,
 }
 
-/// What runs out. Setting one that runs replaces it.
+/// Identifies a timer. Setting a running timer replaces it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Timer {
-    /// A member was silent for too long, or never came back with its new id.
+    /// A member's session timeout, which also expires a pending member id.
     Session { group: Text, member: Text },
-    /// Members had their time to join.
+    /// The timeout for members to rejoin.
     Join { group: Text },
-    /// Members had their time to ask for their assignments.
+    /// The timeout for members to send SyncGroup.
     Sync { group: Text },
-    /// A member had its time for what a rebalance of the newer protocol asks of it: to give up partitions,
-    /// or with the classic protocol to join or to ask for its assignment.
+    /// The rebalance timeout of a consumer group's member: to revoke partitions or, with the classic protocol, to send
+    /// JoinGroup or SyncGroup.
     Step { group: Text, member: Text },
 }
 
@@ -404,7 +404,7 @@ impl Request {
         }
     }
 
-    /// The answer that refuses the request as a whole.
+    /// The reply that rejects the whole request.
     pub fn refuse(&self, error: GroupError) -> Reply {
         match self {
             Self::Join(request) => Reply::Join(Err(JoinRefusal {
@@ -426,7 +426,7 @@ impl Request {
 }
 
 impl Reply {
-    /// The same kind of answer, refusing: what was decided could not be stored.
+    /// Turns the reply into an error of the same kind, for a decision that could not be stored.
     pub fn into_refusal(self, error: GroupError) -> Self {
         match self {
             Self::Join(joined) => Self::Join(Err(JoinRefusal {
@@ -449,7 +449,7 @@ impl Reply {
         }
     }
 
-    /// Whether the answer tells of nothing that a crash could undo, and need not wait.
+    /// Whether the reply reveals nothing that a crash could undo, and so need not wait for a commit.
     pub fn is_fleeting(&self) -> bool {
         matches!(
             self,

@@ -1,5 +1,5 @@
-//! What the state machines report for the event log. They keep the notices of the last event for their host, and make
-//! none while a log is replayed.
+//! What the state machines report for the event log. They keep the notices of the last event for the runtime, and
+//! produce none while a log is replayed.
 
 use super::Text;
 use ringmain_base::ProducerSession;
@@ -14,7 +14,7 @@ pub struct Rebalance {
     pub generation: i32,
     pub members: usize,
     pub reason: RebalanceReason,
-    /// Who caused it; the first one if there are several.
+    /// The member that caused it; the first one if there are several.
     pub member: Option<Text>,
 }
 
@@ -53,7 +53,7 @@ impl RebalanceReason {
     }
 }
 
-/// A producer's epoch has ended without its asking.
+/// A producer was fenced without having requested a new epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fencing {
     pub transactional_id: Text,

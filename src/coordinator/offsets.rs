@@ -1,7 +1,7 @@
-//! How far a group has read: the last committed offset of each partition, and when it is forgotten.
+//! A group's committed offset for each partition, and its expiry.
 //!
-//! An offset that is part of a transaction is *pending* until the transaction ends. What was written to
-//! the log last counts, not what was committed last:
+//! An offset that is part of a transaction is *pending* until the transaction ends. The offset that was written to the
+//! log last wins, not the one whose transaction committed last:
 //! ```text
 //!   log     pending 5 (A) . pending 7 (B) . 8 . pending 9 (A) . commit of B . commit of A
 //!   known   -               -               8   8               8             9
@@ -16,7 +16,7 @@ use super::{GroupError, Text};
 use ringmain_base::{PartitionIndex, ProducerId, ProducerSession, TimestampMs, TopicId};
 use ringmain_protocol::marker::TransactionResult;
 
-/// What an offset costs beside its metadata, in bytes.
+/// An offset's memory overhead, excluding its metadata.
 pub const OFFSET_OVERHEAD_BYTES: usize = 160;
 const TOPIC_OVERHEAD_BYTES: usize = 120;
 
@@ -28,13 +28,13 @@ pub struct Offsets {
     bytes: usize,
 }
 
-/// What is known of one partition; never nothing at all.
+/// The committed and pending offsets of one partition. There is always at least one.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Known {
     committed: Option<CommittedOffset>,
-    /// In the order of the log; all are newer than what is committed.
+    /// In log order; all are newer than `committed`.
     pending: Vec<Pending>,
-    /// Of the topic that they were committed for. Earlier releases stored none.
+    /// The id of the topic that the offsets were committed for. Earlier releases stored none.
     topic_id: Option<TopicId>,
     /// The coordinator's age at the last record, in seconds, rounded up.
     written_at_seconds: u32,
@@ -119,8 +119,8 @@ impl Offsets {
         }
     }
 
-    /// The time to give a commit: `now`, unless a pending offset is from a clock that was ahead.
-    /// [`Self::insert`] would take that one for the later of the two.
+    /// The timestamp for a commit: `now`, unless a pending offset is from a clock that was ahead. [`Self::insert`]
+    /// would otherwise treat the pending offset as the later one.
     pub(crate) fn commit_time(
         &self,
         topic: &str,
@@ -132,12 +132,12 @@ impl Offsets {
         pending.map(|it| it.offset.committed_at).fold(now, Ord::max)
     }
 
-    /// Whether there is an offset of the partition, be it pending.
+    /// Whether the partition has a committed or pending offset.
     pub fn knows(&self, topic: &str, partition: PartitionIndex) -> bool {
         self.known(topic, partition).is_some()
     }
 
-    /// All partitions that have an offset, in order: what is committed, and what is pending.
+    /// All partitions that have an offset, in order, with their committed and pending offsets.
     pub fn iter(
         &self,
     ) -> impl Iterator<Item = (&Text, PartitionIndex, Option<&CommittedOffset>, &[Pending])> {
@@ -154,7 +154,7 @@ impl Offsets {
         self.by_topic.keys()
     }
 
-    /// Changes what is known of a partition; forgets it where nothing is left.
+    /// Changes a partition's entry, and removes it if it becomes empty.
     fn change(&mut self, topic: &Text, partition: PartitionIndex, act: impl FnOnce(&mut Known)) {
         if !self.by_topic.contains_key(topic) {
             self.bytes += TOPIC_OVERHEAD_BYTES + topic.len();
@@ -175,7 +175,7 @@ impl Offsets {
         }
     }
 
-    /// Takes the offset of a record, at the coordinator's `age`. It displaces those of another topic of the same name.
+    /// Applies an offset record at the coordinator's `age`. It replaces the offsets of another topic of the same name.
     pub fn replay(
         &mut self,
         (topic, partition): (&Text, PartitionIndex),
@@ -200,8 +200,8 @@ impl Offsets {
         }
     }
 
-    /// Takes an offset that counts from now on. Those that were pending before never will; of later ones
-    /// the log may tell first, where a crash cut its rewriting short.
+    /// Commits an offset, and drops older pending offsets. Newer pending offsets are kept: they may come first in the
+    /// log if a crash interrupted its rewrite.
     pub fn insert(&mut self, topic: &Text, partition: PartitionIndex, offset: CommittedOffset) {
         self.change(topic, partition, |known| {
             let is_later = |it: &Pending| it.offset.committed_at > offset.committed_at;
@@ -210,7 +210,7 @@ impl Offsets {
         });
     }
 
-    /// Takes an offset that counts when its transaction is committed.
+    /// Adds an offset that takes effect when its transaction is committed.
     pub fn insert_pending(&mut self, topic: &Text, partition: PartitionIndex, pending: Pending) {
         self.change(topic, partition, |known| {
             let producer = pending.producer.id;
@@ -223,7 +223,7 @@ impl Offsets {
         self.pending_count > 0
     }
 
-    /// A producer's transaction has ended: its offsets count from now on, or vanish.
+    /// Commits or discards the pending offsets of a producer whose transaction has ended.
     pub fn end_transaction(&mut self, producer: ProducerId, result: TransactionResult) {
         let place = |known: &Known| {
             known
@@ -242,7 +242,7 @@ impl Offsets {
             self.change(&topic, partition, |known| match result {
                 TransactionResult::Abort => drop(known.pending.remove(place)),
                 TransactionResult::Commit => {
-                    // Older ones will not count any more, whatever becomes of them.
+                    // Older pending offsets are superseded, whatever the outcome of their transactions.
                     let last = known.pending.drain(..=place).next_back();
                     known.committed = last.map(|pending| pending.offset);
                 }
@@ -254,8 +254,8 @@ impl Offsets {
         self.change(topic, partition, |known| *known = Known::default());
     }
 
-    /// What is known of the partitions asked for; of all where none are named. Where `must_be_stable`,
-    /// an offset that may still change is an error (KIP-447).
+    /// Returns the offsets of the requested partitions, or of all if none are named. With `must_be_stable`, an offset
+    /// that may still change is an error (KIP-447).
     pub fn fetch(
         &self,
         topics: Option<Vec<TopicPartitions>>,
@@ -293,8 +293,8 @@ impl Offsets {
         topics.into_iter().map(known).collect()
     }
 
-    /// The offsets that were not used for `retention_ms`, but for those of topics in use and those that
-    /// a transaction may replace.
+    /// The offsets that were unused for `retention_ms`, except those of topics in use and those that a transaction may
+    /// replace.
     pub fn expired(
         &self,
         now: TimestampMs,

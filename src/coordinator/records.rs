@@ -1,18 +1,18 @@
-//! What groups leave in `__consumer_offsets`, byte for byte as Apache Kafka writes it (its schemas
-//! OffsetCommitKey/Value and GroupMetadataKey/Value), so that Kafka's tools read it.
+//! The groups' records in `__consumer_offsets`, byte for byte as Apache Kafka writes them (its schemas
+//! OffsetCommitKey/Value and GroupMetadataKey/Value), so that Kafka's tools can read them.
 //!
 //! ```text
-//!   key                                            value (null: the key is forgotten)
+//!   key                                            value (null: tombstone)
 //!   i16 1, group, topic, i32 partition             i16 4, offset, leader epoch, metadata, time; tag 0: topic id
 //!   i16 2, group                                   i16 3, protocol type, generation, members, …
 //! ```
-//! Those of consumer groups are in [`consumer::records`](super::consumer::records).
+//! The records of consumer groups are in [`consumer::records`](super::consumer::records).
 //!
 //! Every key and value begins with its version; big-endian. Older versions are read, too: a data
 //! directory may come from Kafka. Offsets that are part of a transaction are in batches of its producer.
 //!
 //! An offset with its own retention needs version 1, which has no tagged fields. Its topic id follows the value in the
-//! same form, where Kafka and earlier releases have stopped reading.
+//! same form, after the point at which Kafka and earlier releases stop reading.
 
 use std::rc::Rc;
 
@@ -24,7 +24,7 @@ use super::machine::input::Origin;
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
-/// One record: what is known of a key from now on, or that it is forgotten.
+/// One record: a key's new value, or a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     Offset {
@@ -32,7 +32,7 @@ pub enum Record {
         topic: Text,
         partition: PartitionIndex,
         value: Option<CommittedOffset>,
-        /// Whose transaction the record is a part of: it counts when that is committed.
+        /// The producer whose transaction includes the record, which takes effect when that is committed.
         transaction: Option<ProducerSession>,
     },
     Group {
@@ -45,18 +45,18 @@ pub enum Record {
     },
 }
 
-/// How far a group has read a partition.
+/// A group's committed offset for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
     pub metadata: Text,
     pub committed_at: TimestampMs,
-    /// Where the client itself said how long to keep it.
+    /// Set if the client specified a retention time.
     pub expires_at: Option<TimestampMs>,
 }
 
-/// How the stored format marks an offset that a link has copied. The source's leader epochs mean nothing here.
+/// Marks a stored offset that a cluster link has copied. The source's leader epochs mean nothing here.
 const LINKED_OFFSET_EPOCH: LeaderEpoch = LeaderEpoch(i32::MIN);
 
 /// The group, topic and partition of an offset that a link has copied.
@@ -76,7 +76,7 @@ impl CommittedOffset {
         self.leader_epoch == LINKED_OFFSET_EPOCH
     }
 
-    /// The leader epoch that clients are told.
+    /// The leader epoch that is returned to clients.
     pub fn client_epoch(&self) -> i32 {
         stored_epoch(self.leader_epoch, &Origin::Client).0
     }
@@ -89,8 +89,7 @@ pub struct GroupMetadata {
     pub generation: i32,
     pub protocol: Option<Text>,
     pub leader: Option<Text>,
-    /// When the group came into the state that the record describes; [`TimestampMs::NONE`] in
-    /// records before Kafka 2.1.
+    /// When the group entered the state that the record describes; [`TimestampMs::NONE`] in records before Kafka 2.1.
     pub state_since: TimestampMs,
     pub members: Vec<MemberMetadata>,
 }
@@ -103,14 +102,14 @@ pub struct MemberMetadata {
     pub client_host: Text,
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    /// What the member said for the protocol that was chosen.
+    /// The member's metadata for the chosen protocol.
     pub subscription: Bytes,
     pub assignment: Bytes,
 }
 
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;
-/// The version with a time of expiry, and the one without.
+/// The version with an expiry time, and the one without.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 const OFFSET_VERSION: i16 = 4;
 const GROUP_VERSION: i16 = 3;
@@ -128,7 +127,7 @@ pub enum RecordError {
 }
 
 impl Record {
-    /// Whose transaction the record is a part of.
+    /// The producer whose transaction includes the record.
     pub fn transaction(&self) -> Option<ProducerSession> {
         match self {
             Self::Offset { transaction, .. } => *transaction,
@@ -171,11 +170,11 @@ impl Record {
         }
     }
 
-    /// Reads a record of a batch that is part of the transaction, if any; `None` for a kind that this
-    /// broker does not keep.
+    /// Decodes a record. `transaction` is that of its batch, if any. Returns `None` for a record type that this broker
+    /// does not keep.
     ///
     /// # Errors
-    /// The bytes are not what their version says.
+    /// The bytes are invalid for their version.
     pub fn decode(
         key: &[u8],
         value: Option<&[u8]>,

@@ -1,4 +1,4 @@
-//! Who is to have which partitions: the assignors of the server side.
+//! The server-side assignors, which compute the target assignment.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -8,14 +8,14 @@ use ringmain_base::{PartitionIndex, TopicId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// As many partitions for each as can be, and as few moves.
+    /// Balances the partition counts, with as few moves as possible.
     Uniform,
-    /// Neighbouring partitions of each topic; the same ones of topics with as many partitions.
+    /// Assigns a contiguous range of each topic; topics with equal partition counts get the same ranges.
     Range,
 }
 
 impl Assignor {
-    /// By its name in requests and settings.
+    /// Looks up an assignor by its name in requests and settings.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "uniform" => Some(Self::Uniform),
@@ -32,24 +32,24 @@ impl Assignor {
     }
 }
 
-/// A topic that somebody subscribes to.
+/// A subscribed topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Topic {
     pub id: TopicId,
     pub partition_count: PartitionIndex,
 }
 
-/// A member, and what it is to have so far.
+/// A member and its previous target assignment.
 #[derive(Debug)]
 pub struct Subscriber<'a> {
     pub id: &'a Text,
     pub instance: Option<&'a Text>,
-    /// Places in the list of topics, ascending.
+    /// Indexes into the list of topics, ascending.
     pub topics: Vec<usize>,
     pub former: &'a Partitions,
 }
 
-/// What each subscriber is to have, in their order.
+/// Returns each subscriber's target assignment, in the order of `subscribers`.
 pub fn assign(assignor: Assignor, topics: &[Topic], subscribers: &[Subscriber]) -> Vec<Partitions> {
     let mut by_topic = vec![Vec::new(); topics.len()];
     for (member, subscriber) in subscribers.iter().enumerate() {
@@ -70,7 +70,7 @@ fn range(
 ) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::default(); subscribers.len()];
     for (topic, mut members) in topics.iter().zip(by_topic) {
-        // Static members keep their place under a new member id.
+        // Static members keep their position under a new member id.
         members.sort_by_key(|member| {
             let subscriber = &subscribers[*member];
             (
@@ -91,7 +91,7 @@ fn range(
     assigned
 }
 
-/// Topics that the same members subscribe to, and who is to have which of their partitions.
+/// Topics with the same subscribers, and the assignment of their partitions.
 struct Class<'a> {
     members: &'a [usize],
     topics: Vec<usize>,
@@ -123,7 +123,7 @@ fn uniform(
     for (class, missing) in classes.iter_mut().zip(missing) {
         class.give(missing, &mut loads);
     }
-    // A move in one class may allow another elsewhere. Each makes the loads more even: it ends.
+    // A move in one class may allow another elsewhere. Each move makes the loads more even, so the loop ends.
     let mut has_moved = true;
     while std::mem::take(&mut has_moved) {
         for class in &mut classes {
@@ -138,7 +138,7 @@ fn uniform(
 }
 
 impl Class<'_> {
-    /// Leaves each member what it has; returns what nobody has.
+    /// Lets each member keep its partitions, and returns the unassigned ones.
     fn keep(
         &mut self,
         topics: &[Topic],
@@ -164,7 +164,7 @@ impl Class<'_> {
         missing.filter(|it| free.contains(it)).collect()
     }
 
-    /// Gives each partition to the one who has least.
+    /// Gives each partition to the least loaded member.
     fn give(&mut self, partitions: Vec<(TopicId, PartitionIndex)>, loads: &mut [usize]) {
         let mut by_load: BTreeSet<_> = self.members.iter().map(|it| (loads[*it], *it)).collect();
         for partition in partitions {
@@ -177,7 +177,7 @@ impl Class<'_> {
         }
     }
 
-    /// Moves partitions from those who have most to those who have least; true where any moved.
+    /// Moves partitions from the most loaded members to the least loaded. Returns true if any moved.
     fn balance(&mut self, loads: &mut [usize]) -> bool {
         let mut by_load: BTreeSet<_> = self.members.iter().map(|it| (loads[*it], *it)).collect();
         let holders = self.held.iter().filter(|(_, held)| !held.is_empty());
@@ -220,7 +220,7 @@ mod tests {
         (1..).zip(counts).map(topic).collect()
     }
 
-    /// Members subscribe to topics by their places; names are `m000`, `m001`, …
+    /// Members subscribe to topics by index. Member names are `m000`, `m001`, …
     fn run(
         assignor: Assignor,
         topics: &[Topic],
@@ -257,7 +257,7 @@ mod tests {
         assert!(before.iter().all(|it| it.len() == 10));
         let after = run(Assignor::Uniform, &topics, &vec![vec![0, 1]; 101], &before);
         assert_eq!((moved(&before, &after), after[100].len()), (9, 9));
-        // And when it goes, the others keep what they have.
+        // When it leaves, the others keep their partitions.
         let later = run(Assignor::Uniform, &topics, &vec![vec![0, 1]; 100], &after);
         assert_eq!(moved(&after, &later), 0);
         assert!(later.iter().all(|it| it.len() == 10));
@@ -280,8 +280,8 @@ mod tests {
     }
 
     proptest! {
-        /// Every partition that somebody subscribes to has one owner, who subscribes to it; nobody could
-        /// take one from another who has two more; and what is balanced stays.
+        /// Every subscribed partition has one owner, which subscribes to its topic. No owner has two more partitions
+        /// than another subscriber of that topic, and a balanced assignment does not change.
         #[test]
         fn uniform_is_complete_balanced_and_still(
             counts in proptest::collection::vec(0..12, 1..6),

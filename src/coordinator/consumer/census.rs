@@ -6,16 +6,16 @@ use super::heartbeat::wanted;
 use super::records::Subscription;
 use crate::Text;
 
-/// Members by name; no count is 0.
+/// The number of members for each name; no count is 0.
 type Counts = BTreeMap<Text, usize>;
 
 #[derive(Debug, Default)]
 pub(super) struct Census {
     pub patterns: Counts,
-    /// The server-side assignors that members ask for.
+    /// The server-side assignors that members request.
     pub assignors: Counts,
     pub classic_members: usize,
-    /// Of the classic members.
+    /// The protocols of the classic members.
     pub protocols: Counts,
 }
 

@@ -1,8 +1,8 @@
-//! Members of a consumer group that still speak the classic protocol, while the others move on: the
-//! coordinator assigns for them, too.
+//! Members of a consumer group that still use the classic protocol during a migration. The coordinator assigns their
+//! partitions too.
 //!
-//! Each has its rebalances for itself: its heartbeats call it to join when there is something to give up or
-//! to get, and the answer to SyncGroup has what it is to have now.
+//! Each such member rebalances on its own: a heartbeat response tells it to rejoin when it has partitions to revoke or
+//! to receive, and the SyncGroup response has its current assignment.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -90,14 +90,14 @@ impl ConsumerGroup {
         let current = self.update(turn, topics, update, assignment_interval);
         self.called.remove(&id);
         turn.expect_member(&id, request.session_timeout_ms);
-        // It has to ask for its assignment next.
+        // The member must send SyncGroup next.
         turn.expect_step(&id, request.rebalance_timeout_ms);
         Ok(Joined {
             member: id,
             generation: current.epoch,
             protocol_type: Some(CONSUMER.into()),
             protocol: request.protocols.first().map(|it| it.name.clone()),
-            // Nobody leads.
+            // There is no group leader.
             leader: Text::default(),
             skip_assignment: false,
             members: Vec::new(),
@@ -130,7 +130,7 @@ impl ConsumerGroup {
     ) -> Result<Assigned, GroupError> {
         let id = &request.membership.member;
         let (member, classic) = self.classic_member(&request.membership)?;
-        // First: it may name the protocol that was chosen before the group changed its kind.
+        // Checked first, because the request may name the protocol that was chosen before the group changed its type.
         let is_behind = self.is_behind(member, turn.now, assignment_interval);
         if is_behind && member.current.phase != Phase::Revoking {
             self.call(turn, id);
@@ -181,12 +181,13 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Whether a join would bring the member a newer target. If it were called earlier, it would join in a loop.
+    /// Whether a rejoin would give the member a newer target. If it were told to rejoin earlier, it would rejoin in a
+    /// loop.
     fn is_behind(&self, member: &Member, now: TimestampMs, assignment_interval: Duration) -> bool {
         self.target_epoch > member.current.epoch || self.is_assignment_due(now, assignment_interval)
     }
 
-    /// A member that speaks the classic protocol, in its present epoch.
+    /// Returns the member if it uses the classic protocol and the request has its current epoch.
     fn classic_member(
         &self,
         membership: &Membership,
@@ -207,7 +208,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Gives a member that has to join its time for that; it may be told more than once.
+    /// Starts the rebalance timeout of a member that must rejoin. Repeated calls do not restart it.
     fn call(&mut self, turn: &mut Turn<'_>, id: &Text) {
         let timeout_ms = self
             .members
@@ -218,7 +219,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// One answer for each that wants to leave.
+    /// Returns one result for each leaving member.
     pub fn classic_leave(
         &mut self,
         turn: &mut Turn<'_>,
@@ -248,7 +249,7 @@ impl ConsumerGroup {
         found.into_iter().map(|found| found.map(drop)).collect()
     }
 
-    /// The same group as a classic one; `None` while there are members who speak the newer protocol.
+    /// Converts the group to a classic group. Returns `None` while any member uses the consumer protocol.
     pub fn as_classic(&self, now: TimestampMs, topics: &dyn Topics) -> Option<GroupMetadata> {
         if self.census.classic_members < self.members.len() {
             return None;
@@ -273,7 +274,7 @@ impl ConsumerGroup {
         });
         Some(GroupMetadata {
             protocol_type: Some(CONSUMER.into()),
-            // That of the members, who may still commit. The group's own is greater once somebody has gone.
+            // The members' epoch, with which they may still commit. The group epoch is higher once a member has left.
             generation: self.target_epoch,
             protocol: Some(protocol.clone()),
             leader: None,
@@ -293,7 +294,7 @@ impl ClassicMember {
         said.map(|it| it.metadata.clone()).unwrap_or_default()
     }
 
-    /// The version in which the member speaks of assignments.
+    /// The version in which the member's assignments are encoded.
     fn version(&self) -> i16 {
         let said = self.protocols.first();
         let said = said.and_then(|it| EmbeddedSubscription::decode(&it.metadata).ok());
@@ -301,7 +302,7 @@ impl ClassicMember {
     }
 }
 
-/// Partitions of topics that exist.
+/// Replaces topic names with ids, omitting topics that do not exist.
 pub fn with_ids(topics: &dyn Topics, partitions: &NamedPartitions) -> Partitions {
     let found = partitions.iter().filter_map(|(name, partitions)| {
         let topic = topics.find(name)?;
@@ -310,7 +311,7 @@ pub fn with_ids(topics: &dyn Topics, partitions: &NamedPartitions) -> Partitions
     found.flatten().collect()
 }
 
-/// A member of a classic group as one of a consumer group: it is to have what it has.
+/// Converts a classic group's member to a consumer group's member, whose target is its current assignment.
 pub fn member_of_classic(
     topics: &dyn Topics,
     member: &members::Member,

@@ -1,4 +1,4 @@
-//! Heartbeats: a member joins, changes what it subscribes to, takes steps towards its target, leaves.
+//! ConsumerGroupHeartbeat: a member joins, changes its subscription, reconciles towards its target, or leaves.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use crate::notices::RebalanceReason;
 use crate::{GroupError, Text};
 use ringmain_protocol::pattern::{Pattern, Subject};
 
-/// Epochs with a meaning of their own.
+/// Member epochs with a special meaning.
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
-/// A static member that will be back within its session.
+/// A static member that leaves temporarily, and will return within its session timeout.
 const IS_AWAY: i32 = -2;
 
-/// What a member says, and what is known of it.
+/// A member's request, and its stored state.
 pub(super) struct Update<'a> {
     pub id: &'a Text,
-    /// Its former id, which is another one where a static member comes back; none where it is new.
+    /// The member's previous id, which differs from `id` if a static member returns. `None` for a new member.
     pub former: Option<Text>,
     pub known: Member,
     pub subscription: Subscription,
-    /// The partitions that it has, if it says so.
+    /// The owned partitions, if the request reports them.
     pub owned: Option<&'a Partitions>,
 }
 
@@ -51,7 +51,7 @@ impl ConsumerGroup {
         let known = former.as_ref().and_then(|former| self.members.get(former));
         let mut known = known.cloned().unwrap_or_default();
         if joins {
-            // Who joins has nothing, whatever it had before.
+            // A joining member owns no partitions, whatever it had before.
             known.current = Rc::default();
         }
         let subscription = request.applied_to(&known.subscription);
@@ -77,7 +77,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Takes over what a member says, and takes it a step further. Refuses nothing.
+    /// Stores the member's subscription, and advances its reconciliation by one step. Cannot fail.
     pub(super) fn update(
         &mut self,
         turn: &mut Turn<'_>,
@@ -118,7 +118,7 @@ impl ConsumerGroup {
         self.reconcile(turn, topics, id, &known.current, owned)
     }
 
-    /// The member that a request speaks for; none where it is new.
+    /// Finds the member that sent the request. Returns `None` for a new member.
     fn find(
         &self,
         membership: &Membership,
@@ -135,7 +135,7 @@ impl ConsumerGroup {
             None if epoch == JOINS => Ok(None),
             None => Err(GroupError::UnknownMember),
             Some((known, member)) if epoch == JOINS => {
-                // A member of the classic protocol says nothing when it goes.
+                // A static member of the classic protocol sends no request when it leaves.
                 let is_away =
                     member.current.epoch == IS_AWAY || member.subscription.classic.is_some();
                 match known == id || is_away {
@@ -156,7 +156,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A static member came back under a new id, and has what the former one had and was to have.
+    /// Transfers the current and target assignments of a static member that has returned under a new id.
     fn succeed(&mut self, turn: &mut Turn<'_>, former: &Text, known: &Member, id: &Text) {
         self.compare_rights(former, |rights, topic| rights.allows(id, topic));
         for record in forgotten(former) {
@@ -240,7 +240,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Puts members out of the group. The next heartbeat of another one shares out what they had.
+    /// Removes members from the group. Another member's next heartbeat reassigns their partitions.
     pub(crate) fn remove_for(
         &mut self,
         turn: &mut Turn<'_>,
@@ -259,7 +259,7 @@ impl ConsumerGroup {
         self.next_epoch(turn, reason, ids.first());
     }
 
-    /// A member was silent for too long.
+    /// Handles the expiry of a member's session.
     pub fn session_timeout(&mut self, turn: &mut Turn<'_>, _: &dyn Topics, id: &Text) {
         if self.members.contains_key(id) {
             self.remove_for(
@@ -270,7 +270,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A member did not do in time what a rebalance asks of it.
+    /// Handles a member that did not complete its rebalance step within the rebalance timeout.
     pub fn step_timeout(&mut self, turn: &mut Turn<'_>, _: &dyn Topics, id: &Text) {
         let is_late = |member: &Member| {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
@@ -297,14 +297,14 @@ impl ConsumerGroup {
     }
 }
 
-/// The pattern that a member subscribes to; an empty one is none.
+/// The pattern that a member subscribes to. An empty pattern counts as none.
 pub(super) fn wanted(subscription: &Subscription) -> Option<&Text> {
     let pattern = subscription.pattern.as_ref();
     pattern.filter(|pattern| !pattern.is_empty())
 }
 
 impl ConsumerHeartbeat {
-    /// Whether a pattern that it brings is one.
+    /// Checks that the request's pattern, if any, is a valid regular expression.
     pub fn check_pattern(&self) -> Result<(), GroupError> {
         match self.pattern.as_deref() {
             None | Some("") => Ok(()),
@@ -314,13 +314,13 @@ impl ConsumerHeartbeat {
         }
     }
 
-    /// Whether it says all that there is to say: the member wants to hear all, too.
+    /// Whether this is a full request, which gets a full response.
     fn is_full(&self) -> bool {
         let subscribes = self.topics.is_some() || self.pattern.is_some();
         self.rebalance_timeout_ms.is_some() && subscribes && self.owned.is_some()
     }
 
-    /// What the member says of itself now; what it leaves out is as it was.
+    /// Returns the subscription after this request. Omitted fields are unchanged.
     fn applied_to(&self, known: &Subscription) -> Subscription {
         let or_known =
             |said: &Option<Text>, known: &Option<Text>| said.as_ref().or(known.as_ref()).cloned();

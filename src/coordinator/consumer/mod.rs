@@ -1,16 +1,16 @@
-//! The newer group protocol (KIP-848): the coordinator assigns, and each member goes its own way from
-//! what it has to what it is to have, with its heartbeats. Nobody waits for all.
+//! The consumer group protocol (KIP-848): the coordinator computes the target assignment, and each member reconciles
+//! towards it through its own heartbeats. There is no group-wide barrier.
 //!
 //! ```text
-//!   who subscribes to what ----> group epoch ----> target of each member ----> what each member has
+//!   subscriptions ------------> group epoch ----> target of each member ----> current assignment
 //!                       a change      the assignor, for all       reconcile, one heartbeat at a time
 //! ```
-//! Reading order: [`partitions`] (sets), [`reconcile`] (a member's steps), [`assignors`], [`records`]
-//! (what is stored), [`state`] (one group) with its `census`, [`heartbeat`] (what members do), `targets` (when the
-//! assignor runs), [`classic`] (members that still speak the classic protocol), [`views`].
+//! Reading order: [`partitions`] (sets), [`reconcile`] (a member's steps), [`assignors`], [`records`] (what is stored),
+//! [`state`] (one group) with its `census`, [`heartbeat`] (members' requests), `targets` (when the assignor runs),
+//! [`classic`] (members that still use the classic protocol), [`views`].
 //!
-//! **Invariant:** a partition has one owner at most: its next one gets it after the former has said that it
-//! gave it up, or is out of the group.
+//! **Invariant:** a partition has at most one owner. The next owner gets it only after the previous one has confirmed
+//! the revocation, or has left the group.
 
 pub mod assignors;
 mod census;
@@ -35,9 +35,9 @@ pub use records::ConsumerRecord;
 pub use rights::TopicRights;
 pub use state::ConsumerGroup;
 
-/// The cluster's topics, as the host knows them.
+/// The cluster's topics, as the runtime knows them.
 pub trait Topics {
-    /// Another one after every change of a topic.
+    /// Changes with every change of a topic.
     fn version(&self) -> i64;
     fn find(&self, name: &str) -> Option<Topic>;
     fn names(&self) -> Box<dyn Iterator<Item = &Text> + '_>;
@@ -46,8 +46,8 @@ pub trait Topics {
     fn is_created_after(&self, _name: &str, _version: i64) -> bool {
         false
     }
-    /// The names of the topics that were created, deleted or given more partitions after `version`; some may come
-    /// twice. `None` if that is not known, or if there are more than `count_max`.
+    /// The names of the topics that were created, deleted or given more partitions after `version`, possibly with
+    /// duplicates. `None` if that is not known, or if there are more than `count_max`.
     fn changed_since(&self, _version: i64, _count_max: usize) -> Option<Vec<Text>> {
         None
     }
@@ -55,14 +55,14 @@ pub trait Topics {
     fn have_rights_changed_since(&self, _version: i64) -> bool {
         true
     }
-    /// True for the broker's own host, which matches patterns between events so that it can yield.
-    /// Otherwise a heartbeat matches them itself.
+    /// True in the broker, which matches patterns between events so that it can yield. Otherwise a heartbeat matches
+    /// them itself.
     fn host_matches_patterns(&self) -> bool {
         false
     }
 }
 
-/// Partitions with the names of their topics; what is deleted is left out.
+/// Replaces topic ids with names, omitting deleted topics.
 fn named(topics: &dyn Topics, partitions: &Partitions) -> NamedPartitions {
     let topics = partitions.topics().filter_map(|(id, partitions)| {
         let name = topics.name_of(id)?;
@@ -71,7 +71,7 @@ fn named(topics: &dyn Topics, partitions: &Partitions) -> NamedPartitions {
     topics.collect()
 }
 
-/// Before the host has said what there is.
+/// The topics before the runtime has provided any.
 pub struct NoTopics;
 
 impl Topics for NoTopics {

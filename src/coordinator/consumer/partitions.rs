@@ -1,10 +1,10 @@
-//! Sets of partitions, as assignments are.
+//! Sets of partitions, for assignments.
 
 use std::collections::BTreeMap;
 
 use ringmain_base::{PartitionIndex, TopicId};
 
-/// Partitions by topic, ascending; no topic is without any.
+/// Partitions by topic, ascending. No topic has an empty list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Partitions(BTreeMap<TopicId, Vec<PartitionIndex>>);
 
@@ -18,7 +18,7 @@ impl Partitions {
         self.0.values().map(Vec::len).sum()
     }
 
-    /// What they cost in memory.
+    /// The set's size in memory.
     pub fn bytes(&self) -> usize {
         const TOPIC_BYTES: usize = 80;
         TOPIC_BYTES * self.0.len() + size_of::<PartitionIndex>() * self.len()
@@ -39,7 +39,6 @@ impl Partitions {
         partitions.is_some_and(|partitions| partitions.binary_search(&partition).is_ok())
     }
 
-    /// Those for which `keep` is true.
     pub fn filter(&self, keep: impl Fn(TopicId, PartitionIndex) -> bool) -> Self {
         let kept = self.iter();
         kept.filter(|(topic, partition)| keep(*topic, *partition))

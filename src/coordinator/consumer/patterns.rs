@@ -18,16 +18,16 @@ const REFRESH_INTERVAL_MS: u64 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Resolution {
     offered: BTreeMap<Text, Matches>,
-    /// The version of the topics for which each pattern's offered or stored matches are complete.
+    /// For each pattern, the topics version up to which its offered or stored matches are complete.
     versions: BTreeMap<Text, i64>,
-    /// The oldest version of the topics that a pattern was matched against; none after a load.
+    /// The oldest topics version that any pattern was matched against; `None` after a load.
     version: Option<i64>,
     is_refreshing: bool,
     refreshed_at: Option<TimestampMs>,
 }
 
 impl ConsumerHeartbeat {
-    /// The pattern that it subscribes to, unless the group has it already.
+    /// The request's pattern, unless the group already has it.
     pub fn new_pattern(&self, group: Option<&ConsumerGroup>) -> Option<&Text> {
         let pattern = self.pattern.as_ref().filter(|it| !it.is_empty())?;
         let is_known = group.is_some_and(|group| group.patterns.contains_key(pattern));
@@ -52,7 +52,7 @@ impl Matches {
 }
 
 impl ConsumerGroup {
-    /// The patterns to match again, if that is due; [`Self::end_refresh`] must follow then.
+    /// Returns the patterns to match again, if a refresh is needed. The caller must then call [`Self::end_refresh`].
     pub fn begin_refresh(&mut self, now: TimestampMs, version: i64) -> Option<BTreeSet<Text>> {
         let state = &self.resolution;
         let is_early = state
@@ -158,7 +158,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Stores the offered matches that members still want; true if there were any.
+    /// Stores the offered matches of patterns that members still subscribe to. Returns true if there were any.
     pub(super) fn store_matches(&mut self, turn: &mut Turn<'_>) -> bool {
         let mut has_any = false;
         for (pattern, matches) in std::mem::take(&mut self.resolution.offered) {
@@ -175,10 +175,10 @@ impl ConsumerGroup {
         has_any
     }
 
-    /// Forgets the patterns that nobody subscribes to any more.
+    /// Deletes the patterns that no member subscribes to any more.
     pub(super) fn forget_patterns(&mut self, turn: &mut Turn<'_>) {
         let wanted = &self.census.patterns;
-        // Each wanted one is stored.
+        // Every subscribed pattern is stored, so equal counts mean that none is unused.
         if self.patterns.len() == wanted.len() {
             return;
         }

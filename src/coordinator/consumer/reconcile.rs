@@ -1,13 +1,13 @@
-//! The way of one member from what it has to what it is to have.
+//! Reconciles one member's current assignment with its target assignment.
 //!
 //! ```text
-//!              has to give up partitions            has given them up
+//!              must revoke partitions              has revoked them
 //!   Stable ------------------------------> Revoking -----------------> Stable, in the target's epoch
 //!     ^                                                     |
-//!     |   others have given up what it is to have           |  others still have some of it
+//!     |   others have released its target partitions        |  others still own some of them
 //!     `-------------------------------------------- Waiting <'
 //! ```
-//! A partition is assigned only when nobody else has it. So no two members ever own the same one.
+//! A partition is assigned only when no other member owns it. So no two members ever own the same partition.
 
 use super::partitions::Partitions;
 use ringmain_base::{PartitionIndex, TopicId};
@@ -16,21 +16,21 @@ use ringmain_base::{PartitionIndex, TopicId};
 pub enum Phase {
     #[default]
     Stable,
-    /// It has to give up partitions before it comes into the next epoch.
+    /// The member must revoke partitions before it enters the next epoch.
     Revoking,
-    /// It is in its epoch, and some of its partitions are still with others.
+    /// The member is in the target epoch, but other members still own some of its partitions.
     Waiting,
 }
 
-/// What a member has, as the log says it.
+/// A member's current assignment, as stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Current {
     pub epoch: i32,
-    /// A member that missed the answer with its epoch comes back with this one.
+    /// A member that missed the response with its new epoch sends this epoch.
     pub previous_epoch: i32,
     pub phase: Phase,
     pub assigned: Partitions,
-    /// What the member has to give up.
+    /// The partitions pending revocation.
     pub revoking: Partitions,
 }
 
@@ -39,13 +39,13 @@ impl Current {
         self.phase == Phase::Stable && self.epoch == target_epoch
     }
 
-    /// What the member has, or has yet to give up.
+    /// The assigned partitions and those pending revocation.
     pub(super) fn held(&self) -> impl Iterator<Item = (TopicId, PartitionIndex)> {
         self.assigned.iter().chain(self.revoking.iter())
     }
 
-    /// The next step towards a target, or the same where there is none yet. `owned` is what the member
-    /// says to have, if it does.
+    /// Returns the next state towards the target, or the same state if no step is possible yet. `owned` has the
+    /// partitions that the member reports, if it does.
     pub fn next(
         &self,
         target_epoch: i32,
@@ -57,7 +57,7 @@ impl Current {
         if self.is_reconciled_to(target_epoch) && self.assigned.is_subset_of(target) {
             return self.clone();
         }
-        // Who does not say what it has, still has it all.
+        // A member that does not report its partitions is assumed to still own them all.
         let has_given_up = |revoking: &Partitions| {
             revoking.is_empty() || owned.is_some_and(|owned| owned.is_disjoint_from(revoking))
         };
@@ -70,7 +70,7 @@ impl Current {
             .filter(|topic, it| !target.contains(topic, it));
         if !has_given_up(&revoking) {
             let (epoch, previous_epoch) = match self.phase {
-                // It gave up what the former target took, and the next one takes more.
+                // The member has revoked what the previous target required, and the new target requires more.
                 Phase::Revoking if self.epoch < target_epoch => (self.epoch + 1, self.epoch),
                 _ => (self.epoch, self.previous_epoch),
             };

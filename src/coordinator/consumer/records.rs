@@ -1,14 +1,14 @@
-//! What a consumer group leaves in `__consumer_offsets` (Kafka's schemas ConsumerGroupMetadata,
+//! A consumer group's records in `__consumer_offsets` (Kafka's schemas ConsumerGroupMetadata,
 //! …MemberMetadata, …TargetAssignmentMetadata, …TargetAssignmentMember, …CurrentMemberAssignment and
 //! …RegularExpression, version 0).
 //!
 //! ```text
 //!   key                       value, after its version
 //!   i16 3,  group             epoch, hash of the topics
-//!   i16 5,  group, member     what the member says of itself
+//!   i16 5,  group, member     the member's subscription and metadata
 //!   i16 6,  group             epoch of the target
-//!   i16 7,  group, member     what it is to have
-//!   i16 8,  group, member     what it has, in which epoch, and since which epoch it has each partition
+//!   i16 7,  group, member     target assignment
+//!   i16 8,  group, member     current assignment, member epoch, and each partition's assignment epoch
 //!   i16 16, group, pattern    the topics that match
 //! ```
 
@@ -24,7 +24,7 @@ use crate::records::RecordError;
 use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
-/// One thing that is known of a group from now on; `None` forgets it.
+/// One record of a consumer group. `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConsumerRecord {
     Epoch(Option<GroupEpoch>),
@@ -38,24 +38,24 @@ pub enum ConsumerRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct GroupEpoch {
     pub epoch: i32,
-    /// Of the topics that members subscribe to; another one means that something changed.
+    /// A hash of the subscribed topics, to detect changes.
     pub topics_hash: i64,
 }
 
-/// What a member says of itself.
+/// A member's subscription and metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Subscription {
     pub instance: Option<Text>,
     pub rack: Option<Text>,
     pub client_id: Text,
     pub client_host: Text,
-    /// Ascending, each once.
+    /// Sorted and distinct.
     pub topics: Vec<Text>,
-    /// Topics by a regular expression, beside those by name. An empty one matches nothing.
+    /// A regular expression for further topics. An empty one matches nothing.
     pub pattern: Option<Text>,
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<Text>,
-    /// Of a member that speaks the classic protocol.
+    /// Set for a member that uses the classic protocol.
     pub classic: Option<ClassicMember>,
 }
 
@@ -78,7 +78,7 @@ pub struct Matches {
 /// The member epoch in which a member got a partition (KIP-1251).
 pub(crate) type AssignmentEpoch = ((TopicId, PartitionIndex), i32);
 
-/// Looks one up; `None` stands for the member's present epoch.
+/// Looks up an assignment epoch; `None` stands for the member's current epoch.
 type EpochLookup<'a> = &'a dyn Fn(TopicId, PartitionIndex) -> Option<i32>;
 
 /// The tagged field of a topic with one assignment epoch for each of its partitions.
@@ -94,7 +94,7 @@ const PATTERN_KEY: i16 = 16;
 const VERSION: i16 = 0;
 
 impl ConsumerRecord {
-    /// The kinds of keys that these records have.
+    /// The key types of these records.
     pub const KEYS: [i16; 6] = [
         EPOCH_KEY,
         SUBSCRIPTION_KEY,
@@ -163,7 +163,7 @@ impl ConsumerRecord {
         (key.freeze(), value)
     }
 
-    /// Reads what stands behind the group in a key of one of [`ConsumerRecord::KEYS`].
+    /// Decodes a record whose key type is in [`ConsumerRecord::KEYS`], starting after the group id in the key.
     pub fn decode(
         kind: i16,
         key: &mut Reader<'_>,
@@ -247,7 +247,7 @@ fn encode_subscription(value: &Subscription) -> Bytes {
     bytes.put_nullable_string(value.pattern.as_deref(), true);
     bytes.put_i32(value.rebalance_timeout_ms);
     bytes.put_nullable_string(value.assignor.as_deref(), true);
-    // One tagged field, with a byte before it that says whether there is anything.
+    // One tagged field, which starts with a byte that marks it as null or present.
     bytes.put_slice(&[1, 0]);
     match &value.classic {
         None => bytes.put_slice(&[1, 0]),
@@ -338,7 +338,7 @@ fn decode_current(value: &mut Reader<'_>) -> Result<(Current, Vec<AssignmentEpoc
     let phase = match value.read_i8()? {
         0 => Phase::Stable,
         1 => Phase::Revoking,
-        // A phase that a newer version may know is looked at anew, too.
+        // An unknown phase, from a newer version, is also reconciled again.
         _ => Phase::Waiting,
     };
     let (assigned, mut epochs) = read_partitions(value)?;
@@ -354,7 +354,8 @@ fn decode_current(value: &mut Reader<'_>) -> Result<(Current, Vec<AssignmentEpoc
     Ok((current, epochs))
 }
 
-/// Those in the value of a [`ConsumerRecord::Current`]. A partition without one counts from the member's epoch.
+/// Reads the assignment epochs in the value of a [`ConsumerRecord::Current`]. A partition without one has the member's
+/// epoch.
 pub(crate) fn decode_assignment_epochs(value: &[u8]) -> Result<Vec<AssignmentEpoch>, WireError> {
     let mut value = Reader::of_response(value);
     value.read_i16()?; // version
@@ -435,7 +436,7 @@ fn read_partitions(
         all.extend(partitions.clone());
         value.read_tagged_fields(true, |tag, mut field| {
             if tag == ASSIGNMENT_EPOCHS_TAG {
-                // Without the limit on the elements of a request.
+                // This reader does not limit the number of elements, as a request's reader would.
                 let mut field = Reader::of_response(field.take(field.remaining())?);
                 epochs.extend(partitions.clone().zip(read_integers(&mut field)?));
             }

@@ -1,4 +1,4 @@
-//! Which of the topics that match its pattern a member may be assigned.
+//! Which of the topics that match a member's pattern it is authorized to be assigned.
 //!
 //! A pattern's matches are shared by the group, but its members may be different principals. So the matches are stored
 //! unfiltered, and each member's are filtered whenever they are used.
@@ -10,8 +10,8 @@ use std::rc::Rc;
 use super::ConsumerGroup;
 use crate::Text;
 
-/// The topics that the sender of a heartbeat may describe. The host changes the version of its topics whenever the
-/// answers may have changed.
+/// The topics that the sender of a heartbeat may describe. The runtime changes the topics version whenever these rights
+/// may have changed.
 #[derive(Clone)]
 pub struct TopicRights {
     /// Equal for senders with the same rights.
@@ -29,9 +29,9 @@ impl fmt::Debug for TopicRights {
 #[derive(Debug, Default)]
 pub(super) struct MemberRights {
     by_member: BTreeMap<Text, TopicRights>,
-    /// Stands in for members that have not been heard from since the group was loaded.
+    /// Used for members that have sent no heartbeat since the group was loaded.
     stand_in: Option<TopicRights>,
-    /// Members whose targets may have been chosen under other rights than their own. They keep what they have until
+    /// Members whose targets may have been computed with rights other than their own. They keep their partitions until
     /// the next assignment.
     pub misjudged: BTreeSet<Text>,
 }
@@ -53,7 +53,7 @@ impl MemberRights {
 }
 
 impl ConsumerGroup {
-    /// Before a member's heartbeat.
+    /// Called before a member's heartbeat is handled.
     pub(crate) fn set_rights(&mut self, member: &Text, rights: TopicRights) {
         let known = self.rights.by_member.get(member);
         if known.is_none_or(|known| known.holder != rights.holder) {
@@ -66,7 +66,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Has the group's topics checked again if a member's pattern yields others under its next rights.
+    /// Forces a recheck of the group's topics if the member's new rights allow other matches of its pattern.
     pub(super) fn compare_rights(
         &mut self,
         id: &Text,
@@ -82,7 +82,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// After a heartbeat, which may have been refused.
+    /// Called after a heartbeat. Drops the sender's rights if it is not a member, as after a rejection.
     pub(crate) fn forget_rights_of_stranger(&mut self, member: &Text) {
         if !self.members.contains_key(member) {
             self.rights.forget(member);

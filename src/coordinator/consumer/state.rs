@@ -1,4 +1,4 @@
-//! One consumer group: what the log says of it.
+//! The state of one consumer group, as replayed from the log.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -14,12 +14,12 @@ use crate::group::Turn;
 use crate::notices::Rebalance;
 use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
 
-/// What a member costs beside its texts and partitions, in bytes.
+/// A member's memory overhead, excluding its strings and partitions.
 pub const MEMBER_OVERHEAD_BYTES: usize = 700;
-/// An entry of the owners, in bytes.
+/// The size of an entry in `owners`.
 const OWNED_BYTES: usize = 68;
 
-/// What a text takes, in bytes.
+/// A string's size in memory.
 pub fn text_bytes(text: &Text) -> usize {
     16 + text.len()
 }
@@ -36,7 +36,7 @@ pub struct ConsumerGroup {
     pub(super) members: BTreeMap<Text, Member>,
     /// Member ids by instance id.
     pub(super) instances: BTreeMap<Text, Text>,
-    /// Who has a partition, or has yet to give it up.
+    /// The member that owns each partition, including partitions pending revocation.
     owners: HashMap<(TopicId, PartitionIndex), Owner>,
     /// The patterns that members subscribe to.
     pub(super) patterns: BTreeMap<Text, Rc<Matches>>,
@@ -48,11 +48,11 @@ pub struct ConsumerGroup {
     pub(super) topics_version: Option<i64>,
     /// The topics that members subscribed to at that comparison, ascending; not in the log.
     pub(super) watched: Vec<Text>,
-    /// Members of the classic protocol that were told to join again; not in the log.
+    /// Members of the classic protocol that were told to rejoin; not in the log.
     pub(super) called: BTreeSet<Text>,
     /// How current the matches of its patterns are; not in the log.
     pub(super) resolution: Resolution,
-    /// Not in the log: each heartbeat brings them.
+    /// Not in the log: each heartbeat provides them.
     pub(super) rights: MemberRights,
     pub(super) unreported: Option<Box<Rebalance>>,
 }
@@ -60,7 +60,7 @@ pub struct ConsumerGroup {
 #[derive(Debug)]
 struct Owner {
     member: Text,
-    /// The member epoch since which it has the partition.
+    /// The member epoch since which the member has owned the partition.
     assignment_epoch: i32,
 }
 
@@ -100,7 +100,7 @@ impl Member {
 }
 
 impl ConsumerGroup {
-    /// The log knows nothing of it.
+    /// Whether the log has no record of the group.
     pub fn is_void(&self) -> bool {
         self.epoch.epoch == 0 && self.members.is_empty()
     }
@@ -117,12 +117,12 @@ impl ConsumerGroup {
         self.bytes
     }
 
-    /// What a member's subscription takes; nothing for one that is not in.
+    /// The size of a member's subscription in memory; 0 for an unknown member.
     pub fn member_bytes(&self, id: &str) -> usize {
         self.members.get(id).map_or(0, Member::bytes)
     }
 
-    /// Applies a record. Doing it again changes nothing.
+    /// Applies a record. Idempotent.
     pub fn replay(&mut self, record: &ConsumerRecord) {
         match record {
             ConsumerRecord::Epoch(value) => self.epoch = value.unwrap_or_default(),
@@ -148,12 +148,12 @@ impl ConsumerGroup {
                 self.change(id, |member| member.subscription = Rc::clone(subscription));
             }
             ConsumerRecord::Subscription(id, None) => self.remove(id),
-            // Compaction may leave these before what the member said last.
+            // After compaction, these records may precede the member's latest subscription.
             ConsumerRecord::Target(id, Some(target)) => {
                 self.change(id, |member| member.target = Rc::clone(target));
             }
             ConsumerRecord::Current(id, Some(current)) => self.set_current(id, current),
-            // The member itself is forgotten right behind.
+            // The member's own tombstone follows immediately.
             ConsumerRecord::Target(id, None) => {
                 if self.members.contains_key(id) {
                     self.change(id, |member| member.target = Rc::default());
@@ -193,7 +193,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The member epoch since which a member has a partition; `None` if it does not have it.
+    /// The member epoch since which a member has owned a partition; `None` if it is not the owner.
     pub(crate) fn assignment_epoch(
         &self,
         id: &str,
@@ -255,13 +255,13 @@ impl ConsumerGroup {
         owner.is_none_or(|owner| owner.member == *id)
     }
 
-    /// Decides a record, and applies it at once: what comes next in the same event builds on it.
+    /// Adds a record to the decision and applies it at once, so that the rest of the event sees it.
     pub(super) fn store(&mut self, turn: &mut Turn<'_>, record: ConsumerRecord) {
         self.replay(&record);
         turn.store_consumer(record);
     }
 
-    /// Records that say all that is known of the group.
+    /// The records that rebuild the group's whole state.
     pub fn records(&self) -> Vec<ConsumerRecord> {
         let mut records = vec![ConsumerRecord::Epoch(Some(self.epoch))];
         let patterns = self.patterns.iter();
@@ -282,7 +282,7 @@ impl ConsumerGroup {
         records
     }
 
-    /// Records that forget the group and its members.
+    /// The tombstones for the group and its members.
     pub fn tombstones(&self) -> Vec<ConsumerRecord> {
         let patterns = self.patterns.keys();
         let mut records: Vec<_> = patterns
@@ -297,7 +297,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Records that forget a member, in Kafka's order.
+/// The tombstones for a member, in Kafka's order.
 pub(super) fn forgotten(id: &Text) -> [ConsumerRecord; 3] {
     [
         ConsumerRecord::Current(id.clone(), None),

@@ -1,4 +1,4 @@
-//! The group epoch, and the targets that follow it.
+//! The group epoch, and the target assignment for it.
 //!
 //! A change only raises the epoch. The work over all members is left to the assignment, which runs with a later request
 //! if the last one was less than the *assignment interval* ago. So a join costs the same in a group of any size.
@@ -16,7 +16,7 @@ use crate::{ConsumerSettings, Text};
 use ringmain_base::TimestampMs;
 
 impl ConsumerGroup {
-    /// Begins a new epoch where members subscribe to something else, or topics are not as they were.
+    /// Raises the group epoch if subscriptions or subscribed topics have changed.
     pub(super) fn follow_topics(
         &mut self,
         turn: &mut Turn<'_>,
@@ -33,7 +33,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The hash of the topics stays that of the last assignment.
+    /// Keeps the topics hash of the last assignment.
     pub(super) fn next_epoch(
         &mut self,
         turn: &mut Turn<'_>,
@@ -65,12 +65,13 @@ impl ConsumerGroup {
     }
 
     pub(super) fn is_assignment_due(&self, now: TimestampMs, interval: Duration) -> bool {
-        // In both directions, so that a clock that is set back does not hold the group.
+        // Uses the absolute difference, so that a clock that is set back does not stall the group.
         let has_passed = |at: TimestampMs| Duration::from_millis(now.0.abs_diff(at.0)) >= interval;
         self.awaits_assignment() && self.assigned_at.is_none_or(has_passed)
     }
 
-    /// What a member is to have now. An outdated target may have topics that it no longer reads, or may not see.
+    /// The usable part of a member's target. An outdated target may have topics that the member no longer subscribes
+    /// to, or may not describe.
     pub(super) fn valid_target(&self, topics: &dyn Topics, id: &Text) -> Rc<Partitions> {
         let Some(member) = self.members.get(id) else {
             return Rc::default();
@@ -94,7 +95,7 @@ impl ConsumerGroup {
         Rc::new(target.filter(|topic, _| read.contains(&topic)))
     }
 
-    /// Since the last assignment.
+    /// Whether the subscribed topics have changed since the last assignment.
     fn have_topics_changed(&mut self, topics: &dyn Topics) -> bool {
         let compared = self.topics_version.replace(topics.version());
         if compared.is_some_and(|it| it == topics.version() || self.is_unaffected_since(topics, it))
@@ -123,7 +124,7 @@ impl ConsumerGroup {
         self.topics_version = Some(topics.version());
     }
 
-    /// FNV-1a of all that matters of the watched topics.
+    /// An FNV-1a hash of everything about the watched topics that affects the assignment.
     fn topics_hash(&self, topics: &dyn Topics) -> i64 {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         let mut add = |bytes: &[u8]| {
@@ -138,7 +139,7 @@ impl ConsumerGroup {
             }
         }
         if self.rights.is_restricting() {
-            // Topics that some members may have and others not.
+            // Includes the topics for which only some members are authorized.
             for (id, member) in &self.members {
                 for name in self.matches_of(&member.subscription) {
                     if self.watched.binary_search(name).is_ok() && !self.rights.allows(id, name) {
@@ -151,7 +152,7 @@ impl ConsumerGroup {
         hash.cast_signed()
     }
 
-    /// Has the assignor say what each member is to have in the present epoch.
+    /// Runs the assignor to compute each member's target for the current epoch.
     pub(super) fn choose_targets(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
         self.assigned_at = Some(turn.now);
         self.rights.misjudged.clear();
@@ -197,7 +198,7 @@ impl ConsumerGroup {
         self.store(turn, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
     }
 
-    /// The one that most members ask for, or the first of the settings.
+    /// The assignor that most members request, or else the first one in the settings.
     pub(super) fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
         let votes = |assignor: &Assignor| self.census.assignors.get(assignor.name());
         let most = settings

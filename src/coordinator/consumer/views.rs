@@ -1,4 +1,4 @@
-//! What a consumer group looks like: to operators, and to those who ask what it reads.
+//! Read-only views of a consumer group: its description, its subscribed topics, and commit checks.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The topics that a member reads, by name and by pattern; some may come twice.
+    /// The topics that a member subscribes to, by name and by pattern, possibly with duplicates.
     pub(super) fn topics_of<'a>(
         &'a self,
         id: &'a Text,
@@ -45,7 +45,7 @@ impl ConsumerGroup {
         matches.map(|it| it.topics.iter()).unwrap_or_default()
     }
 
-    /// The topics that any member reads.
+    /// The topics that any member subscribes to.
     pub fn subscribed_topics(&self) -> BTreeSet<&str> {
         self.subscribed_names()
             .into_iter()
@@ -58,7 +58,7 @@ impl ConsumerGroup {
         for (id, member) in &self.members {
             topics.extend(&member.subscription.topics);
             for topic in self.matches_of(&member.subscription) {
-                // The set first: members mostly share their matches, and rights cost more to look up.
+                // Checks the set first: members mostly share their matches, and rights cost more to look up.
                 if !topics.contains(topic) && self.rights.allows(id, topic) {
                     topics.insert(topic);
                 }
@@ -75,7 +75,7 @@ impl ConsumerGroup {
         assigned.map(|(topic, _)| topic).collect()
     }
 
-    /// Whether a member, or somebody without a group's help, may commit now.
+    /// Checks whether a member, or a client without group management, may commit now.
     pub fn check_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         if membership.generation < 0 && self.members.is_empty() {
             return Ok(());
@@ -83,7 +83,7 @@ impl ConsumerGroup {
         self.check_member(&membership.member, membership.generation)
     }
 
-    /// The same for a commit in a transaction. Old producers tell of no member.
+    /// Like [`Self::check_commit`], for a transactional commit. Old producers send no member id.
     pub fn check_transactional_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         let Membership {
             generation,
@@ -97,8 +97,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a commit has an earlier epoch of its member, and only partitions that the member has had ever since.
-    /// Nobody else can have read those meanwhile, so the commit is valid (KIP-1251).
+    /// Whether a commit has an earlier epoch of its member, and only partitions that the member has owned ever since.
+    /// No other member can have read those meanwhile, so the commit is valid (KIP-1251).
     pub(crate) fn accepts_earlier_epoch(
         &self,
         topics: &dyn Topics,

@@ -1,5 +1,5 @@
-//! One classic group: generations, assignments, time-outs. The rules, down to the error for each
-//! state, are those of Kafka's classic groups.
+//! One classic group: generations, assignments, timeouts. The rules, down to the error for each state, are those of
+//! Kafka's classic groups.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::{GroupError, Text};
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::GROUP_RECORD_BYTES_MAX;
 
-/// How long a member that does not know its id yet is kept while it waits for its first generation
-/// (Kafka's `group.coordinator.new.member.join.timeout.ms`): clients that gave up cannot say so.
+/// How long a member that does not know its id yet is kept while it waits for its first generation (Kafka's
+/// `group.coordinator.new.member.join.timeout.ms`). Without its id, a client that gives up cannot leave the group.
 pub(super) const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,12 +36,12 @@ impl State {
     }
 }
 
-/// The first rebalance of a group waits for more members (`group.initial.rebalance.delay.ms`), as
-/// long as they keep coming.
+/// The first rebalance of a group is delayed (`group.initial.rebalance.delay.ms`) for as long as new members keep
+/// joining.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FirstRebalance {
     pub delay_ms: i32,
-    /// What may be added to the delay at most.
+    /// The maximum by which the delay may still be extended.
     pub remaining_ms: i32,
     pub has_newcomers: bool,
 }
@@ -55,7 +55,7 @@ pub struct ClassicGroup {
     pub(super) leader: Option<Text>,
     pub(super) members: Members,
     pub(super) expected: ExpectedMembers,
-    /// Members of the generation that have not asked for their assignment.
+    /// Members of the generation that have not sent SyncGroup.
     pub(super) unsynced: BTreeSet<Text>,
     pub(super) first_rebalance: Option<FirstRebalance>,
     pub(super) state_since: TimestampMs,
@@ -80,7 +80,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group that a record describes.
+    /// Builds the group from its record.
     pub fn stored(stored: &GroupMetadata) -> Self {
         let protocol = stored.protocol.clone().unwrap_or_default();
         let mut group = Self::new(stored.state_since);
@@ -109,7 +109,7 @@ impl ClassicGroup {
         self.generation
     }
 
-    /// How the present generation assigns its partitions.
+    /// The assignment protocol of the current generation.
     pub fn protocol(&self) -> Option<&Text> {
         self.protocol.as_ref()
     }
@@ -130,17 +130,17 @@ impl ClassicGroup {
         self.members.bytes() <= GROUP_RECORD_BYTES_MAX
     }
 
-    /// Members, and those on the way.
+    /// The number of members and pending members.
     pub fn head_count(&self) -> usize {
         self.members.len() + self.expected.len()
     }
 
-    /// Whether somebody with the id is in or on the way.
+    /// Whether the id belongs to a member or a pending member.
     pub fn knows(&self, id: &str) -> bool {
         self.members.contains(id) || self.expected.contains(id)
     }
 
-    /// Nobody is in and nobody is on the way.
+    /// Whether the group has neither members nor pending members.
     pub fn is_deserted(&self) -> bool {
         self.members.is_empty() && self.expected.is_empty() && self.state == State::Empty
     }
@@ -155,7 +155,7 @@ impl ClassicGroup {
         for member in self.members.iter() {
             turn.expect_member(&member.id, member.session_timeout_ms);
         }
-        // Without a leader, an assignment is still to come: the group was of the newer protocol before.
+        // A group without a leader was downgraded from the consumer protocol, and still needs an assignment.
         let has_no_leader = self.leader.is_none() && !self.members.is_empty();
         if has_no_leader || self.members.len() > turn.settings.members_max {
             self.note_rebalance(turn, RebalanceReason::CoordinatorLoaded, None);
@@ -165,7 +165,7 @@ impl ClassicGroup {
 
     // --- rebalances --------------------------------------------------------------------------
 
-    /// Says why a rebalance is about to begin. The first reason of an event stands.
+    /// Records why a rebalance is about to begin. Within one event, the first reason is kept.
     pub(crate) fn note_rebalance(
         &mut self,
         turn: &Turn<'_>,
@@ -188,7 +188,7 @@ impl ClassicGroup {
         self.unreported.take().map(|it| *it)
     }
 
-    /// Asks all members to join again.
+    /// Starts a rebalance, in which all members must rejoin.
     pub fn prepare_rebalance(&mut self, turn: &mut Turn<'_>) {
         if self.state == State::CompletingRebalance {
             self.answer_syncs(turn, Err(GroupError::Rebalancing));
@@ -218,7 +218,7 @@ impl ClassicGroup {
         self.members.len() == self.members.joining_count() && self.expected.is_empty()
     }
 
-    /// Goes on where the last one that was waited for has joined, or has gone.
+    /// Completes the join phase if the last awaited member has joined or left.
     pub(super) fn complete_join_if_all_are_there(&mut self, turn: &mut Turn<'_>) {
         let is_waiting = self.state == State::PreparingRebalance && self.first_rebalance.is_none();
         if is_waiting && self.has_all_joined() {
@@ -226,7 +226,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Somebody came, changed or went: a new generation is due.
+    /// Starts or advances a rebalance after a member has joined, changed or left.
     pub(super) fn rebalance(
         &mut self,
         turn: &mut Turn<'_>,
@@ -242,7 +242,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The time to join is up.
+    /// Handles the timeout of the join phase.
     pub fn join_timeout(&mut self, turn: &mut Turn<'_>) {
         if self.state != State::PreparingRebalance {
             return;
@@ -265,7 +265,7 @@ impl ClassicGroup {
         self.complete_join(turn);
     }
 
-    /// Begins a generation with those who have joined. Static members that are away stay in.
+    /// Starts a generation with the members that have joined. Absent static members stay in the group.
     fn complete_join(&mut self, turn: &mut Turn<'_>) {
         turn.end_joins();
         self.first_rebalance = None;
@@ -284,12 +284,12 @@ impl ClassicGroup {
         } else if self.elect_leader() {
             self.begin_generation(turn);
         } else {
-            // Static members only, and none of them is there: their sessions decide.
+            // Only static members remain, and none has rejoined. Waits until they do or their sessions expire.
             turn.expect_joins(self.members.rebalance_timeout_ms());
         }
     }
 
-    /// The leader stays if it has joined. False where nobody has.
+    /// Keeps the leader if it has rejoined. Returns false if no member has.
     fn elect_leader(&mut self) -> bool {
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         if leader.is_some_and(Member::is_joining) {
@@ -312,7 +312,7 @@ impl ClassicGroup {
         self.leader = None;
         self.unsynced.clear();
         self.enter(State::Empty, turn.now);
-        // What the log does not know cannot come back.
+        // A group without a stored record cannot reappear after a load, so it needs none now.
         if turn.is_stored {
             turn.store(self.metadata());
         }
@@ -333,7 +333,7 @@ impl ClassicGroup {
         turn.expect_syncs(self.members.rebalance_timeout_ms());
     }
 
-    /// What a member is told of the present generation.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(super) fn joined(&self, id: &Text) -> Joined {
         let is_leader = self.leader.as_ref() == Some(id);
         let members = self
@@ -362,7 +362,7 @@ impl ClassicGroup {
         }
     }
 
-    // --- coming and going --------------------------------------------------------------------
+    // --- heartbeats and leaving --------------------------------------------------------------
 
     pub fn heartbeat(
         &mut self,
@@ -379,7 +379,7 @@ impl ClassicGroup {
         }
     }
 
-    /// That the member exists, and that no other one has its instance id.
+    /// Checks that the member exists, and that no other member has its instance id.
     pub(super) fn check_member(&self, membership: &Membership) -> Result<(), GroupError> {
         if let Some(instance) = &membership.instance {
             match self.members.of_instance(instance) {
@@ -401,7 +401,7 @@ impl ClassicGroup {
         }
     }
 
-    /// One answer for each that wants to leave.
+    /// Returns one result for each leaving member.
     pub fn leave(
         &mut self,
         turn: &mut Turn<'_>,
@@ -450,7 +450,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// A member was silent for too long.
+    /// Handles the expiry of a member's session.
     pub fn session_timeout(&mut self, turn: &mut Turn<'_>, id: &Text) {
         if self.expected.remove(id) {
             self.complete_join_if_all_are_there(turn);
@@ -459,8 +459,8 @@ impl ClassicGroup {
         let Some(member) = self.members.get(id) else {
             return;
         };
-        // Who waits for an answer of ours cannot send heartbeats. A new member does not know its id
-        // yet, and a client that gave up waiting comes back as another one.
+        // A member that waits for a response cannot send heartbeats. A new member is removed anyway: it does not know
+        // its id yet, so a client that gave up waiting returns as another member.
         let is_waiting = member.is_joining() || member.syncing.is_some();
         if is_waiting && !member.is_new {
             return;
@@ -469,7 +469,7 @@ impl ClassicGroup {
         self.rebalance(turn, RebalanceReason::SessionTimeout, id);
     }
 
-    /// Takes a member out, and tells whoever waits on its behalf.
+    /// Removes a member, and fails its pending requests.
     pub(super) fn remove(&mut self, turn: &mut Turn<'_>, id: &Text) {
         turn.forget_member(id);
         self.expected.remove(id);
@@ -486,7 +486,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Forgets the ids that were given out: the group is deleted.
+    /// Drops the pending member ids, because the group is deleted.
     pub fn forget_expected(&mut self, turn: &mut Turn<'_>) {
         for id in self.expected.take() {
             turn.forget_member(&id);
@@ -495,7 +495,7 @@ impl ClassicGroup {
 
     // --- offsets and descriptions ------------------------------------------------------------
 
-    /// Whether a member, or somebody without a group's help, may commit now.
+    /// Checks whether a member, or a client without group management, may commit now.
     pub fn check_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         let claims_nothing = membership.generation < 0
             && membership.member.is_empty()
@@ -514,8 +514,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The same for a commit in a transaction. Old producers tell of no member, and the offsets of a
-    /// transaction that began before a rebalance are still its own.
+    /// Like [`Self::check_commit`], for a transactional commit. Old producers send no member id, and a transaction that
+    /// began before a rebalance may still commit its offsets.
     pub fn check_transactional_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         let Membership {
             generation,
@@ -531,7 +531,8 @@ impl ClassicGroup {
         self.check_generation(membership)
     }
 
-    /// Lets go of all who wait: the group is coordinated elsewhere, loaded again, or of another kind now.
+    /// Fails all pending requests, because the group has moved to another coordinator, is reloaded, or has changed its
+    /// type.
     pub fn abandon(&mut self, error: GroupError) -> Vec<(Caller, Reply)> {
         let mut replies = Vec::new();
         for id in self.members.ids() {

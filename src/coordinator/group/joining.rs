@@ -1,4 +1,4 @@
-//! JoinGroup: a new member, one that comes back, one that takes another's place.
+//! JoinGroup: a new member, a rejoining member, or a static member that replaces its former id.
 
 use super::classic::{ClassicGroup, State};
 use super::members::Member;
@@ -36,7 +36,7 @@ impl ClassicGroup {
         }
     }
 
-    /// `group.max.size`. While members come back, the first ones to do so have a place.
+    /// Enforces `group.max.size`. During a rebalance, the first members to rejoin are accepted.
     fn has_place_for(&self, turn: &Turn<'_>, id: &str) -> bool {
         let members_max = turn.settings.members_max;
         let member = self.members.get(id);
@@ -66,8 +66,7 @@ impl ClassicGroup {
         if let Some(former) = former.cloned() {
             self.replace(turn, from, request, &former, id);
         } else if request.instance.is_none() && request.needs_known_id {
-            // A client that gives up waiting would come back as yet another member. So it learns its
-            // id first (KIP-394).
+            // A client that gives up waiting would return as yet another member. So it gets its id first (KIP-394).
             self.expected.insert(id.clone());
             turn.expect_member(&id, request.session_timeout_ms);
             turn.refuse_join(from, GroupError::MemberIdRequired, &id);
@@ -111,7 +110,7 @@ impl ClassicGroup {
         let missed_the_answer = match self.state {
             State::Empty | State::PreparingRebalance => false,
             State::CompletingRebalance => says_the_same,
-            // A leader that joins again wants to assign anew.
+            // A leader that rejoins wants to compute a new assignment.
             State::Stable => says_the_same && !is_leader,
         };
         if missed_the_answer {
@@ -128,15 +127,15 @@ impl ClassicGroup {
         self.rebalance(turn, reason, id);
     }
 
-    /// A caller that waited on behalf of the same member is let go: the client has asked again.
+    /// Holds the request. An earlier pending request of the same member gets a response now, because the client has
+    /// retried.
     fn park_join(&mut self, turn: &mut Turn<'_>, id: &Text, from: Caller) {
         if let Some(former) = self.members.park_join(id, from) {
             turn.refuse_join(former, GroupError::Rebalancing, id);
         }
     }
 
-    /// A static member came back without its id: it gets a new one, and the place of the former
-    /// (KIP-345).
+    /// Replaces a static member that has returned without its member id, and gives it a new one (KIP-345).
     fn replace(
         &mut self,
         turn: &mut Turn<'_>,
@@ -172,7 +171,7 @@ impl ClassicGroup {
             && self.members.choose_protocol() == self.protocol
             && self.fits_in_record()
         {
-            // Nothing changes for the others. The log has to know the new id.
+            // No rebalance is needed, but the new id must be stored.
             turn.store(self.metadata());
             let joined = self.joined(&id);
             let joined = match request.can_skip_assignment {
@@ -180,8 +179,8 @@ impl ClassicGroup {
                     skip_assignment: is_leader,
                     ..joined
                 },
-                // An older client that hears that it leads would assign anew: it is told of the
-                // leader that was.
+                // An older client would compute a new assignment if it were named the leader, so the response names the
+                // former leader.
                 false => Joined {
                     leader: former_leader,
                     members: Vec::new(),

@@ -1,4 +1,4 @@
-//! The members of a classic group, with the counts that its decisions go by.
+//! The members of a classic group, with the counts that its decisions use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::Text;
 use crate::messages::{Caller, JoinRequest, Protocol};
 
-/// What a member costs beside its texts and bytes, in bytes: the struct, tree nodes, its timer.
+/// A member's memory overhead, excluding its strings and bytes: the struct, tree nodes, its timer.
 const MEMBER_OVERHEAD_BYTES: usize = 600;
 const PROTOCOL_OVERHEAD_BYTES: usize = 100;
 const EXPECTED_OVERHEAD_BYTES: usize = 200;
 
-/// Ids that were given out to clients that did not join with them yet (KIP-394).
+/// Pending members: ids that were given to clients that have not joined with them yet (KIP-394).
 #[derive(Debug, Default)]
 pub struct ExpectedMembers {
     ids: BTreeSet<Text>,
@@ -32,7 +32,7 @@ impl ExpectedMembers {
         self.ids.contains(id)
     }
 
-    /// What they cost in memory.
+    /// Their size in memory.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -44,7 +44,7 @@ impl ExpectedMembers {
         }
     }
 
-    /// True where it was there.
+    /// Returns true if the id was present.
     pub fn remove(&mut self, id: &str) -> bool {
         let was_there = self.ids.remove(id);
         if was_there {
@@ -53,7 +53,7 @@ impl ExpectedMembers {
         was_there
     }
 
-    /// Forgets all; returns them.
+    /// Removes and returns all ids.
     pub fn take(&mut self) -> BTreeSet<Text> {
         std::mem::take(self).ids
     }
@@ -62,13 +62,13 @@ impl ExpectedMembers {
 #[derive(Debug, Clone)]
 pub struct Member {
     pub id: Text,
-    /// Static members keep their place while they are away (KIP-345).
+    /// Static members stay in the group while they are absent (KIP-345).
     pub instance: Option<Text>,
     pub client_id: Text,
     pub client_host: Text,
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    /// It was not told yet that it is a member: if it goes away, it comes back as another one.
+    /// The member has not received a JoinGroup response yet. If it disconnects, it returns as another member.
     pub is_new: bool,
     protocols: Vec<Protocol>,
     assignment: Bytes,
@@ -77,7 +77,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// A new member.
     pub fn new(id: Text, request: &JoinRequest) -> Self {
         Self {
             id,
@@ -94,7 +93,7 @@ impl Member {
         }
     }
 
-    /// A member as the log describes it.
+    /// Builds a member from its stored metadata.
     pub fn stored(stored: &crate::records::MemberMetadata, protocol: &Text) -> Self {
         Self {
             id: stored.id.clone(),
@@ -127,25 +126,25 @@ impl Member {
         &self.protocols
     }
 
-    /// Whether a request says the same as the member said before.
+    /// Whether a request's protocols equal the member's.
     pub fn says_the_same(&self, protocols: &[Protocol]) -> bool {
         self.protocols == distinct(protocols)
     }
 
-    /// What the member said for a protocol.
+    /// The member's metadata for a protocol.
     pub fn said(&self, protocol: &Text) -> Option<&Bytes> {
         let mut protocols = self.protocols.iter();
         let found = protocols.find(|said| said.name == *protocol);
         found.map(|said| &said.metadata)
     }
 
-    /// The same; empty where it said nothing.
+    /// The member's metadata for a protocol; empty if it has none.
     pub fn metadata(&self, protocol: Option<&Text>) -> Bytes {
         let said = protocol.and_then(|protocol| self.said(protocol));
         said.cloned().unwrap_or_default()
     }
 
-    /// Gives the member's place to one with another id, for whom nobody waits yet.
+    /// Gives the member a new id, without pending requests.
     pub fn succeed(&mut self, id: Text) {
         self.id = id;
         self.joining = None;
@@ -164,7 +163,7 @@ impl Member {
     }
 }
 
-/// What protocols cost in memory.
+/// The protocols' size in memory.
 pub fn protocols_bytes(protocols: &[Protocol]) -> usize {
     let one = |protocol: &Protocol| {
         PROTOCOL_OVERHEAD_BYTES + protocol.name.len() + protocol.metadata.len()
@@ -172,7 +171,7 @@ pub fn protocols_bytes(protocols: &[Protocol]) -> usize {
     protocols.iter().map(one).sum()
 }
 
-/// Of a protocol that comes twice the first counts.
+/// Keeps the first of any duplicate protocols.
 fn distinct(protocols: &[Protocol]) -> Vec<Protocol> {
     let mut seen = BTreeSet::new();
     let is_new = |protocol: &&Protocol| seen.insert(protocol.name.clone());
@@ -230,13 +229,13 @@ impl Members {
         self.bytes
     }
 
-    /// The time that the slowest member asks for.
+    /// The longest rebalance timeout of any member.
     pub fn rebalance_timeout_ms(&self) -> i32 {
         let timeouts = self.iter().map(|member| member.rebalance_timeout_ms);
         timeouts.max().unwrap_or(0)
     }
 
-    /// Adds a member in place of one with the same id.
+    /// Adds a member, replacing any with the same id.
     pub fn insert(&mut self, member: Member) {
         self.remove(&member.id.clone());
         if let Some(instance) = &member.instance {
@@ -286,7 +285,7 @@ impl Members {
         }
     }
 
-    /// Takes over what a member says now.
+    /// Updates a member from its JoinGroup request.
     pub fn update(&mut self, id: &str, request: &JoinRequest) {
         self.change(id, |member| {
             member.protocols = distinct(&request.protocols);
@@ -297,7 +296,8 @@ impl Members {
         });
     }
 
-    /// The member waits for the next generation; a caller that waited before is returned.
+    /// Holds the member's JoinGroup request until the next generation. Returns the caller of an earlier pending
+    /// request.
     pub fn park_join(&mut self, id: &str, caller: Caller) -> Option<Caller> {
         let parked = self.by_id.get_mut(id)?.joining.replace(caller);
         self.joining_count += usize::from(parked.is_none());
@@ -310,7 +310,7 @@ impl Members {
         parked
     }
 
-    /// The member waits for its assignment; a caller that waited before is returned.
+    /// Holds the member's SyncGroup request until the assignment. Returns the caller of an earlier pending request.
     pub fn park_sync(&mut self, id: &str, caller: Caller) -> Option<Caller> {
         self.by_id.get_mut(id)?.syncing.replace(caller)
     }
@@ -343,8 +343,8 @@ impl Members {
         self.support.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
-    /// Each member votes for the first of its protocols that all support; most votes win, and of
-    /// equals the first by name.
+    /// Each member votes for the first of its protocols that all support. The most votes win, and ties go to the first
+    /// by name.
     pub fn choose_protocol(&self) -> Option<Text> {
         let mut votes: BTreeMap<&Text, usize> = BTreeMap::new();
         for member in self.iter() {

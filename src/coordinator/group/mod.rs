@@ -1,21 +1,21 @@
-//! The classic group protocol: members join, one of them assigns the partitions, all ask for their
-//! part, and heartbeats keep them in.
+//! The classic group protocol: members join, the group leader assigns the partitions, all members fetch their
+//! assignments with SyncGroup, and heartbeats keep their sessions alive.
 //!
 //! ```text
 //!            first member joins           all have joined, or their time is up
 //!   Empty ------------------> PreparingRebalance ------------------> CompletingRebalance
 //!     ^                          ^     ^                                |           |
-//!     |   the last one left      |     |   somebody joins or leaves     |           | the leader
+//!     |   the last one left      |     |   a member joins or leaves     |           | the leader
 //!     `--------------------------'     `--------------------------------'           | assigns
 //!                                      |                                            v
 //!                                      `----------------------------------------- Stable
 //! ```
 //!
-//! Reading order: [`members`] (who is in, and what they support), [`classic`] (the states above),
-//! [`joining`] and [`syncing`] (JoinGroup and SyncGroup in each of them), [`views`].
+//! Reading order: [`members`] (the members and their protocols), [`classic`] (the states above), [`joining`] and
+//! [`syncing`] (JoinGroup and SyncGroup in each state), [`views`].
 //!
-//! What the members do lives in memory only. The log gets a record when the leader has assigned and
-//! when a group becomes empty: after a crash the group is as it was then.
+//! Rebalances in progress are only in memory. The log gets a record when the leader has assigned and when a group
+//! becomes empty. After a crash, the group has the state of that record.
 
 pub mod classic;
 pub mod joining;

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader assigns, and all get their part.
+//! SyncGroup: the leader sends the assignment, and each member receives its part.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes the leader's word, and gives it to all who wait for it.
+    /// Stores the leader's assignment, and responds to all waiting members.
     fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(Text, Bytes)>) {
         let mut assignments: BTreeMap<Text, Bytes> = assignments.into_iter().collect();
         for id in self.members.ids() {
@@ -100,7 +100,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members had their time to ask for their assignments: those who did not are out.
+    /// Removes the members that have not sent SyncGroup in time.
     pub fn sync_timeout(&mut self, turn: &mut Turn<'_>) {
         let is_due = matches!(self.state, State::CompletingRebalance | State::Stable);
         if !is_due || self.unsynced.is_empty() {

@@ -1,4 +1,4 @@
-//! What a group has at hand while it deals with one event.
+//! The context in which a group handles one event.
 
 use crate::consumer::ConsumerRecord;
 use crate::machine::GroupSettings;
@@ -7,12 +7,12 @@ use crate::records::{GroupMetadata, Record};
 use crate::{GroupError, Text};
 use ringmain_base::TimestampMs;
 
-/// The event's time and the decision that grows with it.
+/// The event's time and the decision that is being built.
 pub struct Turn<'a> {
     pub now: TimestampMs,
     pub settings: &'a GroupSettings,
     pub group: Text,
-    /// Whether the log knows the group.
+    /// Whether the log has a record of the group.
     pub is_stored: bool,
     pub decision: &'a mut Decision,
 }
@@ -41,7 +41,7 @@ impl Turn<'_> {
         });
     }
 
-    /// Gives a member so much time, in milliseconds, until it has to be heard of again.
+    /// Starts or restarts a member's session timer.
     pub fn expect_member(&mut self, member: &Text, timeout_ms: i32) {
         self.set(self.session_timer(member), timeout_ms);
     }
@@ -77,7 +77,7 @@ impl Turn<'_> {
         self.cancel(Timer::Sync { group });
     }
 
-    /// Gives a member so much time for what a rebalance asks of it.
+    /// Starts the timer for a member's next rebalance step.
     pub fn expect_step(&mut self, member: &Text, timeout_ms: i32) {
         self.set(self.step_timer(member), timeout_ms);
     }

@@ -1,4 +1,4 @@
-//! What a group looks like: to operators, to the log, and to those who ask what it reads.
+//! Read-only views of a classic group: its description, its record, and its subscribed topics.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use ringmain_protocol::wire::{Reader, WireError};
 pub const CONSUMER: &str = "consumer";
 
 impl ClassicGroup {
-    /// The topics that the members read; `None` where they do not say it in the consumers' way.
+    /// The topics that the members subscribe to; `None` if their metadata is not in the consumer protocol.
     pub fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
         if !self.is_of_consumers() {
             return None;
@@ -34,7 +34,7 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Whether members read the topic. Consumers that do not say what they read may read anything.
+    /// Whether members subscribe to the topic. Consumers whose subscriptions are unknown may subscribe to anything.
     pub fn is_subscribed(&self, topic: &str) -> bool {
         match self.subscribed_topics() {
             Some(topics) => topics.contains(topic),
@@ -42,7 +42,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What the log is to say of the group as it is.
+    /// The group's current state as a record value.
     pub(crate) fn metadata(&self) -> GroupMetadata {
         let members = self.members.iter().map(|member| MemberMetadata {
             id: member.id.clone(),

@@ -1,4 +1,4 @@
-//! Offsets: committed, deleted, expired.
+//! Committing, deleting and expiring offsets.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{GroupError, Text};
 use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 
-/// Well within one message between nodes.
+/// The size of a page of linked offsets, well within one message between nodes.
 const LINKED_PAGE_BYTES: usize = 256 << 10;
 
 impl GroupCoordinator {
@@ -31,7 +31,7 @@ impl GroupCoordinator {
             (Some(group), _) if group.consumer.as_ref().is_some_and(accepts_earlier) => {}
             (Some(group), None) => group.check_commit(&request.membership)?,
             (Some(group), Some(_)) => group.check_transactional_commit(&request.membership)?,
-            // Somebody who needs no help with partitions, or an operator.
+            // A consumer with manual assignment, or an admin client.
             (None, _) if request.membership.generation < 0 => {}
             (None, _) => return Err(GroupError::UnknownGroup),
         }
@@ -39,13 +39,13 @@ impl GroupCoordinator {
             return Err(GroupError::NotAvailable);
         }
         self.turn(now, id, out, |group, turn| {
-            // A member that commits is alive; in a transaction it is the producer who commits.
+            // A commit renews the member's session, except a transactional commit, which the producer sends.
             let is_steady = matches!(group.state(), State::Stable | State::PreparingRebalance);
             if is_steady && transaction.is_none() {
                 group.renew_session(turn, &request.membership.member);
             }
         });
-        // The topic that the request meant was deleted since: another one may have its name, now or later.
+        // The request's topic has been deleted since. Another topic may have its name, now or later.
         let (topics, version) = (&self.topics, request.topics_version);
         let is_gone = |topic: &str| {
             topics.version() > version
@@ -63,7 +63,7 @@ impl GroupCoordinator {
             let last = known
                 .filter(|_| is_linked)
                 .and_then(|it| it.newest(&offset.topic, offset.partition));
-            // The link's source has deleted it.
+            // The cluster link's source has deleted the offset.
             if is_linked && offset.offset < 0 {
                 if last.is_some_and(|(it, _)| it.is_linked()) {
                     out.decision
@@ -79,7 +79,7 @@ impl GroupCoordinator {
                 }
                 let is_same = last.offset.0 == offset.offset && last.metadata == offset.metadata;
                 let age_ms = now.0.saturating_sub(last.committed_at.0);
-                // It is written again now and then, so that it does not expire before the source's.
+                // An unchanged offset is still rewritten periodically, so that it does not expire before the source's.
                 if is_same && age_ms < self.settings.offsets_retention_ms / 100 {
                     return Ok(());
                 }
@@ -96,7 +96,7 @@ impl GroupCoordinator {
                 partition: offset.partition,
                 value: Some(CommittedOffset {
                     offset: Offset(offset.offset),
-                    // The record that tells of the one has no room for the other.
+                    // The record version with an expiry time has no leader epoch field.
                     leader_epoch: match expires_at {
                         Some(_) => LeaderEpoch::UNKNOWN,
                         None => stored_epoch(LeaderEpoch(offset.leader_epoch), origin),
@@ -112,7 +112,7 @@ impl GroupCoordinator {
         Ok(request.offsets.iter().map(commit).collect())
     }
 
-    /// The next offsets that links have copied, in order. None if there are no more.
+    /// The next page of offsets that cluster links have copied, in order. Empty if there are no more.
     pub fn linked_offsets(&self, after: &LinkedKey) -> Vec<LinkedKey> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         let after = (after.0.as_str(), after.1.as_str(), after.2);
@@ -132,7 +132,7 @@ impl GroupCoordinator {
         page
     }
 
-    /// The memory that a commit would take beyond what the group has.
+    /// The additional memory that a commit needs.
     fn growth(&self, id: &Text, offsets: &[OffsetToCommit]) -> usize {
         let group = self.groups.get(id);
         let growth = offsets.iter().map(|new| {
@@ -202,7 +202,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Forgets offsets that nobody used for `offsets.retention.minutes`, and groups without any.
+    /// Deletes offsets that were unused for `offsets.retention.minutes`, and groups without offsets.
     pub(super) fn expire(&self, now: TimestampMs, out: &mut Effects) {
         for (id, group) in &self.groups {
             let classic = &group.classic;
@@ -258,7 +258,7 @@ pub(super) fn forgotten(group: &Text, topic: &Text, partition: i32) -> Record {
 }
 
 impl Group {
-    /// Whether a member, or somebody without a group's help, may commit now.
+    /// Checks whether a member, or a client without group management, may commit now.
     fn check_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         match &self.consumer {
             Some(consumer) => consumer.check_commit(membership),
@@ -280,7 +280,7 @@ impl Group {
         }
     }
 
-    /// Records that forget the group; its offsets aside.
+    /// The tombstones for the group, excluding its offsets.
     fn dissolved(&self, id: &Text) -> Vec<Record> {
         let stored = self.stored.iter().map(|_| Record::Group {
             group: id.clone(),

@@ -1,4 +1,4 @@
-//! Heartbeats of the newer protocol.
+//! ConsumerGroupHeartbeat (KIP-848).
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ impl GroupCoordinator {
         Arc::clone(&self.topics)
     }
 
-    /// For a host that matches the group's patterns.
+    /// For a runtime that matches the group's patterns.
     pub fn consumer_group(&mut self, id: &Text) -> Option<&mut ConsumerGroup> {
         self.groups.get_mut(id)?.consumer.as_mut()
     }
@@ -37,7 +37,8 @@ impl GroupCoordinator {
             if !joins {
                 return Err(GroupError::UnknownGroup);
             }
-            // A classic group whose newcomer is refused afterwards would have to join again.
+            // Validates the pattern before the upgrade. If the new member were rejected afterwards, the classic members
+            // would have to rejoin.
             if !self.topics.host_matches_patterns() {
                 request.check_pattern()?;
             } else if request.new_pattern(None).is_some() && matches.is_none() {
@@ -113,12 +114,12 @@ impl GroupCoordinator {
             }
             _ => topics.chain(&request.pattern).map(text_bytes).sum(),
         };
-        // A member that says once more what it said before takes nothing.
+        // A member that repeats its subscription needs no more memory.
         let known_bytes = consumer.map_or(0, |it| it.member_bytes(&request.membership.member));
         self.check_member_size(bytes, known_bytes)
     }
 
-    /// Whether a group is of the newer protocol, and has members.
+    /// Whether the group is a consumer group with members.
     pub(super) fn has_consumers(&self, id: &Text) -> bool {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());
@@ -130,7 +131,7 @@ impl GroupCoordinator {
         self.store(out, Record::Consumer { group, record });
     }
 
-    /// Decides a record, and applies it at once: what comes next in the same event builds on it.
+    /// Adds a record to the decision and applies it at once, so that the rest of the event sees it.
     pub(super) fn store(&mut self, out: &mut Effects, record: Record) {
         self.replay(&record);
         out.decision.records.push(record);

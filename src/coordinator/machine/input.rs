@@ -6,10 +6,10 @@ use crate::messages::Decision;
 use crate::notices::Rebalance;
 use crate::share::records::Encoded;
 
-/// Who has sent a request, and what the host has looked up for it.
+/// The sender of a request, and what the runtime has looked up for it.
 #[derive(Default)]
 pub enum Origin {
-    /// Also for an event that is no request.
+    /// Also used for events that are not requests.
     #[default]
     Client,
     /// The sender of a KIP-848 heartbeat.
@@ -29,7 +29,7 @@ pub struct Subscriber {
 #[derive(Default)]
 pub struct Effects {
     pub decision: Decision,
-    /// Already replayed. They are appended behind the decision's records.
+    /// Already replayed. They are appended after the decision's records.
     pub share_records: Vec<Encoded>,
     pub rebalances: Vec<Rebalance>,
 }

@@ -1,11 +1,11 @@
-//! From one kind of group to the other, with the offsets, and online with the members
+//! Converts between classic and consumer groups. The offsets are kept and, in an online migration, so are the members
 //! (`group.consumer.migration.policy`).
 //!
 //! ```text
-//!   classic group --- a member of the newer protocol joins ---> consumer group
-//!                 <-- the last one of them goes ---------------
+//!   classic group --- a consumer protocol member joins --------> consumer group
+//!                 <-- the last such member leaves --------------
 //! ```
-//! The others keep their partitions and are told to join again.
+//! The other members keep their partitions and are told to rejoin.
 
 use std::rc::Rc;
 
@@ -23,7 +23,7 @@ use crate::{GroupError, Text};
 use ringmain_base::TimestampMs;
 
 impl GroupCoordinator {
-    /// Begins a consumer group, or makes one of a classic group.
+    /// Creates a consumer group, or upgrades a classic group.
     pub(super) fn become_consumer(
         &mut self,
         now: TimestampMs,
@@ -36,10 +36,10 @@ impl GroupCoordinator {
             Some(classic) if classic.state() != State::Empty => self.upgraded(classic, newcomer)?,
             _ => Vec::new(),
         };
-        // An empty one may have given out ids that nobody came back with yet.
+        // An empty group may still have pending members.
         if classic.is_some_and(|classic| !classic.is_deserted()) {
             self.turn(now, id, out, |group, turn| {
-                // Who waited for an answer had no timer.
+                // Members that were waiting for a response had no session timer.
                 for member in group.members().iter() {
                     group.renew_session(turn, &member.id);
                 }
@@ -67,10 +67,10 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// What a classic group is as one of consumers.
+    /// Converts a classic group to the records of a consumer group.
     ///
     /// # Errors
-    /// It cannot be one, or may not.
+    /// The group cannot be converted, or the migration policy forbids it.
     fn upgraded(
         &self,
         classic: &ClassicGroup,
@@ -90,7 +90,7 @@ impl GroupCoordinator {
             return Err(GroupError::GroupFull);
         }
         let epoch = classic.generation();
-        let topics_hash = 0; // another one than that of any topics: the next heartbeat looks at them
+        let topics_hash = 0; // differs from any real hash, so the next heartbeat checks the topics
         let mut records = vec![ConsumerRecord::Epoch(Some(GroupEpoch {
             epoch,
             topics_hash,
@@ -115,7 +115,7 @@ impl GroupCoordinator {
         Ok(records)
     }
 
-    /// Goes on with the offsets of a consumer group that has no members, as a classic one.
+    /// Converts an empty consumer group to a classic group, keeping its offsets.
     pub(super) fn become_classic(&mut self, id: &Text, out: &mut Effects) {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());
@@ -124,7 +124,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Makes a classic group of one whose members all speak the classic protocol.
+    /// Downgrades a consumer group whose members all use the classic protocol.
     pub(super) fn downgrade_if_due(&mut self, now: TimestampMs, id: &Text, out: &mut Effects) {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());

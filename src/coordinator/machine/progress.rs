@@ -1,4 +1,4 @@
-//! How far the groups have read, one group at a time, so that the host can yield between them.
+//! The groups' committed offsets, read one group at a time, so that the runtime can yield between them.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -11,16 +11,16 @@ use ringmain_base::{Offset, PartitionIndex};
 pub struct GroupProgress {
     pub group: Text,
     pub members: usize,
-    /// Its offsets count the finished records, and are no positions to resume from.
+    /// A share group's offsets count the finished records, and are not positions to resume from.
     pub is_share: bool,
     /// The committed offsets, by topic name.
     pub offsets: Vec<(Text, Vec<(PartitionIndex, Offset)>)>,
-    /// The other topics of which members have partitions.
+    /// The topics that are assigned to members but have no committed offsets.
     pub uncommitted: BTreeSet<Text>,
 }
 
 impl GroupCoordinator {
-    /// Of the next group after `id`; of the first one for `None`.
+    /// Returns the progress of the next group after `id`, or of the first group for `None`.
     pub fn progress_after(&self, id: Option<&Text>) -> Option<GroupProgress> {
         let from = id.map_or(Bound::Unbounded, |id| Bound::Excluded(id.clone()));
         let (id, group) = self.groups.range((from, Bound::Unbounded)).next()?;
@@ -66,7 +66,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// None of a share group, which has its offsets from the first fetch on.
+    /// Empty for a share group, which has offsets from its first fetch on.
     fn assigned_topics(&self, group: &Group) -> BTreeSet<Text> {
         match &group.consumer {
             Some(consumer) => {

@@ -1,5 +1,5 @@
-//! Takes committed offsets back to where a partition's log ended after it lost records, so that no group skips the
-//! records that get those offsets next. Only clients that commit leader epochs can find that out by themselves (KIP-320).
+//! Lowers committed offsets to a partition's log end after it lost records, so that no group skips the new records that
+//! reuse those offsets. Only clients that commit leader epochs can detect this by themselves (KIP-320).
 
 use super::GroupCoordinator;
 use crate::Text;
@@ -7,7 +7,7 @@ use crate::messages::Decision;
 use crate::records::{CommittedOffset, Record};
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 
-/// How a partition's current leader began.
+/// The epoch, log end and time at which a partition's current leader took over.
 #[derive(Debug, Clone, Copy)]
 pub struct Takeover {
     pub partition: PartitionIndex,
@@ -17,7 +17,7 @@ pub struct Takeover {
 }
 
 impl GroupCoordinator {
-    /// Lowers the offsets that were committed before a takeover, and lie behind its log end.
+    /// Lowers the offsets that were committed before a takeover, and are above its log end.
     pub fn rewind_offsets(&self, topic: &Text, takeovers: &[Takeover]) -> Decision {
         let mut out = Decision::default();
         let ids = self.groups_by_topic.get(topic).into_iter().flatten();

@@ -61,7 +61,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Passes if the id is free, and a share group may take it.
+    /// Checks that the id is unused, and that a share group may take it.
     pub fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
         if id.trim().is_empty() || id.len() > GROUP_TEXT_BYTES_MAX {
             Err(GroupError::InvalidGroupId)
@@ -232,7 +232,8 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// The error for a request of the other group types that names a share group. The rest find no members or offsets.
+    /// Rejects a request of another group type that names a share group. The unlisted requests simply find no members
+    /// or offsets.
     pub(super) fn check_group_type(&self, request: &Request) -> Outcome<()> {
         let error = match request {
             Request::Join(_) => GroupError::InconsistentProtocol,
@@ -264,7 +265,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// State is keyed by topic id, so that of a deleted topic only takes memory until this runs.
+    /// State is keyed by topic id, so until this runs, a deleted topic's state is harmless and only takes memory.
     pub(super) fn forget_deleted_share_topics(&mut self, out: &mut Effects) {
         let is_gone = |key: PartitionKey| self.topics.name_of(key.topic_id).is_none();
         let gone = self

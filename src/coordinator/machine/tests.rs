@@ -1,5 +1,5 @@
-//! Each step compares the whole decision, and replays all records so far into a fresh machine, which
-//! must know the same.
+//! Each step compares the whole decision, and replays all records so far into a fresh machine, which must reach the
+//! same state.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
@@ -93,14 +93,14 @@ impl Scene {
         decision
     }
 
-    /// A marker ends the transaction of a producer.
+    /// Applies the transaction marker that ends a producer's transaction.
     fn end(&mut self, producer: ProducerSession, result: TransactionResult) {
         self.machine.end_transaction(producer.id, result);
         self.log.push(Logged::End(producer.id, result));
         self.check_log(&result);
     }
 
-    /// The log tells what the machine knows, and so does the log after it was rewritten.
+    /// Checks that replaying the log, or its rewritten form, gives the machine's state.
     fn check_log(&self, last: &dyn std::fmt::Debug) {
         let mut by_topic: BTreeMap<Text, BTreeSet<Text>> = BTreeMap::new();
         for (id, group) in &self.machine.groups {
@@ -121,7 +121,7 @@ impl Scene {
         assert_eq!(all_records(&rewritten), known, "after {last:#?}");
     }
 
-    /// What another broker would know from the log.
+    /// The state that another broker would load from the log.
     fn replayed(&self, budget: &Rc<MemoryBudget>) -> GroupCoordinator {
         let mut fresh = GroupCoordinator::new(Rc::new(settings()), Rc::clone(budget));
         for logged in &self.log {
@@ -133,7 +133,7 @@ impl Scene {
         fresh
     }
 
-    /// The broker ends, and another one loads the log.
+    /// Stops the broker, and loads the log on another one.
     fn restart(&mut self) -> Decision {
         self.machine = self.replayed(&self.budget);
         self.handle(Event::Loaded)
@@ -145,7 +145,7 @@ impl Scene {
         (from, self.handle(Event::Request { from, request }))
     }
 
-    /// The answer to a request that is answered at once.
+    /// Sends a request, and returns its immediate reply.
     fn answer(&mut self, request: Request) -> Reply {
         let (from, decision) = self.ask(request);
         let own = decision.replies.into_iter().find(|(to, _)| *to == from);
@@ -160,8 +160,7 @@ impl Scene {
         self.machine.list().next().map(|group| group.state)
     }
 
-    /// Joins with these members, in versions that need no known ids, and ends in a stable group.
-    /// Returns their ids.
+    /// Joins these members, with request versions that need no known ids, until the group is stable. Returns their ids.
     fn stable(&mut self, clients: &[&str]) -> Vec<Text> {
         for client in clients {
             self.ask(join(client, "", &["range"]));
@@ -172,7 +171,7 @@ impl Scene {
         joined.into_iter().map(|one| one.member).collect()
     }
 
-    /// Lets the time of a first rebalance run out; newcomers prolong it.
+    /// Lets the initial rebalance delay expire. New members extend it.
     fn first_generation(&mut self) -> Vec<Joined> {
         let timeouts = (0..10).map(|_| joined_members(self.timeout(joining(GROUP.into()))));
         timeouts
@@ -181,7 +180,7 @@ impl Scene {
             .expect("a generation")
     }
 
-    /// Every member asks for its assignment, the leader last; each gets its own name.
+    /// Sends SyncGroup for every member, the leader last. Each member's assignment is its own name.
     fn sync_all(&mut self, joined: &[Joined]) {
         let assign = |one: &Joined| (one.member.clone(), Bytes::from(one.member.to_string()));
         let assignments: Vec<_> = joined.iter().map(assign).collect();

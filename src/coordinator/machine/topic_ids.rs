@@ -24,7 +24,7 @@ impl GroupCoordinator {
         topic_id.is_some() && topic_id != self.current_topic_id(topic)
     }
 
-    /// If so, they must be forgotten before a request is answered.
+    /// If true, the caller must delete the stale offsets before it handles a request.
     pub fn has_stale_offsets(&self) -> bool {
         let mut all = self.groups.values().flat_map(|it| it.offsets.topic_ids());
         all.any(|(topic, _, topic_id)| self.is_stale(topic, topic_id))
@@ -34,7 +34,7 @@ impl GroupCoordinator {
         self.groups_by_topic.contains_key(topic)
     }
 
-    /// After a group's offsets of a topic have changed.
+    /// Called after a group's offsets for a topic have changed.
     pub(super) fn index_offsets(&mut self, id: &Text, topic: &Text) {
         let group = self.groups.get_key_value(id);
         let ids = self.groups_by_topic.entry(topic.clone()).or_default();
@@ -47,7 +47,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Of the offsets of `topics`, forgets the stale ones, and those without an id whose topic is among `deleted`.
+    /// Among the offsets of `topics`, deletes the stale ones, and those without an id whose topic is in `deleted`.
     pub fn forget_offsets<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Text>,
@@ -73,8 +73,8 @@ impl GroupCoordinator {
         out
     }
 
-    /// Repeats the last record of each partition that lacks its topic's id; the replay adds it. Those of deleted
-    /// topics must have been forgotten.
+    /// Rewrites the last record of each partition that lacks its topic's id, which the replay adds. The offsets of
+    /// deleted topics must have been deleted first.
     pub fn add_topic_ids(&mut self, age: Duration) -> Decision {
         self.age = age;
         let mut out = Decision::default();

@@ -3,9 +3,9 @@
 //! ```text
 //!   commit of an unknown transaction -> "verify": the transaction's coordinator is asked meanwhile
 //!   the same commit, verified        -> a pending offset, unless a marker came in between
-//!   marker                           -> offsets count, or vanish
+//!   marker                           -> offsets are committed, or discarded
 //! ```
-//! So no offset is written behind the end of its transaction, where it would stay pending (KIP-890).
+//! So no offset is written after the end of its transaction, where it would stay pending (KIP-890).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,11 +18,11 @@ use ringmain_protocol::marker::TransactionResult;
 
 #[derive(Default)]
 pub(super) struct Transactions {
-    /// Those that have records in the log, and no end there.
+    /// The transactions that have records in the log, but no transaction marker.
     open: BTreeMap<ProducerId, ProducerEpoch>,
-    /// The groups that each open one has written offsets of.
+    /// The groups for which each open transaction has written offsets.
     groups: BTreeMap<ProducerId, BTreeSet<Text>>,
-    /// Those whose coordinator is being asked. Who is forgotten here is asked once more.
+    /// The pending verifications. A transaction that is evicted from this queue is verified again.
     verifying: VecDeque<(ProducerId, Verification)>,
 }
 
@@ -33,7 +33,7 @@ impl Transactions {
         groups.insert(group.clone());
     }
 
-    /// The budget no longer covers the id of a group that is gone.
+    /// Drops the id of a deleted group, because the memory budget no longer covers it.
     pub fn forget_group(&mut self, group: &Text) {
         for groups in self.groups.values_mut() {
             groups.remove(group);
@@ -49,7 +49,7 @@ impl Transactions {
 }
 
 impl GroupCoordinator {
-    /// Whether a transaction has to be verified before offsets are committed in it.
+    /// Returns a token if the transaction must be verified before offsets are committed in it.
     pub(super) fn verify(
         &mut self,
         from: Caller,
@@ -79,7 +79,7 @@ impl GroupCoordinator {
         Some(Verification(from))
     }
 
-    /// Applies the marker that ends a producer's transaction: one just appended, or one that is loaded.
+    /// Applies the transaction marker that ends a producer's transaction, whether just appended or being loaded.
     pub fn end_transaction(&mut self, producer: ProducerId, result: TransactionResult) {
         for id in self.transactions.ended(producer) {
             let emptied = self.on_group(&id, |group| {

@@ -1,7 +1,7 @@
 //! Gives every partition a member and every member a partition, evenly, and keeps former assignments.
 //!
-//! Topics with the same subscribers are assigned together. Among them, the more numerous of partitions and members are
-//! spread over the others.
+//! Topics with the same subscribers are assigned together. If there are more partitions than members, the partitions
+//! are spread over the members, and otherwise the members over the partitions.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -36,7 +36,7 @@ pub(super) fn assign(
         let own = partitions.iter().enumerate();
         places.extend(own.map(|(place, it)| (it, (class, subscribers, place))));
     }
-    // For each class, pairs of places among its subscribers and its partitions.
+    // For each class, the former assignment as pairs of subscriber and partition indexes.
     let mut formers = vec![Vec::new(); classes.len()];
     for (member, (_, held)) in members.iter().enumerate() {
         for &(class, subscribers, place) in held.iter().filter_map(|it| places.get(it)) {
@@ -80,7 +80,7 @@ fn spread(item_count: usize, bin_count: usize, former: Vec<(usize, usize)>) -> V
             chosen[item] = Some(bin);
         }
     }
-    // A bin that has refused an item refuses all later ones, and the bins together have room for all.
+    // A bin that has refused an item refuses all later ones, and the bins together can hold all items.
     let mut bin = 0;
     let mut next_free = || {
         while !admit(bin) {

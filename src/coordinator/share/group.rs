@@ -10,16 +10,16 @@ use crate::consumer::{Topic, Topics};
 use crate::{GroupError, Text};
 use ringmain_base::{Offset, PartitionIndex, PartitionKey, TopicId};
 
-/// What an entry of a map is charged beside its contents.
+/// The memory overhead of a map entry.
 pub(crate) const ENTRY_BYTES: usize = 200;
 
 #[derive(Debug, Default)]
 pub struct ShareGroup {
-    /// `None` until the group's own record is replayed, which compaction may have put behind the others.
+    /// `None` until the group's own record is replayed, which may come after the others in a compacted log.
     epoch: Option<i32>,
     members: BTreeMap<Text, Member>,
     partitions: BTreeMap<PartitionKey, StoredPartition>,
-    /// Not stored: after a load, the first heartbeat computes it from what the members have.
+    /// Not stored: after a load, the first heartbeat computes it from the members' assignments.
     target: Target,
     bytes: usize,
 }
@@ -35,7 +35,7 @@ struct Target {
 }
 
 impl Target {
-    /// Whether no subscribed topic can have changed since the last look.
+    /// Whether no subscribed topic can have changed since the last check.
     fn is_unaffected_by(&self, topics: &dyn Topics) -> bool {
         let is_subscribed =
             |it: &Text| self.topics.contains_key(&**it) || self.missing.contains(&**it);
@@ -103,7 +103,7 @@ impl ShareGroup {
         }
     }
 
-    /// The records that stand for the group.
+    /// The records that rebuild the group.
     pub fn records(&self) -> impl Iterator<Item = ShareRecord> {
         let members = self.members.iter();
         let members = members.map(|(id, it)| ShareRecord::Member(id.clone(), Some(it.clone())));
@@ -143,7 +143,7 @@ impl ShareGroup {
         }
     }
 
-    /// Of the partitions that have a start offset.
+    /// The positions of the partitions that have a start offset.
     pub fn positions(&self) -> impl Iterator<Item = (PartitionKey, Position)> {
         self.partitions.iter().filter_map(|(key, stored)| {
             let snapshot = stored.snapshot.as_ref()?;
@@ -157,7 +157,8 @@ impl ShareGroup {
         })
     }
 
-    /// Of the partitions that were added to its topics, and that [`Self::track`] has not stored yet.
+    /// The positions of the partitions that were added to the group's topics, and that [`Self::track`] has not stored
+    /// yet.
     pub fn added_positions(
         &self,
         find: impl Fn(TopicId) -> Option<Topic>,
@@ -203,7 +204,7 @@ impl ShareGroup {
             .collect()
     }
 
-    /// Forgets the state of some partitions.
+    /// Returns the tombstones for the partitions that match `is_gone`.
     pub fn forget(&self, is_gone: impl Fn(PartitionKey) -> bool) -> Vec<ShareRecord> {
         let gone = self.partitions.keys().filter(|key| is_gone(**key));
         gone.map(|key| ShareRecord::Partition(*key, None)).collect()
@@ -227,7 +228,7 @@ impl ShareGroup {
         ]
     }
 
-    /// `has_room` says whether the group may grow by so many bytes.
+    /// `has_room` returns whether the group may grow by the given number of bytes.
     pub fn heartbeat(
         &mut self,
         request: &Heartbeat,
@@ -268,13 +269,13 @@ impl ShareGroup {
             records.push(ShareRecord::Group(Some(self.target.epoch)));
             let subscribed = self.target.topics.values();
             let tracked: Vec<_> = subscribed.flat_map(|it| self.track(it)).collect();
-            // Otherwise the partitions' loads do it, and wait for memory.
+            // Without memory now, each partition's load stores its entry later, and waits for memory.
             if has_room(tracked.len() * ENTRY_BYTES) {
                 records.extend(tracked);
             }
         }
         if member.epoch != self.target.epoch {
-            // The epoch that the member is known to have, however many responses get lost.
+            // `previous_epoch` is the epoch that the member is known to have, however many responses get lost.
             (member.previous_epoch, member.epoch) = (request.epoch, self.target.epoch);
         }
         let target = self.target.assignments.get(id).cloned().unwrap_or_default();
@@ -291,8 +292,8 @@ impl ShareGroup {
         Ok((beat, records))
     }
 
-    /// Assigns again if members or topics have changed, with `member` in the place of what is stored of it. Without
-    /// memory for new partitions, an unchanged group keeps its assignment.
+    /// Recomputes the target if members or topics have changed, using `member` instead of its stored state. Without
+    /// memory for new partitions, a group with unchanged members keeps its assignment.
     fn retarget(
         &mut self,
         id: &Text,
@@ -333,7 +334,8 @@ impl ShareGroup {
         let assigned = assign(&found, &former.collect::<Vec<_>>());
         let has_changed = has_new_topics || self.epoch.is_none() || is_current;
         self.target = Target {
-            // A member that left has raised the epoch already. After a load, members may have it with another target.
+            // A member that left has already raised the epoch. After a load, members may have the current epoch with
+            // another target.
             epoch: match has_changed || self.target.epoch == 0 {
                 true => self.next_epoch(),
                 false => self.epoch.unwrap_or(1),
@@ -372,7 +374,7 @@ impl ShareGroup {
                 (StateResponse::Loaded(former), next)
             }
             (Some((serial, snapshot)), Some(stored)) if stored.fence == fence => {
-                // A write that was overtaken is contained in the later one.
+                // A stale write is ignored, because the later write includes it.
                 let next = match serial > stored.serial {
                     true => StoredPartition {
                         fence,

@@ -1,4 +1,4 @@
-//! What clients ask of a share group's coordinator.
+//! The requests to a share group's coordinator, and their results.
 
 use super::records::Member;
 use crate::consumer::Partitions;
@@ -12,7 +12,7 @@ pub struct Heartbeat {
     pub epoch: i32,
     pub client_id: String,
     pub client_host: String,
-    /// `None` if unchanged, as `topics` is.
+    /// `None` if unchanged, like `topics`.
     pub rack: Option<String>,
     /// Sorted and distinct.
     pub topics: Option<Vec<String>>,
@@ -23,7 +23,7 @@ pub struct Heartbeat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beat {
     pub epoch: i32,
-    /// `None` if the member has it.
+    /// `None` if the member already has it.
     pub assignment: Option<Partitions>,
 }
 

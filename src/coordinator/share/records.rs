@@ -1,12 +1,12 @@
 //! Share groups in `__consumer_offsets`. The formats are Ringmain's own, under key types that Kafka does not use.
 //!
 //! ```text
-//!   key                                            value (null: the key is forgotten)
+//!   key                                            value (null: tombstone)
 //!   i16 20000, group                               i16 0, group epoch
 //!   i16 20001, group, member                       i16 0, Member
 //!   i16 20002, group, topic id, i32 partition      i16 0, StoredPartition
 //! ```
-//! Behind its version, a value is in postcard's encoding.
+//! After its version, a value is in postcard's encoding.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
@@ -42,7 +42,7 @@ pub struct Member {
     pub client_id: String,
     pub client_host: String,
     pub rack: Option<String>,
-    /// Sorted and distinct, as `assigned` is.
+    /// Sorted and distinct, like `assigned`.
     pub topics: Vec<String>,
     pub assigned: Vec<(TopicId, PartitionIndex)>,
 }
@@ -71,7 +71,7 @@ impl ShareRecord {
         }
     }
 
-    /// With its group. `None` for a record of another kind.
+    /// Returns the group id and the record, or `None` for a record of another type.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Text, Self)>, RecordError> {
         let mut key = Reader::new(key);
         let kind = key.read_i16()?;

@@ -1,10 +1,10 @@
-//! What is stored of a share-partition. Postcard encodes these types by position, on disk and between nodes.
+//! A share-partition's stored state. Postcard encodes these types by position, on disk and between nodes.
 
 use serde::{Deserialize, Serialize};
 
 use ringmain_base::{LeaderEpoch, Offset};
 
-/// A share-partition without its locks. Records behind the runs were never delivered.
+/// A share-partition's state without its locks. Records after the runs were never delivered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// All records below it are finished.
@@ -74,7 +74,7 @@ pub struct Fence {
 pub struct StoredPartition {
     /// `None` after a reset.
     pub fence: Option<Fence>,
-    /// Of the last write with this fence.
+    /// The serial number of the last write with this fence.
     pub serial: u64,
     /// `None` until a leader has chosen the start offset.
     pub snapshot: Option<Snapshot>,
@@ -84,19 +84,19 @@ pub struct StoredPartition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRequest {
     pub fence: Fence,
-    /// A serial number and the state. `None` loads.
+    /// A serial number and the state to write. `None` requests a load.
     pub write: Option<(u64, Snapshot)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateResponse {
-    /// What was stored before.
+    /// The previously stored state.
     Loaded(StoredPartition),
     Written,
     /// A later load, a reset or a deletion has ended this fence.
     Fenced,
     /// There is no share group with this id.
     UnknownGroup,
-    /// To be tried again. The request may have been carried out.
+    /// The sender must retry. The request may have taken effect.
     Unavailable,
 }

@@ -22,7 +22,7 @@ const KEY: PartitionKey = PartitionKey {
     partition: 0,
 };
 
-/// The topic `t`, with so many partitions.
+/// The topic `t`, with this many partitions.
 struct OneTopic(i32);
 
 impl Topics for OneTopic {
@@ -103,7 +103,7 @@ impl Fixture {
             .share_heartbeat(&self.group, &request, &mut self.out)
     }
 
-    /// The member's epoch, and the number of its partitions if it is told them.
+    /// The member's epoch, and its number of partitions if the response has an assignment.
     fn told(&mut self, member: &str, epoch: i32) -> (i32, Option<usize>) {
         let beat = self.beat(member, epoch).unwrap();
         (beat.epoch, beat.assignment.map(|it| it.len()))
@@ -178,7 +178,7 @@ impl Fixture {
             .1
     }
 
-    /// Replays the log into a new machine, which must know the same.
+    /// Replays the log into a new machine, which must reach the same state.
     fn fail_over(&mut self) -> Decision {
         let mut next = Self::new();
         for (key, value) in &self.out.share_records {

@@ -1,4 +1,4 @@
-//! What a transaction coordinator answers instead of doing what was asked.
+//! The transaction coordinator's errors.
 
 /// Each has exactly one Kafka error code, named in its comment.
 #[derive(
@@ -38,7 +38,7 @@ pub enum TransactionError {
     /// TRANSACTION_ABORTABLE (120)
     #[error("the partition is not in the transaction")]
     NotInTransaction,
-    /// COORDINATOR_NOT_AVAILABLE (15); no client hears of it
+    /// COORDINATOR_NOT_AVAILABLE (15); never sent to a client
     #[error("the request is to come again with a new producer id")]
     NeedsProducerId,
 }

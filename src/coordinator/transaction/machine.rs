@@ -15,7 +15,7 @@ use crate::notices::{Fencing, FencingReason};
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::STRING_BYTES_MAX;
 
-/// Kafka's settings of transactions, by their names there.
+/// The transaction settings, each documented with its Kafka name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionSettings {
     /// `transaction.max.timeout.ms`
@@ -24,8 +24,7 @@ pub struct TransactionSettings {
     pub id_expiration_ms: i64,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`
     pub expiry_interval_ms: i64,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request waits for the end of the
-    /// transaction before.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request waits for the previous transaction to complete.
     pub patience_ms: u64,
 }
 
@@ -36,20 +35,20 @@ pub struct Outcome {
     pub fencings: Vec<Fencing>,
 }
 
-/// The state machine. What the log says changes in [`TransactionCoordinator::replay`] only.
+/// The state machine. Its stored state changes only in [`TransactionCoordinator::replay`].
 pub struct TransactionCoordinator {
     settings: Rc<TransactionSettings>,
     budget: Rc<MemoryBudget>,
     ids: BTreeMap<Text, Known>,
     /// The ids with open transactions, the oldest first.
     open: BTreeSet<(TimestampMs, Text)>,
-    /// When unused ids were last looked for.
+    /// The time of the last scan for expired ids.
     expired_at: TimestampMs,
-    /// As of the last decision, whose records are replayed at this age.
+    /// The coordinator's age at the last decision, whose records are replayed at this age.
     age: Duration,
 }
 
-/// One transactional id: what the log says of it, and what goes on.
+/// One transactional id: its stored and in-memory state.
 struct Known {
     stored: Rc<Stored>,
     live: Live,
@@ -65,17 +64,17 @@ impl Known {
     }
 }
 
-/// What a partition of a transaction takes in memory.
+/// The memory size of one partition in a transaction.
 pub(super) const PARTITION_BYTES: usize = 100;
 
-/// What a transactional id takes, with its places in the tables.
+/// The memory size of a transactional id, including its table entries.
 pub(super) fn id_bytes(id: &str) -> usize {
     const OTHER_BYTES: usize = 400;
     OTHER_BYTES + 2 * id.len()
 }
 
 impl TransactionCoordinator {
-    /// Knows nothing yet: the partition's records are to be replayed, then [`Event::Loaded`] handled.
+    /// Creates an empty coordinator. The caller must replay the partition's records, and then send [`Event::Loaded`].
     pub fn new(settings: Rc<TransactionSettings>, budget: Rc<MemoryBudget>) -> Self {
         Self {
             settings,
@@ -87,7 +86,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Applies a record of the log: one just decided and appended, or one that is loaded.
+    /// Applies a record of the log, whether just appended or being loaded.
     pub fn replay(&mut self, record: &Record) {
         let id = &record.transactional_id;
         if let Some(known) = self.ids.get(id) {
@@ -117,15 +116,15 @@ impl TransactionCoordinator {
         known.charge.set(id_bytes(id) + partitions_bytes);
     }
 
-    /// For a place in the log where records are missing.
+    /// Called at a point in the log where records are missing.
     pub fn replay_loss(&mut self) {
         for known in self.ids.values_mut() {
             known.live.is_epoch_uncertain = true;
         }
     }
 
-    /// Decides what an event leads to. The decision's records have to be replayed before the next
-    /// event. `age` is the monotonic time since the load began.
+    /// Handles an event. The caller must replay the decision's records before the next event. `age` is the monotonic
+    /// time since the load began.
     pub fn decide(&mut self, now: TimestampMs, age: Duration, event: Event) -> Outcome {
         self.age = age;
         let mut out = Outcome::default();
@@ -158,7 +157,7 @@ impl TransactionCoordinator {
         out
     }
 
-    /// Has the rules deal with an id, known or not.
+    /// Runs an action on a transactional id, which need not exist.
     fn turn(
         &mut self,
         now: TimestampMs,
@@ -181,7 +180,7 @@ impl TransactionCoordinator {
         };
         act(&mut turn);
         let live = turn.live;
-        // An id that is made just now is replayed later; nothing goes on there yet.
+        // A new id gets its entry when its record is replayed, and has no in-memory state to keep yet.
         if let Some(known) = self.ids.get_mut(id) {
             known.live = live;
         }
@@ -225,7 +224,7 @@ impl TransactionCoordinator {
     }
 
     fn tick(&mut self, now: TimestampMs, out: &mut Outcome) {
-        // First, so that the record of an abort comes after it.
+        // Done first, so that the record of an abort comes after these records.
         out.decision
             .records
             .extend(self.correct_start_times(now, self.age).records);
@@ -259,7 +258,7 @@ impl TransactionCoordinator {
         }));
     }
 
-    /// Lets go of all who wait: the partition goes, or is loaded again.
+    /// Fails all waiting requests, because the partition is unloaded or reloaded.
     pub fn abandon(&mut self) -> Vec<(Caller, Reply)> {
         self.open.clear();
         let ids = std::mem::take(&mut self.ids).into_values();
@@ -297,8 +296,8 @@ impl TransactionCoordinator {
         })
     }
 
-    /// The record that stands for the next id after `id` (the first one for `None`): all ids' records
-    /// together say what the whole log says.
+    /// Returns the record of the next id after `id` (the first id for `None`). Together, all ids' records are
+    /// equivalent to the whole log.
     pub fn record_after(&self, id: Option<&Text>) -> Option<records::Record> {
         let from = id.map_or(Bound::Unbounded, |id| Bound::Excluded(id.clone()));
         let (id, known) = self.ids.range((from, Bound::Unbounded)).next()?;

@@ -1,5 +1,5 @@
-//! What comes into a transaction coordinator and what it decides. Requests and replies are owned and
-//! `Send`: they cross cores.
+//! A transaction coordinator's events and decisions. Requests and replies are owned and `Send`, because they cross
+//! cores.
 
 use super::TransactionError;
 use super::records::{Record, State};
@@ -7,7 +7,7 @@ use crate::Text;
 use ringmain_base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use ringmain_protocol::marker::TransactionResult;
 
-/// Who waits for a reply. The host knows how to reach them; each gets exactly one.
+/// Identifies a request's sender to the runtime. Each caller gets exactly one reply.
 pub type Caller = usize;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,22 +16,22 @@ pub enum Event {
         from: Caller,
         request: Request,
     },
-    /// Partitions have the marker of an [`Ending`], or are no more.
+    /// These partitions have the transaction marker of an [`Ending`], or no longer exist.
     Marked {
         transactional_id: Text,
         producer: ProducerSession,
         partitions: Vec<TopicPartition>,
     },
-    /// Who waits for the end of this id's transaction has waited for long enough, or a transaction that was open at
-    /// the load has had its time.
+    /// The requests that wait for this id's transaction to complete have timed out, or a transaction that was open at
+    /// the load has.
     Timeout(Text),
     /// All records of the partition were replayed.
     Loaded,
-    /// Time to look for transactions that take too long, and for ids that nobody uses any more.
+    /// Triggers the periodic check for timed-out transactions and expired ids.
     Tick,
 }
 
-/// What is asked of the coordinator of the transactional id that the request names.
+/// A request for one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     InitProducer(InitProducer),
@@ -40,18 +40,18 @@ pub enum Request {
     Describe { transactional_id: Text },
 }
 
-/// Makes somebody the one producer of the transactional id.
+/// InitProducerId: makes the sender the only producer of the transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitProducer {
     pub transactional_id: Text,
     pub timeout_ms: i32,
-    /// Who the producer was so far, where it goes on after an error (KIP-360).
+    /// The producer's current id and epoch, if it is recovering from an error (KIP-360).
     pub expected: Option<ProducerSession>,
-    /// Used where the coordinator needs one: see [`TransactionError::NeedsProducerId`].
+    /// A fresh producer id, used if the coordinator needs one: see [`TransactionError::NeedsProducerId`].
     pub new_id: Option<ProducerId>,
 }
 
-/// Takes partitions into the transaction, or only asks whether they are in it (KIP-890).
+/// Adds partitions to the transaction, or only verifies that they are in it (KIP-890).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddPartitions {
     pub transactional_id: Text,
@@ -65,20 +65,20 @@ pub struct EndTransaction {
     pub transactional_id: Text,
     pub producer: ProducerSession,
     pub result: TransactionResult,
-    /// Whether the producer goes on in a new epoch (KIP-890, part 2).
+    /// Whether the producer continues in a new epoch (KIP-890, part 2).
     pub bumps_epoch: bool,
     /// As in [`InitProducer`].
     pub new_id: Option<ProducerId>,
 }
 
-/// The answer to the request of the same name.
+/// The reply to the corresponding request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Who the producer is from now on.
+    /// The producer's new id and epoch.
     InitProducer(Result<ProducerSession, TransactionError>),
     /// One for each partition of the request, in its order.
     AddPartitions(Result<Vec<Result<(), TransactionError>>, TransactionError>),
-    /// Who the producer is from now on.
+    /// The id and epoch that the producer uses from now on.
     End(Result<ProducerSession, TransactionError>),
     Describe(Result<DescribedTransaction, TransactionError>),
 }
@@ -89,11 +89,11 @@ pub struct DescribedTransaction {
     pub state: State,
     pub timeout_ms: i32,
     pub started_at: TimestampMs,
-    /// Those that have no marker yet, in their order.
+    /// The partitions that have no transaction marker yet, in order.
     pub partitions: Vec<TopicPartition>,
 }
 
-/// A line of a listing.
+/// An entry of a ListTransactions response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedTransaction {
     pub transactional_id: Text,
@@ -102,8 +102,8 @@ pub struct ListedTransaction {
     pub started_at: TimestampMs,
 }
 
-/// A transaction whose end is certain: its partitions are to get a marker, again and again until they
-/// have it, and the coordinator is to hear of it ([`Event::Marked`]).
+/// A transaction whose outcome is decided. The runtime must write a transaction marker to each partition, retrying
+/// until that succeeds, and report it with [`Event::Marked`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ending {
     pub transactional_id: Text,
@@ -118,12 +118,12 @@ pub enum Output {
     End(Ending),
 }
 
-/// What an event leads to.
+/// The result of an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decision {
     /// To be appended and replayed, in this order, before the next event.
     pub records: Vec<Record>,
-    /// To be given out when all records so far are committed.
+    /// To be sent when all records so far are committed.
     pub outputs: Vec<Output>,
     /// The timers of ids, in milliseconds from now; `None` cancels.
     pub timers: Vec<(Text, Option<u64>)>,
@@ -145,7 +145,7 @@ impl Request {
         }
     }
 
-    /// The answer that refuses the request as a whole.
+    /// The reply that rejects the whole request.
     pub fn refuse(&self, error: TransactionError) -> Reply {
         match self {
             Self::InitProducer(_) => Reply::InitProducer(Err(error)),
@@ -157,7 +157,7 @@ impl Request {
 }
 
 impl Reply {
-    /// The same kind of answer, refusing: what was decided could not be stored.
+    /// Turns the reply into an error of the same kind, for a decision that could not be stored.
     pub fn into_refusal(self, error: TransactionError) -> Self {
         match self {
             Self::InitProducer(_) => Self::InitProducer(Err(error)),

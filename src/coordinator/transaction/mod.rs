@@ -1,8 +1,8 @@
-//! Transactions, as a pure state machine: who writes under a transactional id, which partitions take part,
-//! and how it ended (KIP-98, KIP-890).
+//! The transaction coordinator, as a pure state machine: each transactional id's producer, and its transaction's
+//! partitions and outcome (KIP-98, KIP-890).
 //!
 //! Reading order: [`messages`] (events and decisions), [`records`] (what is stored, in Kafka's own format),
-//! [`machine`] (all ids of one partition of `__transaction_state`), [`rules`] (what happens to one).
+//! [`machine`] (all ids of one partition of `__transaction_state`), [`rules`] (the transitions of one id).
 //!
 //! Deliberately absent: the partitions' own part (which records are in an open transaction), which follows
 //! from their logs; clocks, sockets and Kafka's requests, as in all of [`crate`].

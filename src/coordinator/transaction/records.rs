@@ -1,5 +1,5 @@
-//! What transactions leave in `__transaction_state`, byte for byte as Apache Kafka writes it (its
-//! schemas TransactionLogKey and TransactionLogValue), so that Kafka's tools read it.
+//! The records in `__transaction_state`, byte for byte as Apache Kafka writes them (its schemas TransactionLogKey and
+//! TransactionLogValue), so that Kafka's tools can read them.
 //!
 //! ```text
 //!   key     i16 0, transactional id
@@ -19,19 +19,19 @@ use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, Top
 use ringmain_protocol::marker::TransactionResult;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
-/// What is known of a transactional id from now on; `None`: it is forgotten.
+/// A transactional id's new state. A value of `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     pub transactional_id: Text,
     pub value: Option<Rc<Stored>>,
 }
 
-/// What the log has of a transactional id: who writes under it, and its last transaction.
+/// A transactional id's stored state: its producer, and its last transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     pub producer: ProducerSession,
-    /// The producer id before this one, whose epochs ran out; the same id if this producer asked for its new epoch
-    /// itself (KIP-360); or none.
+    /// The previous producer id, whose epochs ran out; the current id if this producer requested its new epoch itself
+    /// (KIP-360); or none.
     pub previous_id: ProducerId,
     /// The producer id that follows when the transaction has ended; or none.
     pub next_id: ProducerId,
@@ -39,9 +39,9 @@ pub struct Stored {
     pub state: State,
     pub partitions: BTreeSet<TopicPartition>,
     pub changed_at: TimestampMs,
-    /// Of the last transaction; [`TimestampMs::NONE`] before the first.
+    /// The start of the last transaction; [`TimestampMs::NONE`] before the first.
     pub started_at: TimestampMs,
-    /// Kafka's `transaction.version` that the client used: 2 where each transaction has its epoch.
+    /// Kafka's `transaction.version` that the client used: 2 if each transaction has its own epoch.
     pub client_version: i16,
 }
 
@@ -50,7 +50,7 @@ pub enum State {
     /// The producer has not begun a transaction.
     Empty,
     Ongoing,
-    /// How it ends is certain, and its partitions hear of it.
+    /// The outcome is decided, and the transaction markers are being written.
     Prepare(TransactionResult),
     Complete(TransactionResult),
 }
@@ -78,7 +78,7 @@ impl State {
         row.expect("the table has every state")
     }
 
-    /// Whether a transaction has begun and not ended everywhere.
+    /// Whether a transaction has begun and is not complete.
     pub fn is_open(self) -> bool {
         matches!(self, Self::Ongoing | Self::Prepare(_))
     }
@@ -110,10 +110,10 @@ impl Record {
         (key.freeze(), self.value.as_deref().map(Stored::encode))
     }
 
-    /// Reads a record; `None` for a kind that this broker does not keep.
+    /// Decodes a record. Returns `None` for a record type that this broker does not keep.
     ///
     /// # Errors
-    /// The bytes are not what their version says.
+    /// The bytes are invalid for their version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
         let mut reader = Reader::new(key);
         if reader.read_i16()? != KEY_VERSION {
@@ -159,7 +159,7 @@ impl Stored {
         }
     }
 
-    /// What has its default is left out.
+    /// Omits fields that have their default values.
     fn encode_tags(&self, bytes: &mut BytesMut) {
         let ids = [
             (PREVIOUS_ID_TAG, self.previous_id),

@@ -1,12 +1,12 @@
-//! What happens to one transactional id.
+//! The state transitions of one transactional id.
 //!
 //! ```text
 //!   Empty --add--> Ongoing --end--> Prepare --all marked--> Complete --add--> Ongoing ...
 //!     ^                                                        |
 //!     `--------------------- init: the next epoch -------------'
 //! ```
-//! Who takes an id over, and a transaction that takes too long, end the transaction as a client does, but
-//! in the next epoch: the producer before is fenced in every partition that gets the marker.
+//! When a new producer takes over the id, or the transaction times out, the transaction ends as it would for a client,
+//! but in the next epoch. So the previous producer is fenced in every partition that gets the transaction marker.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,31 +24,32 @@ use crate::notices::{Fencing, FencingReason};
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use ringmain_protocol::marker::TransactionResult::{self, Abort};
 
-/// No producer gets a greater epoch, so that it can always be fenced by one more.
+/// No producer gets a higher epoch, so that it can always be fenced by the next one.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// Requests that wait for the end of one transaction. Beyond it: CONCURRENT_TRANSACTIONS at once.
+/// The maximum number of requests that wait for one transaction to complete. Further ones get CONCURRENT_TRANSACTIONS
+/// at once.
 const WAITING_MAX: usize = 16;
 
-/// Kafka's `transaction.version` where each transaction has an epoch of its own.
+/// Kafka's `transaction.version` in which each transaction has an epoch of its own.
 const EPOCH_EACH_TRANSACTION: i16 = 2;
 
-/// What the log does not have of an id.
+/// An id's in-memory state, which is not in the log.
 #[derive(Debug, Default)]
 pub(super) struct Live {
-    /// The epoch that the present producer had before: it may have missed the answer.
+    /// The current producer's previous epoch, which it sends again if it missed the response.
     last_epoch: Option<ProducerEpoch>,
-    /// Partitions that have the marker of the transaction that is being ended.
+    /// The partitions that have the transaction marker of the transaction that is being completed.
     marked: BTreeSet<TopicPartition>,
     /// Whether the last producer was reported as fenced, and none has been served since.
     is_fenced: bool,
     /// Lost records may have had higher epochs, which partitions know. So the next producer gets another id.
     pub is_epoch_uncertain: bool,
-    /// Those who wait for its end.
+    /// The requests that wait for the transaction to complete.
     pub waiting: Vec<(Caller, Request)>,
 }
 
-/// An event meets an id. What was decided is in `stored` at once, and with the host a moment later.
+/// The context in which one id handles an event. Decisions update `stored` at once, and reach the runtime afterwards.
 pub(super) struct Turn<'a> {
     pub now: TimestampMs,
     pub settings: &'a TransactionSettings,
@@ -99,7 +100,7 @@ impl Turn<'_> {
             self.note_fencing(FencingReason::NewProducer);
         }
         match stored.state {
-            // Whoever has its present epoch knows it; this is a late question of its own.
+            // A producer with an ongoing transaction knows its current epoch, so this is a delayed duplicate.
             State::Ongoing if is_repeated => return Err(Error::Fenced),
             State::Ongoing => {
                 self.abort();
@@ -136,7 +137,7 @@ impl Turn<'_> {
         Ok(session)
     }
 
-    /// An id that nobody knows yet, or no more.
+    /// Initializes an id that is new or has expired.
     fn make(&mut self, request: &InitProducer) -> Result<ProducerSession, Error> {
         if !self.budget.has_room(id_bytes(self.id)) {
             return Err(Error::NotAvailable);
@@ -156,8 +157,8 @@ impl Turn<'_> {
         Ok(producer)
     }
 
-    /// Whether a producer that says who it was may go on. True where it was told already who it is now,
-    /// and may have missed that.
+    /// Checks the producer id and epoch that the request expects. Returns true for a retry, whose producer has already
+    /// been given its new epoch and may have missed the response.
     fn check_expected(
         &self,
         stored: &Stored,
@@ -234,8 +235,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Ends a transaction that has an epoch of its own. So the epoch tells whether the producer asks
-    /// again, or means its next transaction, which may have no partitions.
+    /// Ends a transaction that has an epoch of its own. The epoch shows whether the request is a retry, or ends the
+    /// next transaction, which may have no partitions.
     fn end_epoch(
         &mut self,
         stored: &Stored,
@@ -246,7 +247,7 @@ impl Turn<'_> {
             asked.id == current.id && asked.epoch.0.checked_add(1) == Some(current.epoch.0);
         let is_replaced =
             asked.id == stored.previous_id && asked.epoch.0 == EPOCH_MAX && current.epoch.0 == 0;
-        // Where the last end left the epoch as it was, somebody else has taken over meanwhile.
+        // If the last EndTxn did not bump the epoch, a higher epoch means that another producer has taken over.
         let has_moved = stored.client_version == EPOCH_EACH_TRANSACTION;
         let is_repeated = has_moved && (is_bumped || is_replaced);
         if !is_repeated {
@@ -254,14 +255,14 @@ impl Turn<'_> {
         }
         match (stored.state, is_repeated) {
             (State::Empty | State::Ongoing, true) => Err(Error::Fenced),
-            // The next transaction is over before this one's partitions have heard of it.
+            // The next transaction is ending before this one's transaction markers are written.
             (State::Prepare(_), false) => Err(Error::Concurrent),
             (State::Prepare(result), true) if result == request.result => Err(Error::Concurrent),
             (State::Complete(result), true) if result == request.result => {
                 if current.epoch.0 <= EPOCH_MAX {
                     return Ok(current);
                 }
-                // It was fenced in its last epoch, and needs another id to go on.
+                // The producer was fenced in its last epoch, and needs a new id to continue.
                 self.skip(stored, request.new_id)
             }
             (State::Ongoing, false) => {
@@ -282,13 +283,13 @@ impl Turn<'_> {
             (State::Empty | State::Complete(_), false) if request.result == Abort => {
                 self.skip(stored, request.new_id)
             }
-            // It took too long, and was aborted meanwhile.
+            // The transaction timed out, and was aborted meanwhile.
             (State::Prepare(Abort) | State::Complete(Abort), true) => Err(Error::Fenced),
             _ => Err(Error::InvalidState),
         }
     }
 
-    /// Aborts a transaction that nothing was written in.
+    /// Aborts a transaction that has no partitions.
     fn skip(
         &mut self,
         stored: &Stored,
@@ -318,9 +319,10 @@ impl Turn<'_> {
         })
     }
 
-    // --- the end -----------------------------------------------------------------------------
+    // --- ending a transaction ----------------------------------------------------------------
 
-    /// Reports the present producer once, although a takeover raises the epoch for the abort and then again.
+    /// Reports the fencing of the current producer once, although a takeover raises the epoch for the abort and then
+    /// again.
     pub fn note_fencing(&mut self, reason: FencingReason) {
         if let Some(stored) = &self.stored
             && !std::mem::replace(&mut self.live.is_fenced, true)
@@ -334,7 +336,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Aborts the transaction that the producer does not end, and fences the producer.
+    /// Aborts the ongoing transaction on the producer's behalf, and fences the producer.
     pub fn abort(&mut self) {
         let Some(stored) = self.stored.clone() else {
             return;
@@ -355,8 +357,8 @@ impl Turn<'_> {
         self.resume();
     }
 
-    /// Continues with a transaction that is open at the load. An ongoing one gets the rest of its time. If the
-    /// coordinators' clocks may differ, it gets its whole timeout at most.
+    /// Resumes a transaction that is open at the load. An ongoing one gets the rest of its timeout. If the
+    /// coordinators' clocks may differ, it gets at most its whole timeout.
     pub fn take_over(&mut self) {
         match self.stored.clone() {
             Some(stored) if stored.state == State::Ongoing => {
@@ -372,7 +374,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Has the partitions told how the transaction ends.
+    /// Requests the transaction markers for the partitions.
     fn resume(&mut self) {
         let Some(stored) = self.stored.clone() else {
             return;
@@ -422,9 +424,9 @@ impl Turn<'_> {
         }
     }
 
-    // --- those who wait ----------------------------------------------------------------------
+    // --- waiting requests --------------------------------------------------------------------
 
-    /// The end takes a few milliseconds; a client that is sent away comes back much later.
+    /// Completing a transaction takes a few milliseconds, whereas a rejected client retries much later.
     fn may_wait(&self, request: &Request) -> bool {
         let is_question = matches!(request, Request::AddPartitions(it) if it.verify_only);
         !is_question && self.settings.patience_ms > 0 && self.live.waiting.len() < WAITING_MAX
@@ -462,7 +464,8 @@ impl Turn<'_> {
     }
 }
 
-/// [`Live::last_epoch`] as far as the log tells it, so that a new coordinator does not fence a producer whose response was lost.
+/// [`Live::last_epoch`] as far as it follows from the log, so that a new coordinator does not fence a producer whose
+/// response was lost.
 fn logged_last_epoch(stored: &Stored) -> Option<ProducerEpoch> {
     let is_same_producer =
         stored.previous_id == stored.producer.id || stored.client_version == EPOCH_EACH_TRANSACTION;
@@ -483,7 +486,7 @@ fn check_producer(stored: &Stored, producer: ProducerSession) -> Result<(), Erro
     }
 }
 
-/// The epoch that ends a transaction, and whoever wrote in it.
+/// Returns the next epoch, which ends a transaction and fences its producer.
 fn fenced(producer: ProducerSession) -> ProducerSession {
     ProducerSession {
         epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)),
@@ -491,14 +494,14 @@ fn fenced(producer: ProducerSession) -> ProducerSession {
     }
 }
 
-/// Whether this is who the producer will be when its transaction has ended, under another id. It was told
-/// so before.
+/// Whether `producer` has the new producer id that takes effect when the transaction completes. The EndTxn response has
+/// already given it that id.
 fn is_next(stored: &Stored, producer: ProducerSession) -> bool {
     let is_known = matches!(stored.state, State::Prepare(_)) && producer.id != ProducerId::NONE;
     is_known && producer.id == stored.next_id && producer.epoch.0 == 0
 }
 
-/// Who the producer is next; with the new id where the epochs of the old one have run out.
+/// Returns the producer's next epoch, or `new_id` if the epochs of the current id have run out.
 fn next_session(
     current: ProducerSession,
     new_id: Option<ProducerId>,
@@ -511,7 +514,7 @@ fn next_session(
     ))
 }
 
-/// The same with another producer, who remembers the id that was replaced.
+/// Returns `stored` with another producer, and records the replaced producer id.
 fn succeeded(stored: &Stored, producer: ProducerSession) -> Stored {
     Stored {
         producer,

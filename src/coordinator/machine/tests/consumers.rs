@@ -1,4 +1,4 @@
-//! The newer protocol: rules one by one, then members that do as they like.
+//! The consumer protocol: individual rules, then members that act randomly.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ mod costs;
 const AWAY: i32 = -2;
 const LEAVES: i32 = -1;
 
-/// Topics by name, with their numbers of partitions. A topic's id is made of its name.
+/// Topics by name, with their partition counts. A topic's id is derived from its name.
 #[derive(Clone, Default)]
 struct Known {
     version: i64,
@@ -96,7 +96,7 @@ fn scene(topics: &[(&str, i32)]) -> Scene {
     scene
 }
 
-/// A heartbeat that says nothing new.
+/// A heartbeat without changes.
 fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         membership: membership(epoch, member),
@@ -111,7 +111,7 @@ fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
     }
 }
 
-/// One that says everything: which topics it reads, and which partitions it has.
+/// A full heartbeat, with the subscribed topics and the owned partitions.
 fn full(member: &str, epoch: i32, topics: &[&str], owned: &Partitions) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         rebalance_timeout_ms: Some(20_000),
@@ -157,7 +157,7 @@ fn partitions_go_from_one_member_to_another_only_after_they_were_given_up() {
     let all = partitions("t", 0..4);
     assert_eq!(scene.told(joining_one("a", &["t"])), (1, Some(all.clone())));
     assert_eq!(scene.state(), Some("Stable"));
-    // The second one has to wait.
+    // The second member has to wait.
     assert_eq!(
         scene.told(joining_one("b", &["t"])),
         (2, Some(Partitions::default()))
@@ -166,7 +166,7 @@ fn partitions_go_from_one_member_to_another_only_after_they_were_given_up() {
     let (epoch, kept) = scene.told(beat("a", 1));
     let kept = kept.expect("fewer partitions");
     assert_eq!((epoch, kept.len()), (1, 2));
-    // Until it says so, it has them all.
+    // The first member owns all partitions until it confirms the revocation.
     assert_eq!(scene.told(beat("a", 1)), (1, None));
     assert_eq!(scene.told(beat("b", 2)), (2, None));
     let confirmed = ConsumerHeartbeat {
@@ -190,8 +190,8 @@ fn epochs_fence_members_and_their_commits() {
         scene.told(full("a", 1, &["t"], &has)),
         (2, Some(has.clone()))
     );
-    // An answer may have been lost: who comes with the epoch before, and has no more than it should, hears
-    // all once more.
+    // A response may have been lost. A member that sends its previous epoch, and owns no extra partitions, gets a full
+    // response again.
     assert_eq!(scene.told(full("a", 1, &["t"], &has)), (2, Some(has)));
     let too_much = full("a", 1, &["t"], &partitions("t", 0..2));
     for (request, error) in [
@@ -284,7 +284,7 @@ fn an_earlier_epoch_commits_what_the_member_has_had_ever_since() {
     assert!(commits(&mut scene, 4, &[0]));
 }
 
-/// One member says all, hears what it is to have, and obeys at once.
+/// Sends a member's full heartbeat, and applies the assignment at once.
 fn beat_and_obey(machine: &mut GroupCoordinator, client: &mut Client) {
     let request = full(&client.id, client.epoch, &["t"], &client.has);
     let event = Event::Request {
@@ -360,12 +360,12 @@ fn offsets_of_members_in_transactions() {
         "{refused:?}"
     );
     assert_eq!(commit(&mut scene, 1), offsets::ok());
-    // A member for another topic raises the epoch while the producer still has the former one.
+    // A member for another topic raises the epoch while the producer still has the former epoch.
     scene.told(joining_one("b", &["other"]));
     assert_eq!(scene.told(beat("a", 1)), (2, None));
     assert_eq!(commit(&mut scene, 1), offsets::ok());
     scene.told(beat("a", LEAVES));
-    // What a transaction may still commit does not expire.
+    // Offsets that a transaction may still commit do not expire.
     let expired = |scene: &mut Scene| {
         scene.now.0 += 10_000_000;
         let records = scene.handle(Event::ExpireOffsets).records;
@@ -451,7 +451,7 @@ fn topics_by_name_and_by_pattern_are_followed() {
     let mut both = partitions("logs-a", 0..2);
     both.extend(partitions("logs-b", [0]).iter());
     assert_eq!(scene.told(beat("a", 1)), (2, Some(both)));
-    // What has nothing to do with the group does not disturb it.
+    // An unrelated topic does not affect the group.
     known.set("other", 5);
     scene.machine.set_topics(Arc::new(known));
     scene.now.0 += 10_000;
@@ -599,7 +599,7 @@ fn classic_pair(scene: &mut Scene) -> Vec<Joined> {
     joined
 }
 
-/// A classic member joins and asks for its assignment.
+/// A classic member sends JoinGroup and SyncGroup.
 fn rejoin(scene: &mut Scene, member: &str) -> (i32, NamedPartitions) {
     let Reply::Join(Ok(joined)) = scene.answer(join("x", member, &["range"])) else {
         panic!("{member} does not join");
@@ -646,7 +646,7 @@ fn a_group_moves_to_the_newer_protocol_and_back_while_its_members_work() {
     };
     let classic_count = described.members.iter().filter(|it| it.is_classic).count();
     assert_eq!((described.members.len(), classic_count), (3, 2));
-    // The last one of the newer protocol goes: what is left is a classic group, which rebalances.
+    // The last consumer protocol member leaves, so the group is downgraded and rebalances.
     scene.told(beat("new", LEAVES));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
     assert_eq!(scene.answer(heartbeat(epoch, &a)), rebalancing);
@@ -788,7 +788,7 @@ fn after_a_load_a_member_loses_nothing_for_the_rights_of_another() {
     scene.restart();
     scene.machine.set_topics(Arc::new(Known::of(&topics)));
     scene.machine.set_configs(Rc::new(Interval(1000)));
-    // This assignment takes the rights of "plain" for those of both.
+    // This assignment uses the rights of "plain" for both members.
     assert_eq!(told(&mut scene, beat("plain", 2)), (3, None));
     assert_eq!(told(&mut scene, beat("trusted", 1)), (3, None));
     scene.now.0 += 1000;
@@ -811,7 +811,7 @@ fn a_static_member_changes_its_protocol_and_keeps_its_partitions() {
     let all = vec![(Text::from("read"), vec![0])];
     let assignments = vec![(joined.member.clone(), encode_assignment(0, &all))];
     scene.ask(sync(joined.generation, &joined.member, assignments));
-    // Somebody else holds the group in the newer protocol, so that the member may go back as well.
+    // Another member keeps the group in the consumer protocol, so that the static member can also switch back.
     scene.told(joining_one("other", &["read"]));
     let newer = with_instance(joining_one("newer", &["read"]), "one");
     let (epoch, assigned) = scene.told(newer);
@@ -833,7 +833,7 @@ fn a_static_member_changes_its_protocol_and_keeps_its_partitions() {
 #[test]
 fn a_group_is_upgraded_at_any_moment_of_a_rebalance() {
     let mut scene = scene(&[("read", 2)]);
-    // Somebody got an id and has not come back with it yet.
+    // A pending member has an id and has not joined with it yet.
     let asking = JoinRequest {
         needs_known_id: true,
         ..join_request("a", "", &["range"])
@@ -855,7 +855,7 @@ fn a_group_is_upgraded_at_any_moment_of_a_rebalance() {
     };
     scene.ask(Request::Join(third));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
-    // Before the others in any order.
+    // This member id sorts before the others.
     let request = Request::ConsumerHeartbeat(Box::new(joining_one("0newer", &["read"])));
     let (_, decision) = scene.ask(request);
     let told = decision.replies.iter().find_map(|(_, reply)| match reply {
@@ -919,16 +919,16 @@ fn groups_that_cannot_move_or_may_not_stay_as_they_are() {
     }
 }
 
-// --- members that do as they like --------------------------------------------------------------
+// --- members that act randomly -----------------------------------------------------------------
 
-/// A consumer as it sees itself.
+/// A consumer's own view of its state.
 #[derive(Debug, Clone, Default)]
 struct Client {
     id: String,
     epoch: i32,
     has: Partitions,
     is_to_have: Option<Partitions>,
-    /// It missed an answer, or joins: it says all there is to say.
+    /// The client missed a response or is joining, so it sends a full heartbeat.
     says_all: bool,
     has_obeyed: bool,
 }
@@ -936,19 +936,19 @@ struct Client {
 #[derive(Debug, Clone)]
 enum Step {
     Join,
-    /// A heartbeat whose answer may be lost.
+    /// A heartbeat whose response may be lost.
     Beat {
         client: usize,
         is_lost: bool,
     },
-    /// The client takes and gives up what it was told.
+    /// The client applies the assignment that it has received.
     Obey {
         client: usize,
     },
     Leave {
         client: usize,
     },
-    /// The client is dead, and its time is up.
+    /// The client is dead, and its session expires.
     Silence {
         client: usize,
     },
@@ -998,8 +998,8 @@ impl Crowd {
         };
         if is_lost {
             client.says_all = true;
-            // Kafka's client may still take what it was told before, although it says next that it does not
-            // have it; in its former epoch, in which it cannot commit.
+            // Kafka's client may still take partitions from an earlier assignment, although its next heartbeat does not
+            // report them. It does so in its former epoch, in which it cannot commit.
             client.is_to_have = None;
             return;
         }
@@ -1010,7 +1010,7 @@ impl Crowd {
                 client.has_obeyed = false;
                 client.is_to_have = beat.assignment.or(client.is_to_have.take());
             }
-            // It missed more than one answer: it gives up all and joins again.
+            // The client missed more than one response, so it drops all partitions and rejoins.
             Err(GroupError::FencedMemberEpoch) => {
                 *client = Client {
                     id: client.id.clone(),
@@ -1125,7 +1125,7 @@ fn offsets_of_a_deleted_topic_do_not_come_back() {
     let known = Known::of(&[("t", 1)]);
     let version = known.version();
     scene.machine.set_topics(Arc::new(known));
-    // What the asker knows may be older, or newer.
+    // The request's metadata version may be older or newer than the coordinator's.
     for (topic, topics_version, outcome) in [
         ("gone", version - 1, Err(GroupError::UnknownTopic)),
         ("t", version - 1, Ok(())),

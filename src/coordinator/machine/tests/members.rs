@@ -99,7 +99,7 @@ fn newcomers_prolong_the_first_rebalance_as_far_as_their_time_allows() {
             "{client}"
         );
     }
-    // Nobody came since.
+    // No member has joined since.
     assert_eq!(
         joined_members(scene.timeout(joining(GROUP.into()))).len(),
         4
@@ -132,7 +132,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
     let joined = joined_members(scene.timeout(joining(GROUP.into())));
     assert_eq!((joined.len(), &joined[0].member), (1, &id));
 
-    // An id that nobody comes back with lapses, and the group goes on without it.
+    // A pending member id that is never used expires, and the group continues without it.
     scene.sync_all(&joined);
     scene.ask(known_ids("", 9));
     let lapsed: Text = "client-00000000-0000-0000-0000-000000000009".into();
@@ -156,7 +156,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
     );
 }
 
-/// Ids that were given out and forgotten leave nothing behind the next expiry.
+/// Expired pending member ids leave no state after the next expiry pass.
 #[test]
 fn a_group_that_nobody_joined_is_forgotten() {
     let mut scene = Scene::new();
@@ -207,7 +207,7 @@ fn who_does_not_join_again_in_time_is_out() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     let (_, decision) = scene.ask(join("a", &ids[0], &["range"]));
-    // The leader asked for a rebalance; the other one has its time.
+    // The leader has triggered a rebalance; the other member has the rebalance timeout to rejoin.
     assert_eq!(
         decision.timers.last(),
         Some(&group_timer(joining, Some(20_000)))
@@ -238,7 +238,7 @@ fn silent_members_are_out_but_not_those_that_wait_for_an_answer() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     scene.ask(join("a", &ids[0], &["range"]));
-    // It cannot send heartbeats while its request is unanswered.
+    // The member cannot send heartbeats while its request is pending.
     assert_eq!(scene.timeout(session_timer(&ids[0])), Decision::default());
     let joined = joined_members(scene.timeout(session_timer(&ids[1])));
     assert_eq!(joined.len(), 1);
@@ -435,7 +435,7 @@ fn a_group_has_group_max_size_members() {
     assert_eq!(scene.answer(join("e", "", &["range"])), full(""));
     scene.ask(join("a", &ids[0], &["range"]));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
-    // While all come back, the first four have a place.
+    // During a rebalance, the first four members to join are accepted.
     scene.ask(join("e", "", &["range"]));
     scene.ask(join("b", &ids[1], &["range"]));
     scene.ask(join("c", &ids[2], &["range"]));
@@ -453,7 +453,7 @@ fn static_join(instance: &str, new_id: u128, protocols: &[&str]) -> Request {
     })
 }
 
-/// KIP-345: a restart within the session timeout costs nobody a rebalance.
+/// KIP-345: a restart within the session timeout causes no rebalance.
 #[test]
 fn a_static_member_that_comes_back_takes_its_place_again() {
     let mut scene = Scene::new();
@@ -487,7 +487,7 @@ fn a_static_member_that_comes_back_takes_its_place_again() {
     let reply = scene.answer(Request::Heartbeat(fenced));
     assert_eq!(reply, Reply::Heartbeat(Err(GroupError::FencedInstance)));
 
-    // An older client would assign anew if it heard that it leads.
+    // An older client would compute a new assignment if it were named the leader.
     let Request::Join(request) = static_join("one", 4, &["range"]) else {
         unreachable!()
     };
@@ -503,7 +503,7 @@ fn a_static_member_that_comes_back_takes_its_place_again() {
     );
     assert_ne!(older.leader, older.member);
 
-    // It stays while it is away, until its session ends.
+    // An absent static member stays in the group until its session expires.
     scene.ask(join("x", "", &["range"]));
     let joined = joined_members(scene.timeout(joining(GROUP.into())));
     assert_eq!(joined.len(), 1);

@@ -31,7 +31,7 @@ pub fn fetch(topics: Option<&[(&str, &[i32])]>) -> Request {
     }
 }
 
-/// Topic, partition and offset of all that is committed.
+/// The topic, partition and offset of all committed offsets.
 pub fn committed(scene: &mut Scene) -> Vec<(String, i32, i64)> {
     let Reply::FetchOffsets(Ok(topics)) = scene.answer(fetch(None)) else {
         panic!("no offsets");
@@ -124,7 +124,7 @@ fn only_members_of_the_generation_commit_to_a_group_with_members() {
     for (request, expected) in rows {
         assert_eq!(scene.answer(request.clone()), expected, "{request:?}");
     }
-    // A last commit while the group prepares a rebalance; none before the next assignment.
+    // A member may commit while the group prepares a rebalance, but not while it awaits the next assignment.
     scene.ask(join("a", &ids[0], &["range"]));
     assert_eq!(scene.answer(commit(1, &ids[1], one())), ok());
     scene.ask(join("b", &ids[1], &["range"]));
@@ -222,7 +222,7 @@ fn offsets_expire_when_nobody_used_them_for_the_retention_time() {
     scene.handle(Event::ExpireOffsets);
     assert_eq!(committed(&mut scene), [("t".to_owned(), 1, 1)]);
 
-    // With members: topics that they read stay, others go by their last commit.
+    // With members: offsets of subscribed topics stay, and the others expire by their last commit.
     let mut scene = Scene::new();
     scene.ask(commit(
         -1,
@@ -233,7 +233,7 @@ fn offsets_expire_when_nobody_used_them_for_the_retention_time() {
     scene.now.0 += 10 * RETENTION_MS;
     scene.handle(Event::ExpireOffsets);
     assert_eq!(committed(&mut scene), [("read".to_owned(), 0, 1)]);
-    // Once it is empty, the time counts from then on; then the group goes, too.
+    // Once the group is empty, retention counts from then on. The group is deleted with its offsets.
     let members = vec![LeavingMember {
         member: ids[0].clone(),
         instance: None,

@@ -1,5 +1,5 @@
-//! Any sequence of events: each caller gets exactly one reply, the log tells all that is to be known
-//! (the scene checks that at each step), memory is given back, and nothing panics.
+//! For any sequence of events: each caller gets exactly one reply, the log rebuilds the whole state (`Scene` checks
+//! that at each step), memory is released, and nothing panics.
 
 use std::collections::BTreeSet;
 
@@ -78,9 +78,9 @@ struct Run {
     asked: BTreeSet<Caller>,
     answered: BTreeSet<Caller>,
     timers: BTreeSet<Timer>,
-    /// Member ids in the order in which the group gave them out, with the last generation told.
+    /// Member ids in the order in which the group assigned them, each with the last generation that it received.
     members: Vec<(Text, i32)>,
-    /// The last that was given out.
+    /// The last verification that the coordinator returned.
     verification: Option<Verification>,
 }
 
@@ -215,7 +215,7 @@ proptest! {
                 },
             };
             run.note(decision);
-            // Whoever is in has a timer, or waits for an answer.
+            // Every member has a session timer, or waits for a response.
             if scene.state() == Some("Stable") {
                 let waits = |timer: &&Timer| matches!(timer, Timer::Session { .. });
                 prop_assert!(run.timers.iter().any(|timer| waits(&timer)));

@@ -41,7 +41,7 @@ enum Entry {
     Commit(ProducerId),
 }
 
-/// Does with a machine what a shard does.
+/// Drives a machine as a shard does.
 struct Host {
     machine: GroupCoordinator,
     log: Vec<Entry>,
@@ -133,7 +133,7 @@ impl Host {
         self.log = all_records(&self.machine).iter().map(entry).collect();
     }
 
-    /// Lets time pass, and looks for expired offsets.
+    /// Advances time, and expires offsets.
     fn wait(&mut self, ms: u64) {
         self.now.0 += ms as i64;
         self.machine.age += Duration::from_millis(ms);

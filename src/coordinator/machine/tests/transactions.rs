@@ -1,5 +1,5 @@
-//! Offsets in transactions. A random test compares with what the log says by Kafka's own rule: of the
-//! offsets that count, the one that was written last.
+//! Offsets in transactions. A random test compares with Kafka's rule: among the committed offsets, the one that was
+//! written last wins.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ pub fn commit_as(
 }
 
 impl Scene {
-    /// Commits in a transaction whose coordinator says that the group is in it.
+    /// Commits in a transaction whose coordinator confirms that it includes the group.
     fn commit_in(&mut self, id: i64, offset: OffsetToCommit) {
         let mut reply = self.answer(commit(id, None, offset.clone()));
         if let Reply::VerifyTransaction(verification) = reply {
@@ -50,7 +50,7 @@ impl Scene {
         assert_eq!(reply, ok());
     }
 
-    /// The offset of partition 0 of "t", where it must not change any more.
+    /// Fetches the offset of partition 0 of "t", requiring a stable offset.
     fn stable_offset(&mut self) -> Result<Option<i64>, GroupError> {
         let request = Request::FetchOffsets {
             group: GROUP.into(),
@@ -81,7 +81,7 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
     let mut scene = Scene::new();
     scene.ask(offsets::commit(-1, "", vec![at(1)]));
     scene.commit_in(7, at(2));
-    // Who may live with an offset that changes gets the one before.
+    // A fetch that does not require stable offsets gets the previous one.
     let Reply::FetchOffsets(Ok(topics)) = scene.answer(fetch(Some(&[("t", &[0])]))) else {
         panic!("no offsets");
     };
@@ -150,7 +150,7 @@ fn a_transaction_is_verified_once_and_again_if_it_ended_meanwhile() {
         panic!("not verified");
     };
     scene.end(producer(7), ABORT);
-    // Written now, it would belong to no transaction, or to the next one.
+    // If written now, the offset would belong to no transaction, or to the next one.
     let Reply::VerifyTransaction(next) = scene.answer(commit(7, Some(early), at(1))) else {
         panic!("written behind the end of its transaction");
     };
@@ -181,7 +181,7 @@ fn only_members_of_the_generation_commit_in_transactions_but_during_a_rebalance_
             refused(GroupError::IllegalGeneration),
         ),
         (as_member(1, "stranger"), refused(GroupError::UnknownMember)),
-        // Old producers do not say who reads.
+        // Old producers send no member id.
         (as_member(-1, ""), ok()),
     ];
     for (request, expected) in rows {
@@ -237,7 +237,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// By partition; an offset is the place of its record in the log.
+/// By partition; each offset is the position of its record in the log.
 #[derive(Default)]
 struct Model {
     committed: BTreeMap<i32, i64>,

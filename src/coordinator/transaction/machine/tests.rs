@@ -1,5 +1,4 @@
-//! Each step compares the answer, and replays all records so far into a fresh machine, which must know
-//! the same.
+//! Each step compares the reply, and replays all records so far into a fresh machine, which must reach the same state.
 
 use super::*;
 use crate::transaction::messages::{AddPartitions, EndTransaction, Ending, InitProducer};
@@ -73,7 +72,7 @@ fn end(producer: ProducerSession, result: TransactionResult, new_id: Option<i64>
     })
 }
 
-/// As clients before KIP-890 do it.
+/// EndTxn as clients before KIP-890 send it.
 fn end_1(producer: ProducerSession, result: TransactionResult) -> Request {
     end(producer, result, None)
 }
@@ -94,7 +93,7 @@ fn not_ended(error: Error) -> Option<Reply> {
     Some(Reply::End(Err(error)))
 }
 
-/// A coordinator, its log, its clock, and the transactions that partitions are to hear of.
+/// A coordinator, its log, its clock, and the transactions whose markers are pending.
 struct Scene {
     machine: TransactionCoordinator,
     budget: Rc<MemoryBudget>,
@@ -102,7 +101,7 @@ struct Scene {
     now: TimestampMs,
     next_caller: Caller,
     endings: Vec<Ending>,
-    /// Answers to those who had to wait.
+    /// The replies to requests that had to wait.
     late: Vec<(Caller, Reply)>,
 }
 
@@ -143,7 +142,7 @@ impl Scene {
         decision
     }
 
-    /// What another broker would know from the log.
+    /// The state that another broker would load from the log.
     fn replayed(&self, budget: &Rc<MemoryBudget>) -> TransactionCoordinator {
         let mut fresh = TransactionCoordinator::new(Rc::new(settings()), Rc::clone(budget));
         for record in &self.log {
@@ -152,14 +151,14 @@ impl Scene {
         fresh
     }
 
-    /// The broker ends, and another one loads the log.
+    /// Stops the broker, and loads the log on another one.
     fn restart(&mut self) {
         self.machine = self.replayed(&self.budget);
         self.endings.clear();
         self.handle(Event::Loaded);
     }
 
-    /// The answer, if there is one at once.
+    /// Sends a request, and returns its immediate reply, if any.
     fn ask(&mut self, request: Request) -> Option<Reply> {
         self.next_caller += 1;
         let from = self.next_caller;
@@ -181,7 +180,7 @@ impl Scene {
         assert_eq!(self.ask(add(producer, &[0, 1])), Some(added));
     }
 
-    /// All partitions get their markers. Returns who wrote them, and how the transactions ended.
+    /// Writes the transaction markers of all partitions. Returns each transaction's producer and result.
     fn mark_all(&mut self) -> Vec<(ProducerSession, TransactionResult)> {
         let endings = std::mem::take(&mut self.endings);
         let mark = |ending: Ending| {
@@ -232,7 +231,7 @@ fn a_transaction_is_complete_when_all_partitions_have_their_marker() {
     assert_eq!(mark(&[1, 7]), "PrepareCommit");
     assert_eq!(mark(&[0]), "CompleteCommit");
     assert_eq!(scene.machine.open_transactions(), (0, None));
-    // A client that missed the answer asks again; the next transaction may begin.
+    // A client that missed the response retries; the next transaction may begin.
     assert_eq!(scene.ask(end_1(producer, Commit)), ended(producer));
     assert_eq!(
         scene.ask(end_1(producer, Abort)),
@@ -267,7 +266,7 @@ fn requests_wait_for_the_end_of_the_transaction_before() {
     let added = Reply::AddPartitions(Ok(vec![Ok(())]));
     assert_eq!(scene.late.pop().unwrap().1, added);
     assert_eq!(scene.state(), "Ongoing");
-    // Not for ever.
+    // The wait has a timeout.
     scene.ask(end_1(producer, Commit));
     assert_eq!(scene.ask(add(producer, &[5])), None);
     scene.handle(Event::Timeout(ID.into()));
@@ -293,7 +292,7 @@ fn a_new_producer_ends_the_transaction_of_the_one_before_and_fences_it() {
     }
     let fenced = Reply::InitProducer(Err(Error::Fenced));
     assert_eq!(scene.ask(init(Some(producer), 3)), Some(fenced));
-    // The fenced one did no harm.
+    // The fenced producer did no harm.
     scene.begin(newer);
     assert_eq!(
         scene.ask(init(Some(producer), 3)).unwrap(),
@@ -308,22 +307,22 @@ fn a_producer_goes_on_after_an_error_in_the_next_epoch() {
     scene.ask(init(None, 1));
     let before = session(1, 0);
     assert_eq!(scene.ask(init(Some(before), 2)), initialized(session(1, 1)));
-    // It missed the answer, and asks again.
+    // The producer missed the response, and retries.
     assert_eq!(scene.ask(init(Some(before), 2)), initialized(session(1, 1)));
-    // Somebody else is the producer now.
+    // Another producer has taken over the id.
     assert_eq!(scene.ask(init(None, 2)), initialized(session(1, 2)));
     let fenced = Some(Reply::InitProducer(Err(Error::Fenced)));
     assert_eq!(scene.ask(init(Some(before), 2)), fenced);
     assert_eq!(scene.ask(init(Some(session(8, 2)), 2)), fenced);
-    // An id that was forgotten meanwhile.
+    // An id that has expired meanwhile.
     scene.now.0 += EXPIRATION_MS;
     scene.handle(Event::Tick);
     assert_eq!(scene.state(), "none");
     assert_eq!(scene.ask(init(Some(before), 4)), initialized(session(4, 0)));
 }
 
-/// The table of KIP-890: what the end of a transaction leads to by the state of the last one, for a
-/// producer that asks again (its epoch is over) and for one that means its next transaction.
+/// The table of KIP-890: the result of EndTxn in each state of the last transaction, for a retry (with the previous
+/// epoch) and for a request that ends the next transaction.
 #[test]
 fn ends_with_an_epoch_each_are_told_from_repeated_ones() {
     let rows = [
@@ -413,7 +412,7 @@ fn the_first_new_producer_after_lost_records_gets_another_id() {
 #[test]
 fn a_producer_whose_epochs_ran_out_gets_another_id() {
     const LAST: i16 = i16::MAX - 1;
-    // By its own transactions, and by a new producer.
+    // The epochs run out through the producer's own transactions, and through a new producer.
     let mut scene = Scene::new();
     scene.begun();
     let Some(mut stored) = scene.machine.record_after(None).unwrap().value else {
@@ -432,7 +431,7 @@ fn a_producer_whose_epochs_ran_out_gets_another_id() {
     assert_eq!(scene.ask(end(old, Commit, Some(8))), ended(session(7, 0)));
     scene.begin(session(7, 0));
 
-    // A transaction that took too long is aborted in the last epoch, which no producer gets.
+    // A transaction that timed out is aborted in the last epoch, which no producer gets.
     scene.log.push(exhausted);
     scene.restart();
     scene.now.0 += 10_001;
@@ -449,12 +448,12 @@ fn the_next_transaction_may_begin_and_end_before_the_last_one_is_over() {
     let producer = scene.begun();
     let next = session(1, 1);
     assert_eq!(scene.ask(end_2(producer, Commit)), ended(next));
-    // Nothing was written in it.
+    // This transaction has no partitions.
     assert_eq!(scene.ask(end_2(next, Abort)), None);
     scene.mark_all();
     assert_eq!(Some(scene.late.pop().unwrap().1), ended(session(1, 2)));
 
-    // The same where the producer gets another id.
+    // The same case, but the producer gets a new id.
     let last = session(1, i16::MAX - 1);
     let Some(mut stored) = scene.machine.record_after(None).unwrap().value else {
         panic!("a tombstone");

@@ -11,7 +11,7 @@ const TOPICS: usize = 100;
 
 struct Counted {
     known: Known,
-    /// Since the version before.
+    /// The topics that have changed since the previous version.
     changed: Vec<Text>,
     lookups: Arc<AtomicUsize>,
 }

@@ -1,11 +1,11 @@
-//! Timeouts when coordinators' clocks differ, or a clock is set back. Transactions have 10 s.
+//! Timeouts when coordinators' clocks differ, or a clock is set back. The transaction timeout is 10 s.
 
 use super::*;
 
 const DAY_MS: i64 = 86_400_000;
 
 impl Scene {
-    /// Lets time pass, up to a tick.
+    /// Advances time, and sends a tick.
     fn wait(&mut self, ms: i64) {
         self.now.0 += ms;
         self.machine.age += Duration::from_millis(ms as u64);
