@@ -26,11 +26,11 @@ use ringmain_security::acl::{
 };
 use ringmain_security::image::SecurityChange;
 
-/// The codes that only filters have. MATCH is a pattern type.
+/// Codes that are valid only in filters. MATCH is a pattern type.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
-/// Asking whether to yield costs more than comparing an ACL.
+/// Checking whether to yield costs more than comparing an ACL.
 const ACLS_PER_YIELD: usize = 256;
 
 fn check_access(context: &RequestContext, operation: Operation) -> Result<(), Refusal> {
@@ -43,7 +43,7 @@ fn check_access(context: &RequestContext, operation: Operation) -> Result<(), Re
     authorize_cluster(context, operation)
 }
 
-/// `None` if it has an unknown code.
+/// Returns `None` if the filter has an unknown code.
 fn parse_filter(filter: &DeleteAclsFilter) -> Option<AclFilter<'_>> {
     fn any_or<T>(code: i8, from_code: fn(i8) -> Option<T>) -> Option<Option<T>> {
         if code == ANY {
@@ -153,7 +153,7 @@ pub(crate) async fn handle_create(
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-/// Kafka fails the whole request with this code.
+/// Rejects creations with a filter-only code (ANY or MATCH). As in Kafka, the whole request fails.
 fn check_no_filter_codes(creations: &[AclCreation]) -> Result<(), Refusal> {
     let is_filter = |it: &AclCreation| {
         [
@@ -215,7 +215,7 @@ fn parse_creation(creation: &AclCreation) -> Result<Acl, Refusal> {
     Ok(acl)
 }
 
-/// Filters are matched here, where a long search can yield. The quorum's thread gets only the ACLs to remove.
+/// Filters are matched here, where a long search can yield. The quorum thread gets only the ACLs to remove.
 pub(crate) async fn handle_delete(
     broker: &AdminAccess,
     context: &RequestContext,

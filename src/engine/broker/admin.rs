@@ -1,5 +1,5 @@
-//! What the handlers of configs, ACLs, users, quotas, features, reassignments and the quorum need of their node. They
-//! use no replica, so they serve the [controller listener](super::controller_listener) as well as a shard.
+//! The node access for the handlers of configs, ACLs, users, quotas, features, reassignments and the quorum. These
+//! handlers use no replica, so they run on the [controller listener](super::controller_listener) as well as on a shard.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use ringmain_security::node::NodeSecurity;
 
 pub struct AdminAccess {
     pub(super) control: ControlHandle,
-    /// Large descriptions are made one at a time on a shard.
+    /// Limits a shard to building one large describe response at a time.
     pub(super) describing: Semaphore,
     origin: Origin,
 }
@@ -25,11 +25,11 @@ enum Origin {
     ControllerListener(ControllerNode),
 }
 
-/// A node as its controller listener sees it during one request.
+/// The node state that the controller listener uses for one request.
 pub struct ControllerNode {
-    /// The newest image, which has the changes that the control plane has confirmed.
+    /// Returns the newest image, which includes the changes that the control plane has confirmed.
     pub image: Box<dyn Fn() -> Arc<MetadataImage> + Send>,
-    /// The settings in force.
+    /// The effective settings.
     pub config: Arc<BrokerConfig>,
     pub security: Arc<NodeSecurity>,
     pub has_registry: bool,
@@ -65,7 +65,7 @@ impl AdminAccess {
         }
     }
 
-    /// The settings in force.
+    /// Returns the effective settings.
     pub(super) fn config(&self) -> Arc<BrokerConfig> {
         match &self.origin {
             Origin::Shard(shard) => shard.replicas().config(),
@@ -91,14 +91,14 @@ impl AdminAccess {
         }
     }
 
-    /// For work that blocks.
+    /// Runs blocking work without stalling a shard.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         match self.origin {
             Origin::Shard(_) => workers::run(Lane::Long, work).await,
-            // The request has a thread of its own.
+            // The request has its own thread.
             Origin::ControllerListener(_) => work(),
         }
     }

@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch and OffsetDelete: how far groups have read.
+//! OffsetCommit, OffsetFetch and OffsetDelete: the committed offsets of groups.
 
 use std::time::Duration;
 use std::vec::IntoIter;
@@ -29,10 +29,10 @@ use ringmain_coordinator::messages::{
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
 use ringmain_io::executor;
 
-/// For so long after a pause of the process, OffsetFetch waits for the current metadata, and for so long at most.
+/// For this long after a process pause, OffsetFetch waits for current metadata. Also the timeout of that wait.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
-/// The answers of a coordinator, given out to the partitions that it was asked about.
+/// A coordinator's per-partition results, in request order.
 pub(super) struct Answers(Result<IntoIter<Result<(), GroupError>>, ResponseError>);
 
 impl Answers {
@@ -40,7 +40,7 @@ impl Answers {
         Self(outcome.map(Vec::into_iter))
     }
 
-    /// The code of the next partition; one that does not exist was not asked about.
+    /// Returns the next partition's error code. A nonexistent partition was not sent to the coordinator.
     pub fn next(&mut self, exists: bool) -> i16 {
         if !exists {
             return ResponseError::UnknownTopicOrPartition.code();
@@ -101,7 +101,7 @@ pub async fn offset_commit(
             transaction: None,
         });
         match broker.shard().commit_offsets(commit).await {
-            // Before version 9 there was no code for it. Without a generation, only a share group's id gets it.
+            // GROUP_ID_NOT_FOUND needs version 9. Without a generation, this error occurs only for a share group's id.
             Reply::CommitOffsets(Err(GroupError::UnknownGroup))
                 if version < 9 && request.generation_id_or_member_epoch >= 0 =>
             {
@@ -129,8 +129,8 @@ pub async fn offset_commit(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// A group, the member that asks if it says so, and the partitions asked for, `None` for all; the same
-/// for all versions.
+/// A group of an OffsetFetch request in any version: its id, the requesting member if given, and the requested
+/// partitions (`None` for all).
 type AskedGroup = (GroupId, Option<(Text, i32)>, Option<Vec<TopicPartitions>>);
 
 pub async fn offset_fetch(
@@ -225,14 +225,14 @@ fn group_response(
     response.with_topics(topics.collect())
 }
 
-/// Before version 8 a response tells of one group.
+/// Before version 8, a response covers a single group.
 fn single_response(
     version: i16,
     asked: Vec<TopicPartitions>,
     outcome: Result<Vec<FetchedTopic>, ResponseError>,
 ) -> OffsetFetchResponse {
     let error_code = outcome.as_ref().err().map_or(0, |error| error.code());
-    // Before version 2 an error can stand with a partition only.
+    // Before version 2, there are only partition-level errors.
     let partition_code = if version < 2 { error_code } else { 0 };
     let nothing = |asked: TopicPartitions| FetchedTopic {
         topic: asked.topic,

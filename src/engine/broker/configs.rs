@@ -54,7 +54,6 @@ fn invalid_request<T>(message: String) -> Result<T, Refusal> {
     Err((ResponseError::InvalidRequest, message))
 }
 
-/// The error for a topic that is not there.
 fn unknown_topic(name: &str) -> Refusal {
     match validate_topic_name(name) {
         Ok(()) => (
@@ -192,7 +191,7 @@ fn described_setting(
         .with_documentation(with_documentation.then(|| text(&described.documentation)))
 }
 
-/// For the own value of a group or subscription, whose sources `config::Source` lacks.
+/// Sets the source of a group's or subscription's override, for which `config::Source` has no variant.
 fn with_source(
     mut config: DescribeConfigsResourceResult,
     source: i8,
@@ -203,12 +202,12 @@ fn with_source(
     config.with_config_source(source)
 }
 
-/// One resource of an alteration: the words of the request, and what they come to.
+/// One resource of an alter request, and its validated edit.
 struct Alteration {
     kind: i8,
     name: String,
     change: Result<Edit, Refusal>,
-    /// What the listeners must be able to load.
+    /// The settings that the listeners must be able to load.
     proposed: Option<BrokerSettings>,
 }
 
@@ -218,9 +217,9 @@ enum Edit {
     Loggers(loggers::LevelChanges),
 }
 
-/// What a request asks for one resource.
+/// The requested change to one resource.
 enum Wish {
-    /// These are all of its settings.
+    /// Replaces all of the resource's settings.
     Replace(Vec<(String, Option<String>)>),
     Change(Vec<Change>),
 }
@@ -233,7 +232,7 @@ impl Alteration {
                 .map(|()| Edit::Named(Named::Group, group::edit(broker.config(), wish))),
             CLIENT_METRICS => (client_metrics::edit(broker, name, wish).await)
                 .map(|edit| Edit::Named(Named::ClientMetrics, edit)),
-            // As in Kafka, AlterConfigs does not know this type.
+            // As in Kafka, AlterConfigs does not support this type.
             BROKER_LOGGER if let Wish::Change(changes) = &wish => {
                 loggers::check(broker.node_id(), name, changes).map(Edit::Loggers)
             }
@@ -256,7 +255,7 @@ impl Alteration {
     }
 }
 
-/// Whose settings a resource's name means.
+/// Resolves a resource's type and name.
 fn resource_of(broker: &AdminAccess, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
     match kind {
         TOPIC if name.is_empty() => invalid_request("A topic needs a name.".to_owned()),
@@ -278,7 +277,7 @@ fn resource_of(broker: &AdminAccess, kind: i8, name: &str) -> Result<ConfigResou
     }
 }
 
-/// The edit that the quorum thread makes, from what the settings are by then.
+/// Returns the edit that the quorum thread applies to the settings that are current at that time.
 fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
     let config = broker.config();
     let scope = match resource {
@@ -290,7 +289,7 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
                     Wish::Replace(named) => alter::replace_topic(defaults, named),
                     Wish::Change(changes) => alter::alter_topic(defaults, present, changes),
                 };
-                // The controller has its check of topics warn about settings without effect.
+                // Warnings about ineffective settings are left to the controller's topic check.
                 let entries = altered.map_err(refused)?.entries;
                 if !has_registry {
                     check_change_without_registry(present, &entries)
@@ -315,7 +314,7 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
                 let is_in_service = image.is_in_service(node);
                 security::check_for_other_node(is_in_service, present, &altered.entries)?
             }
-            // Two changes that pass their trials may fail together.
+            // Two changes that each pass validation may fail in combination.
             BrokerScope::ThisBroker
                 if !security::are_same(present, image.broker_overrides(config.node_id))
                     && !security::are_same(present, &altered.entries) =>
@@ -345,7 +344,7 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
     })
 }
 
-/// Refuses defaults that conflict with another node's own dynamic settings. That node would not start again.
+/// Rejects defaults that conflict with another node's per-broker dynamic settings, because that node could not restart.
 fn check_other_brokers(
     config: &BrokerConfig,
     image: &MetadataImage,
@@ -406,7 +405,7 @@ fn refused(error: AlterError) -> ControllerError {
     }
 }
 
-/// Refuses resources that the request names more than once, every time.
+/// Rejects every occurrence of a resource that the request names more than once.
 fn refuse_repeated(alterations: &mut [Alteration]) {
     let named = alterations.iter().map(|one| (one.kind, one.name.clone()));
     let repeated = repeated(named);
@@ -486,7 +485,7 @@ pub async fn incremental_alter_configs(
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// Has the controller make the changes that are sound; answers in the order of the request.
+/// Submits the valid changes to the controller. Returns the results in request order.
 async fn alter_all(
     broker: &AdminAccess,
     mut alterations: Vec<Alteration>,
@@ -555,7 +554,7 @@ async fn alter_all(
         .collect()
 }
 
-/// The resources that have settings.
+/// Lists the resources that have settings.
 pub fn list_config_resources(
     broker: &AdminAccess,
     version: i16,
@@ -564,7 +563,7 @@ pub fn list_config_resources(
     use kafka_protocol::messages::list_config_resources_response::ConfigResource;
     let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     let wanted = match version {
-        // Version 0 could ask for client metrics only.
+        // Version 0 lists only client metrics.
         0 => vec![CLIENT_METRICS],
         _ if request.resource_types.is_empty() => known.to_vec(),
         _ => request.resource_types,

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups of the newer protocol (KIP-848).
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: the consumer group protocol (KIP-848).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use ringmain_coordinator::{GroupError, Reply, Request, Text};
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::pattern::{Pattern, PatternError, Subject};
 
-/// The epochs of a member that joins, leaves, and leaves for a while.
+/// The member epochs for joining, leaving, and leaving temporarily (static members).
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
 const IS_AWAY: i32 = -2;
@@ -114,7 +114,7 @@ pub async fn consumer_group_heartbeat(
         .with_assignment(assignment)
 }
 
-/// What is wrong with a request, whatever the group.
+/// Validates the parts of a request that do not depend on the group's state.
 fn check(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|it| it.trim().is_empty());
     let epoch = request.member_epoch;
@@ -165,7 +165,7 @@ fn heartbeat_request(
         });
         partitions.collect::<Partitions>()
     });
-    // Before version 1 the broker may give the id.
+    // Before version 1, the broker may generate the member id.
     let member = match request.member_id.is_empty() {
         true => TopicId::random().to_string().into(),
         false => owned(&request.member_id),
@@ -275,7 +275,7 @@ fn described_member(
     }
 }
 
-/// An assignment with the names of its topics; what is deleted is left out.
+/// Adds topic names to an assignment, and omits deleted topics.
 fn named(image: &MetadataImage, partitions: &Partitions) -> describe::Assignment {
     let topics = partitions.topics().filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(id)?;

@@ -1,4 +1,4 @@
-//! Who has sent a request, and what that caller may do.
+//! The sender of a request, and its permissions.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ pub struct RequestContext {
     principal: Rc<str>,
     address: IpAddr,
     api: ApiKey,
-    /// With the ACLs at the start of the request. `None` on a node without an authorizer.
+    /// The ACLs as of the start of the request. `None` on a node without an authorizer.
     rules: Option<Rc<Rules>>,
     /// `None` while the node has the quorum.
     pub(super) redirection: Option<SharedRedirection>,
@@ -42,7 +42,7 @@ impl RequestContext {
         }
     }
 
-    /// For a request that no shard serves.
+    /// Creates the context of a request that no shard serves.
     pub(super) fn of(principal: &str, address: IpAddr, api: ApiKey, rules: Option<Rules>) -> Self {
         Self {
             is_token_session: false,
@@ -84,7 +84,7 @@ impl RequestContext {
     /// Logs nothing: for filtering a listing, and for a check that has an alternative.
     pub fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         self.rules.as_ref().is_none_or(|rules| match self.api {
-            // Only these repeat their questions at a high rate. A listing would evict their decisions.
+            // Only these APIs repeat the same checks at a high rate. A listing would evict their cached decisions.
             ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
                 rules.allows_cached(&self.principal, self.address, operation, resource, name)
             }
@@ -111,7 +111,7 @@ impl RequestContext {
         })
     }
 
-    /// Takes the items that [`Self::authorize`] denies out of a request's list.
+    /// Removes the items that [`Self::authorize`] denies from a request's list.
     pub fn take_denied<T>(
         &self,
         operation: Operation,
@@ -153,7 +153,7 @@ impl RequestContext {
         }
     }
 
-    /// Notes a successful administrative change in the audit log.
+    /// Writes a successful administrative change to the audit log.
     pub fn audit_change(&self, what: std::fmt::Arguments<'_>) {
         audit::changed(self.caller(), &format!("{:?}", self.api), what);
     }

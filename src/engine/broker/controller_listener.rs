@@ -1,4 +1,5 @@
-//! Kafka's admin requests on the controller listener (KIP-919). They take a broker's rules and handlers, without a shard.
+//! Kafka's admin requests on the controller listener (KIP-919). They use the broker's rules and handlers, without a
+//! shard.
 
 use std::net::IpAddr;
 
@@ -18,7 +19,7 @@ use ringmain_protocol::frame::{RequestHeader, encode_response};
 use ringmain_protocol::versions::{APIS, ApiRange, NEWER_APIS};
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
-/// Those of the log-in, and of `kafka-metadata-quorum`.
+/// The APIs for authentication and for `kafka-metadata-quorum`.
 const QUORUM_APIS: [ApiKey; 7] = [
     ApiKey::SaslHandshake,
     ApiKey::ApiVersions,
@@ -28,7 +29,8 @@ const QUORUM_APIS: [ApiKey; 7] = [
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
 ];
-/// With UnregisterController. Kafka's controllers also take the requests that brokers forward, for topics and tokens.
+/// UnregisterController is also served. Kafka's controllers additionally accept the topic and token requests that
+/// brokers forward.
 const ADMIN_APIS: [ApiKey; 14] = [
     ApiKey::DescribeAcls,
     ApiKey::CreateAcls,
@@ -54,13 +56,13 @@ pub struct ControllerRequest {
     pub frame: Bytes,
     pub principal: String,
     pub address: IpAddr,
-    /// False on a broker that is no voter. Kafka's has no such listener, so it must not offer a way around the client
-    /// listeners to configs and ACLs.
+    /// False on a broker that is not a voter. Such a Kafka broker has no controller listener, so this listener must not
+    /// offer access to configs and ACLs that bypasses the client listeners.
     pub is_for_controller: bool,
 }
 
 impl ControllerRequest {
-    /// Blocks until the response is there. The error says why the connection is to be closed.
+    /// Blocks until the response is ready. An error is the reason to close the connection.
     #[inline(never)] // So that the handlers are compiled here, and not by the caller.
     pub fn respond(&self, control: ControlHandle, node: ControllerNode) -> Result<Bytes, String> {
         let (admin, header) = (
@@ -164,7 +166,7 @@ impl ControllerRequest {
             }
             ApiKey::UpdateFeatures => self.serve::<api::UpdateFeaturesRequest>(call).await,
             ApiKey::UnregisterBroker => self.serve::<api::UnregisterBrokerRequest>(call).await,
-            // A listener with SASL has handled the log-in.
+            // A listener with SASL has already handled authentication.
             _ => Err(format!(
                 "a client tries SASL, but the listener's protocol is {}",
                 call.broker.security().controller().protocol()

@@ -20,15 +20,15 @@ use ringmain_base::limits::REDIRECTED_CONNECTIONS_MAX;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{NodeId, TopicId};
 
-/// A connection's state is dropped after one to two times this without a request.
+/// A connection's state is dropped after it has been idle for one to two times this duration.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) type SharedRedirection = Rc<RefCell<Redirection>>;
 
-/// Of one listener on one core. Empty while the node has the quorum.
+/// The redirection state of one listener on one core. Empty while the node has the quorum.
 #[derive(Default)]
 pub(super) struct Redirections {
-    /// With the time of the last request.
+    /// Each connection's state and the time of its last request.
     connections: RefCell<BTreeMap<SocketAddr, (SharedRedirection, Duration)>>,
     next_expiry: Cell<Duration>,
 }
@@ -50,13 +50,14 @@ impl Redirections {
 }
 
 impl Broker {
-    /// The connection's state, unless the node has the quorum. The error is why the connection is closed.
+    /// Returns the connection's state, or `None` while the node has the quorum. An error is the reason to close the
+    /// connection.
     pub(super) fn redirection(
         &self,
         peer: SocketAddr,
         api: ApiKey,
     ) -> Result<Option<SharedRedirection>, String> {
-        // The console's connections have no port, and ask each node for its own view.
+        // The console's connections have no port, and must get each node's own view.
         if peer.port() == 0 {
             return Ok(None);
         }
@@ -80,8 +81,8 @@ impl Broker {
         Err("this node has lost the quorum, so the client has to ask another broker".to_owned())
     }
 
-    /// Where to send the clients of a partition that is cut off: to an in-sync replica that has fallen silent, or else
-    /// to any such broker.
+    /// Returns the node to redirect the clients of a cut-off partition to: an in-sync replica that this node has lost
+    /// contact with, or else any broker that it has lost contact with.
     pub(super) fn successor(&self, key: PartitionKey, now: Duration) -> Option<NodeId> {
         if !self.shard.is_cut_off(key) {
             return None;
@@ -97,7 +98,7 @@ impl Broker {
         successor_at(&nodes, now)
     }
 
-    /// Names other leaders for the partitions that this connection was refused.
+    /// Substitutes other leaders for the partitions for which this connection was refused.
     pub(super) fn redirect(&self, context: &RequestContext, topics: &mut [MetadataResponseTopic]) {
         let Some(redirection) = &context.redirection else {
             return;
@@ -119,7 +120,8 @@ impl Broker {
     }
 }
 
-/// A leader that is cut off gets no further records, so a consumer at the end of its log should look for another.
+/// A cut-off leader gets no further records, so a consumer at the log end gets an error that makes it look for another
+/// leader.
 pub(super) fn refuse_cut_off(broker: &Broker, redirection: &mut Redirection, parts: &mut [Part]) {
     let mut refuses_at_end = None;
     for part in parts {

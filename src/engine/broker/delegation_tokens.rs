@@ -121,7 +121,7 @@ pub(super) fn check_level(broker: &Broker, context: &RequestContext) -> Result<(
     }
 }
 
-/// The id of the token with this HMAC. No HMAC is kept, so each is derived, in about a microsecond.
+/// Returns the id of the token with this HMAC. HMACs are not stored, so each is derived, in about a microsecond.
 async fn find(broker: &Broker, authority: &TokenAuthority, hmac: &[u8]) -> Option<String> {
     let image = broker.image();
     for token in image.security().tokens.iter() {
@@ -133,7 +133,7 @@ async fn find(broker: &Broker, authority: &TokenAuthority, hmac: &[u8]) -> Optio
     None
 }
 
-/// These responses have no message, so the log explains the codes that do not explain themselves.
+/// These responses have no message field, so ambiguous error codes are explained in the log.
 fn refuse(context: &RequestContext, error: TokenError) -> ResponseError {
     static WARNINGS: RateLimit<1, 10> = RateLimit::new();
     let code = match error {

@@ -1,4 +1,4 @@
-//! From a frame to its handler.
+//! Dispatches a request frame to its handler.
 
 mod postponed;
 
@@ -86,7 +86,7 @@ impl Service<<ShardDisk as Disk>::File> for BrokerService {
     }
 }
 
-/// What a report of a stall calls a request.
+/// Returns the task name that stall reports show for a request.
 fn request_name(api_key: i16) -> &'static TaskName {
     static NAMES: LazyLock<Vec<TaskName>> = LazyLock::new(|| {
         let served = versions::APIS.iter();
@@ -152,8 +152,8 @@ impl BrokerService {
             };
         }
         if !api.serves(header.api_version) {
-            // The client would read the response in the version that it asked for, which nobody
-            // here can write. Kafka closes, too.
+            // The client would parse the response in the version that it requested, which this broker cannot encode.
+            // Kafka also closes the connection.
             return close(format!(
                 "version {} of {:?} is not served: {} to {} are",
                 header.api_version, api.key, api.served_min, api.max
@@ -217,7 +217,7 @@ impl BrokerService {
                 Box::pin(self.start_join(&context, connection, header, frame, charge)).await
             }
             ApiKey::SyncGroup => Box::pin(self.start_sync(&context, header, frame, charge)).await,
-            // The rest is rare and short: one at a time on a connection, as in Kafka.
+            // Other requests are rare and short, and run one at a time per connection, as in Kafka.
             _ => Box::pin(self.start_other(api, context, connection, header, frame, charge)).await,
         }
     }
@@ -242,7 +242,7 @@ impl BrokerService {
         let request = Request::new(&header, frame, charge.trace());
         match answer(api, call, &request).await {
             Ok(response) if is_repeatable(api) && !charge.admit_repeatable(response.len()) => {
-                // A copy, which pins no shared buffer.
+                // Copied, so that the request pins no shared buffer.
                 let body = Bytes::copy_from_slice(&request.body);
                 let postponed = Postponed {
                     broker: Rc::clone(&self.0),
@@ -261,7 +261,7 @@ impl BrokerService {
         }
     }
 
-    /// A fetch may wait: it goes on in a task while the connection's next requests start.
+    /// A fetch may wait, so it continues in a task while the connection's next requests start.
     fn start_fetch(
         &self,
         context: RequestContext,
@@ -286,7 +286,7 @@ impl BrokerService {
                     };
                     charge.trace().ready();
                     if let Outcome::Reply(reply) = &outcome {
-                        // From now on, not only when its turn to be sent has come.
+                        // Charge the reply's memory now, not only when it is next to be sent.
                         charge.settle(reply.memory_bytes());
                     }
                     outcome
@@ -513,7 +513,8 @@ fn at_once(
     encode(header, response, trace).map_or_else(close, done)
 }
 
-/// A response that may take a whole rebalance. Until it is encoded, it shares its bytes with the coordinator.
+/// Starts a response that may wait for a whole rebalance. Until it is encoded, it shares its bytes with the
+/// coordinator.
 fn alone<R: Encodable + ErrorCodes>(
     header: RequestHeader,
     response: impl Future<Output = R> + 'static,
@@ -546,12 +547,12 @@ pub(super) fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Re
     Ok(())
 }
 
-/// A request whose header was read.
+/// A request whose header has been parsed.
 struct Request<'a> {
     header: &'a RequestHeader,
     trace: &'a RequestTrace,
     body: Bytes,
-    /// The frame's share of the network budget.
+    /// The frame's permits from the network budget.
     _permits: Vec<Permit>,
 }
 
@@ -597,7 +598,7 @@ fn encode(
 ) -> Result<Bytes, String> {
     response.visit_error_codes(&mut |code| trace.error(code));
     encode_response(header, response).map_err(|reason| {
-        // `kafka-protocol` has no typed errors. Our own strings are cut to fit, so this is the client's.
+        // `kafka-protocol` has no typed errors. Our own strings are truncated to fit, so this one came from the client.
         if reason.starts_with("String is too long") {
             return format!("a name in the request is not UTF-8, and too long for the response once decoded: {reason}");
         }

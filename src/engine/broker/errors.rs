@@ -1,5 +1,4 @@
-//! The one table of error codes: every error of the layers below, and the code that Kafka's
-//! clients know it by.
+//! Maps every error of the lower layers to its Kafka error code.
 
 pub use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
@@ -17,7 +16,7 @@ use ringmain_coordinator::transaction::TransactionError;
 use ringmain_protocol::records::RecordsError;
 use ringmain_protocol::utf8;
 
-/// Text for a response.
+/// Converts text for use in a response.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(utf8::truncate(text).to_owned())
 }
@@ -63,8 +62,8 @@ pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
     }
 }
 
-/// librdkafka takes a batch as "possibly persisted" after only two retriable codes, and as "not persisted" after the others.
-/// Both it and the Java client send it again after those two, with the same sequence numbers.
+/// librdkafka treats a batch as "possibly persisted" after only two retriable codes, and as "not persisted" after the
+/// others. After those two codes, both librdkafka and the Java client resend the batch with the same sequence numbers.
 pub(crate) fn produce_code(failure: &AppendFailure, version: i16) -> ResponseError {
     match failure {
         AppendFailure::MayBeStored(CommitError::IsrTooSmall) => {
@@ -82,7 +81,7 @@ pub(crate) fn produce_code(failure: &AppendFailure, version: i16) -> ResponseErr
 
 pub(crate) fn share_code(error: &ShareError) -> ResponseError {
     match error {
-        // Members name no leader epoch, so these mean that the leader has just changed.
+        // Members send no leader epoch, so these errors mean that the leader has just changed.
         ShareError::Replica(
             PartitionError::FencedLeaderEpoch { .. }
             | PartitionError::UnknownLeaderEpoch { .. }
@@ -171,14 +170,14 @@ pub fn transaction_code(error: TransactionError) -> ResponseError {
     }
 }
 
-/// Why nothing is written in a transaction: what its coordinator said, for clients that did not ask it.
-/// Newer ones know that they have to abort (KIP-890).
+/// Maps the coordinator's error from a transaction verification to a code for a client that did not call the
+/// coordinator itself. Newer clients can be told to abort (KIP-890).
 pub fn verification_code(error: TransactionError, can_abort: bool) -> ResponseError {
     match error {
         TransactionError::Loading
         | TransactionError::NotAvailable
         | TransactionError::NotCoordinator
-        // They would look for another coordinator, or give up; so they ask again.
+        // With the original codes, clients would look for another coordinator or give up. This code makes them retry.
         | TransactionError::Concurrent
         | TransactionError::NeedsProducerId => ResponseError::CoordinatorLoadInProgress,
         TransactionError::InvalidState | TransactionError::NotInTransaction => match can_abort {

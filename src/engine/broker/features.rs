@@ -1,4 +1,4 @@
-//! ApiVersions and UpdateFeatures: what this broker speaks, and the features that the cluster uses.
+//! ApiVersions and UpdateFeatures: the broker's API versions and the cluster's features.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use ringmain_protocol::versions::{
     APIS, ApiRange, ELR_VERSION, FEATURES, FIXED_FEATURES, FeatureRange, NEWER_APIS,
 };
 
-/// ApiVersions, which has rules of its own (KIP-511).
+/// Handles ApiVersions, which has special rules (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
     let image = broker.image();
     let apis = APIS
@@ -35,7 +35,8 @@ pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Resul
     )
 }
 
-/// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.
+/// Handles ApiVersions on a listener that serves `apis`. If `node` is given, rejects a client that expects another node
+/// or cluster.
 pub(super) fn handshake_for(
     image: &MetadataImage,
     node: Option<NodeId>,
@@ -64,7 +65,7 @@ pub(super) fn handshake_for(
     if let (Some(node), Some(cluster_id)) = (node, request.cluster_id.as_deref())
         && (cluster_id != &**image.cluster_id() || request.node_id != Some(node.0))
     {
-        // The client's metadata has given this address to another broker (KIP-1242).
+        // The client's metadata maps this address to another broker (KIP-1242).
         let code = ResponseError::RebootstrapRequired.code();
         return Ok(api_versions::encode_response(header, code, &[], None));
     }
@@ -97,7 +98,7 @@ pub async fn update_features(
         let change = match (version, update.upgrade_type) {
             (0, _) if update.allow_downgrade => FeatureChange::Downgrade,
             (0, _) | (_, 1) => FeatureChange::Upgrade,
-            // No downgrade of ours loses anything: safe and unsafe ones are the same.
+            // No downgrade loses data, so safe and unsafe downgrades are the same.
             (_, 2 | 3) => FeatureChange::Downgrade,
             _ => FeatureChange::Unknown,
         };

@@ -1,11 +1,11 @@
-//! Fetch: partitions are read where they live, and the response is put together from extents.
+//! Fetch: partitions are read on their owner cores, and the response is assembled from extents.
 //!
 //! ```text
 //!   session --> resolution --> due partitions --> reading --> response
 //!                                    ^-- a change --- wait --'
 //! ```
-//! A fetch looks only at the partitions that are due: those that have changed or where the consumer is behind. With
-//! less than `min_bytes` it waits, holding no records, until an owner reports a change or `max_wait_ms` is over.
+//! A fetch visits only the *due* partitions: those that have changed or on which the consumer is behind. If it has less
+//! than `min_bytes`, it waits without holding records until an owner reports a change or `max_wait_ms` expires.
 
 mod loads;
 mod next_response;
@@ -47,7 +47,8 @@ use ringmain_protocol::fetch::{FetchRequest, ForgottenTopic, TopicRef};
 use ringmain_protocol::frame::RequestHeader;
 
 const READ_COMMITTED: i8 = 1;
-/// The replica id of tools that compare replicas, such as `kafka-replica-verification`. They have a consumer's rights.
+/// The replica id of tools that compare replicas, such as `kafka-replica-verification`. They are authorized as
+/// consumers.
 pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// A request in progress.
@@ -58,18 +59,19 @@ struct Fetch {
     bytes_min: u64,
     bytes_max: usize,
     deadline: Instant,
-    /// Ends its waits before their deadlines.
+    /// Ends the fetch's waits before their deadlines.
     interrupted: Notified,
     memory_deadline: Cell<Option<Instant>>,
-    /// For a first batch that has found no memory.
+    /// The memory needed by a first batch that did not fit.
     needed_bytes: usize,
-    /// The bytes that partitions have for it, until they change.
+    /// The bytes available in each partition, valid until the partition changes.
     measured: BTreeMap<Slot, u64>,
-    /// These are not read again while it waits: a commit does not repair them.
+    /// Failed partitions are not read again while the fetch waits, because a commit does not fix their error.
     failed: BTreeMap<Slot, ResponseError>,
 }
 
-/// The most records that a request for `max_bytes` gets, a first batch apart. It gets less while memory is short.
+/// Returns the limit on record bytes for a request with `max_bytes`. The first batch may exceed it. A fetch gets less
+/// while memory is short.
 pub fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32) -> usize {
     let quota = caller.meter.as_ref().map(|it| it.fetch_bytes_max());
     usize::try_from(max_bytes)
@@ -79,7 +81,7 @@ pub fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32) -> us
         .min(quota.unwrap_or(usize::MAX))
 }
 
-/// Advances the session and checks the caller's rights at once. The future reads, waits and responds.
+/// Advances the session and authorizes the caller immediately. The returned future reads, waits and responds.
 pub fn start(
     broker: Rc<Broker>,
     caller: RequestContext,
@@ -182,7 +184,7 @@ impl Fetch {
         Ok(outcome)
     }
 
-    /// Until there is enough, the client has something to act on, or the time is over.
+    /// Reads and waits until there are enough bytes, the client has something to act on, or the deadline passes.
     async fn find_records(&mut self) -> Result<(Vec<Part>, Option<RecordMemory>), SessionError> {
         let mut parts = self.due_parts()?;
         if !self.access.nearby.is_empty() {
@@ -193,7 +195,7 @@ impl Fetch {
             ))
             .await;
         }
-        // A consumer that is behind has enough as a rule.
+        // A consumer that is behind usually has enough bytes, so skip measuring.
         let mut reads_at_once = parts.iter().any(Part::has_more);
         let mut may_extend_wait = true;
         loop {
@@ -212,7 +214,7 @@ impl Fetch {
                     self.deadline = self.deadline.max(Instant::now() + wait);
                     self.bytes_min = self.bytes_min.max(1);
                 }
-                // Where the limits have left records out, the client is to come back for them at once.
+                // If the limits left records out, respond now so that the client can fetch the rest immediately.
                 let is_cut = (bytes > 0 || memory.is_none()) && parts.iter().any(Part::has_more);
                 if bytes >= self.bytes_min || is_cut || self.is_over(&parts)? {
                     return Ok((parts, memory));
@@ -233,7 +235,7 @@ impl Fetch {
             || Instant::now() >= self.deadline)
     }
 
-    /// In the order of the fetch.
+    /// Returns the due partitions in fetch order.
     fn due_parts(&mut self) -> Result<Vec<Part>, SessionError> {
         let mut sessions = self.broker.fetch_sessions.borrow_mut();
         let session = sessions.session_of(&mut self.open)?;
@@ -252,7 +254,7 @@ impl Fetch {
         Ok(parts)
     }
 
-    /// False if the time is over first.
+    /// Returns false if the deadline passes first.
     async fn wait(&mut self) -> Result<bool, SessionError> {
         let subscriber = self.with_session(|it| it.watch.subscriber().clone())?;
         let left = self.deadline.saturating_duration_since(Instant::now());

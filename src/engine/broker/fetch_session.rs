@@ -1,23 +1,23 @@
-//! Incremental fetch sessions (KIP-227): a consumer names its partitions once; later requests
-//! carry only what changed, and responses only partitions that have something to say.
+//! Incremental fetch sessions (KIP-227): a consumer lists its partitions once. Later requests carry only changes, and
+//! responses include only partitions with records, new offsets or errors.
 //!
 //! ```text
-//! request (session id, epoch)      answer
-//! (0, 0)   full                    all partitions, and a new session if the cache has room
+//! request (session id, epoch)      response
+//! (0, 0)   full                    all partitions, and a new session if the cache has capacity
 //! (0, -1)  full, no session        all partitions
 //! (s, 0)   full, replaces s        as (0, 0)
 //! (s, -1)  full, closes s          all partitions
-//! (s, e)   incremental             the session's partitions that have something to say
+//! (s, e)   incremental             the session's partitions that have updates
 //! ```
 //!
 //! Epochs count 1, 2, … and wrap from 2^31-1 to 1. An incremental request must carry the epoch
 //! that its session expects; a repeated one is refused.
 //!
-//! A shard has a cache of its own for the connections that it serves: ids are drawn from a
-//! range of its own, so that a client that reconnects to another core finds no session there and
-//! starts over, instead of finding somebody else's. A session moves with its connection, and keeps its id.
+//! Each shard has its own cache for the connections that it serves, and its own range of ids. So a client that
+//! reconnects to another core finds no session and starts over, instead of finding another client's session. A session
+//! moves with its connection, and keeps its id.
 //!
-//! Pure: the clock's reading and the random numbers are passed in.
+//! This module is pure: the time and random numbers are passed in.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,9 +34,9 @@ pub(super) use cache::Session;
 
 /// The id of "no session".
 pub const NO_SESSION: i32 = 0;
-/// Asks for a full answer and a new session.
+/// Requests a full response and a new session.
 pub const INITIAL_EPOCH: i32 = 0;
-/// Asks for a full answer without a session, and closes the one named.
+/// Requests a full response without a session, and closes the named session.
 pub const FINAL_EPOCH: i32 = -1;
 
 /// From this version on, Fetch names topics by their ids.
@@ -46,10 +46,10 @@ pub(super) const TOPIC_ID_VERSION_MIN: i16 = 13;
 /// is safe from a larger one (Kafka's `FETCH_SESSION_EVICTION_MS`), in milliseconds.
 const EVICTION_AGE_MS: i64 = 120_000;
 
-/// What a client asks of one partition.
+/// The request parameters for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Always there below version 13; from then on, if the id is known.
+    /// Always set below version 13. From version 13, set if the id is known.
     pub topic: Option<Arc<str>>,
     /// Zero below version 13.
     pub topic_id: TopicId,
@@ -70,19 +70,19 @@ pub struct ForgottenPartition {
     pub partition: PartitionIndex,
 }
 
-/// What of a Fetch request concerns the session.
+/// The session-related fields of a Fetch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchRequestView {
     pub version: i16,
     pub session_id: i32,
     pub session_epoch: i32,
-    /// Followers' sessions are privileged: a consumer's never evicts them while they are young.
+    /// Follower sessions are privileged: a consumer session never evicts a young follower session.
     pub from_follower: bool,
     pub partitions: Vec<FetchPartition>,
     pub forgotten: Vec<ForgottenPartition>,
 }
 
-/// The whole request is refused.
+/// An error that fails the whole request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// FETCH_SESSION_ID_NOT_FOUND (70)
@@ -105,19 +105,19 @@ pub(super) enum OpenFetch {
     },
     Incremental {
         session_id: i32,
-        /// What the session expects next, unless another request came in between.
+        /// The epoch that the session expects next, unless another request has arrived since.
         next_epoch: i32,
     },
 }
 
 impl OpenFetch {
-    /// Whether partitions with nothing to say are left out of the response.
+    /// Whether partitions without updates are omitted from the response.
     pub fn is_incremental(&self) -> bool {
         matches!(self, Self::Incremental { .. })
     }
 }
 
-/// What was found for one partition.
+/// The fetch result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FetchOutcome {
     pub high_watermark: Offset,
@@ -171,15 +171,15 @@ pub struct FetchSessionCache {
     slots: usize,
     partitions: usize,
     partitions_max: usize,
-    /// Both limits count so many times.
+    /// The multiplier for both limits.
     cores: usize,
     ids: std::ops::Range<i32>,
     evictions: u64,
 }
 
 impl FetchSessionCache {
-    /// The share of one of `shard_count` shards in the `slots` of the whole broker
-    /// (`max.incremental.fetch.session.cache.slots`), rounded up unless it is zero.
+    /// Creates the cache of one of `shard_count` shards. It gets an equal part of the broker's `slots`
+    /// (`max.incremental.fetch.session.cache.slots`), rounded up.
     pub fn new(slots: usize, shard: ShardId, shard_count: u16) -> Self {
         let shard_count = shard_count.max(1);
         let ids_per_shard = i32::MAX / i32::from(shard_count);
@@ -202,12 +202,11 @@ impl FetchSessionCache {
         }
     }
 
-    /// A host has its guests' shares too.
+    /// A host core also gets the cache capacity of the cores packed onto it.
     pub(super) fn set_cores(&mut self, cores: usize) {
         self.cores = cores;
     }
 
-    /// How many sessions there are.
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
@@ -216,12 +215,12 @@ impl FetchSessionCache {
         self.sessions.is_empty()
     }
 
-    /// How many partitions the sessions remember in all.
+    /// Returns the total number of partitions in all sessions.
     pub fn partition_count(&self) -> usize {
         self.partitions
     }
 
-    /// How many sessions were evicted so far.
+    /// Returns the number of sessions evicted so far.
     pub fn evictions(&self) -> u64 {
         self.evictions
     }
@@ -230,13 +229,13 @@ impl FetchSessionCache {
         self.sessions.contains_key(&id)
     }
 
-    /// Takes out those of the sessions that still exist.
+    /// Removes and returns the listed sessions that still exist.
     pub(super) fn detach(&mut self, ids: &[i32]) -> DetachedSessions {
         let sessions = ids.iter().filter_map(|id| Some((*id, self.remove(*id)?)));
         DetachedSessions(sessions.collect())
     }
 
-    /// Takes in all sessions and returns their ids, or takes none. It evicts as for new sessions.
+    /// Inserts all the sessions and returns their ids, or inserts none. Evicts by the same rules as for new sessions.
     pub(super) fn attach(
         &mut self,
         detached: &mut DetachedSessions,
@@ -260,8 +259,9 @@ impl FetchSessionCache {
         Some(ids)
     }
 
-    /// Judges a request. The session, if there is one, takes over the request's offsets at once: whatever is answered,
-    /// the newest request counts. A full request continues from what its connection has `kept` of the last one.
+    /// Validates a request. Its session, if any, takes the request's offsets immediately, so the newest request wins
+    /// regardless of the response. A full request reuses `kept`, the state that its connection retained from the
+    /// previous one.
     pub(super) fn open(
         &mut self,
         request: FetchRequestView,
@@ -350,8 +350,8 @@ impl FetchSessionCache {
         }
     }
 
-    /// Returns the id for the response. A full request gets its id here, drawn by `random`; without one, its session
-    /// is returned.
+    /// Returns the session id for the response. A full request gets its id here, generated with `random`. If it gets no
+    /// id, its session is returned.
     pub(super) fn close(
         &mut self,
         fetch: OpenFetch,
@@ -376,11 +376,10 @@ impl FetchSessionCache {
         (id, None)
     }
 
-    /// Makes room for a new session by Kafka's rules: the longest unused session goes if it was
-    /// unused for the eviction age. Else the least valuable one goes, if it is worth less than
-    /// the new one: consumers' before followers', then those of fewer partitions. Sessions whose
-    /// life up to their last use is shorter than the eviction age are safe, but a follower may
-    /// evict a young consumer.
+    /// Evicts a session for a new one by Kafka's rules. The least recently used session is evicted if it has been
+    /// unused for the eviction age. Otherwise the lowest-priority session is evicted if it ranks below the new one:
+    /// consumers rank below followers, then fewer partitions below more. Sessions whose lifetime up to their last use
+    /// is shorter than the eviction age are protected, but a follower may evict a young consumer.
     fn evict_for(&mut self, new: &Session, now: TimestampMs) -> bool {
         if self.evict_unused(now) {
             return true;
@@ -400,7 +399,8 @@ impl FetchSessionCache {
         }
     }
 
-    /// Whether so many more partitions fit. Nothing else ends the session of a consumer that was killed.
+    /// Evicts unused sessions until `partitions` more fit, and returns whether they do. Only eviction ends the session
+    /// of a killed consumer.
     fn make_room(&mut self, partitions: usize, now: TimestampMs) -> bool {
         while self.partitions + partitions > self.partitions_max * self.cores {
             if !self.evict_unused(now) {
@@ -434,10 +434,10 @@ impl FetchSessionCache {
         Some(session)
     }
 
-    /// A random id of this shard's range that no session has.
+    /// Returns a random unused id from this shard's range.
     fn free_id(&self, mut random: impl FnMut() -> u32) -> Option<i32> {
         let count = u32::try_from(self.ids.end.saturating_sub(self.ids.start)).unwrap_or(0);
-        // The range is vastly larger than the cache: a few draws do.
+        // The range is vastly larger than the cache, so a few attempts suffice.
         (0..64).find_map(|_| {
             let step = i32::try_from(random().checked_rem(count)?).ok()?;
             let id = self.ids.start.checked_add(step)?;
@@ -446,7 +446,7 @@ impl FetchSessionCache {
     }
 }
 
-/// How many partitions a shard's sessions may remember: in about a quarter of the memory that it has for responses.
+/// Returns the partition limit for a shard's sessions: as many as fit in about a quarter of its response memory.
 pub(super) fn partitions_max(response_bytes: usize) -> usize {
     (response_bytes >> 10).min(FETCH_SESSION_PARTITIONS_PER_SHARD_MAX)
 }

@@ -1,5 +1,4 @@
-//! FindCoordinator, ListGroups, DescribeGroups and DeleteGroups: which groups there are, and who looks
-//! after them.
+//! FindCoordinator, ListGroups, DescribeGroups and DeleteGroups.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +26,7 @@ use ringmain_coordinator::{GroupError, Reply, Request, Text, messages};
 pub(super) const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
-/// Who coordinates, or the code and text of a refusal.
+/// The coordinator, or an error code and message.
 type Found = Result<BrokerImage, (ResponseError, &'static str)>;
 
 pub async fn find_coordinator(
@@ -68,8 +67,8 @@ pub async fn find_coordinator(
     FindCoordinatorResponse::default().with_coordinators(coordinators)
 }
 
-/// The leader of the partition that a group or a transactional id belongs to. The topic is made when the
-/// first one asks.
+/// Returns the leader of the partition that a group or transactional id maps to. The first request creates the internal
+/// topic.
 async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
     const GROUP: i8 = 0;
     const TRANSACTION: i8 = 1;
@@ -87,7 +86,7 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
     );
     let topic = broker.internal_topic(topic).await.ok_or(unavailable)?;
     let index = partition_of_group(key, topic.partitions.len());
-    // An error would only make the client ask this node again.
+    // If the partition is cut off, name another node. An error would only make the client retry on this node.
     let successor = broker.successor(topic.key(index), monotonic_now());
     let view = broker.view();
     let leader = successor.or_else(|| view.leader(topic.key(index), topic.partition(index)?).ok());
@@ -179,7 +178,7 @@ fn described(group: messages::DescribedGroup) -> DescribedGroup {
         .with_members(members.collect())
 }
 
-/// A group that does not exist is dead; from version 6 on that is an error, too (KIP-1043).
+/// A nonexistent group has the state Dead. From version 6, it is also an error (KIP-1043).
 fn unknown_group(id: &GroupId) -> DescribedGroup {
     let message = format!("Group {} not found.", id.as_str());
     DescribedGroup::default()

@@ -14,7 +14,7 @@ struct Detached {
 }
 
 impl Broker {
-    /// Counts one request's bytes of records.
+    /// Counts the record bytes of one request.
     pub(super) fn count_usage(
         &self,
         usage: &ConnectionUsage,
@@ -25,7 +25,7 @@ impl Broker {
         }
     }
 
-    /// Notes a session that has to move with the connection.
+    /// Records a session that has to move with the connection.
     pub(super) fn record_fetch_session(&self, usage: &ConnectionUsage, id: i32) {
         let mut ids = usage.fetch_sessions.borrow_mut();
         if id != NO_SESSION && !ids.contains(&id) {
@@ -35,8 +35,8 @@ impl Broker {
         }
     }
 
-    /// `None` while this core remembers refusals, on which the connection's next requests may depend, and for a
-    /// connection that has opened a share session.
+    /// Returns `None` while this core remembers refused batches, on which the connection's next requests may depend,
+    /// and for a connection that has opened a share session.
     pub(super) fn detach_connection(&self, usage: &ConnectionUsage) -> Option<ServiceState> {
         self.early_batches.expire(TimestampMs::now());
         if !self.early_batches.is_empty()
@@ -52,7 +52,7 @@ impl Broker {
         }))
     }
 
-    /// False if the cache has no room for the connection's fetch sessions.
+    /// Returns false if the cache has no capacity for the connection's fetch sessions.
     pub(super) fn attach_connection(
         &self,
         usage: &ConnectionUsage,
@@ -63,7 +63,7 @@ impl Broker {
         let Some(Detached { sessions, software }) = state.downcast_mut::<Detached>() else {
             return false;
         };
-        // A copy, because a connection that is refused here takes its state back.
+        // Cloned, because the connection takes its state back if this core refuses it.
         usage.software.replace(software.clone());
         let ids = cache.attach(sessions, TimestampMs::now());
         ids.map(|ids| usage.fetch_sessions.replace(ids)).is_some()

@@ -1,4 +1,4 @@
-//! Passes the requests of `ringmain link` to the node's links, and keeps clients from changing mirrors.
+//! Passes the requests of `ringmain link` to the node's cluster links, and prevents clients from changing mirrors.
 
 use std::net::IpAddr;
 
@@ -17,16 +17,16 @@ use ringmain_protocol::link::{LINK_API_VERSION, LinkError};
 use ringmain_security::acl::{CLUSTER, Caller, Operation, ResourceType};
 use ringmain_security::audit;
 
-/// What the audit log calls the request.
+/// The request's name in the audit log.
 pub const LINK_API_NAME: &str = "Link";
 
-/// A request of a caller who may at least describe links.
+/// A request from a caller that may at least describe links.
 pub struct LinkCall {
     pub body: Vec<u8>,
     pub principal: String,
     pub address: IpAddr,
     pub may_alter: bool,
-    /// Has room for the one response body.
+    /// Has capacity for the single response body.
     pub reply: flume::Sender<Vec<u8>>,
 }
 
@@ -107,7 +107,8 @@ fn busy() -> LinkError {
     LinkError::new(ResponseError::RequestTimedOut, message)
 }
 
-/// Why producers are refused for good. During the promotion, the partition has them try again.
+/// Returns the reason if producers are refused with a non-retriable error. During promotion, the partition returns a
+/// retriable error instead.
 pub(super) fn produce_refusal(image: &MetadataImage, topic: TopicId) -> Option<String> {
     let mirror = image.links().mirror(topic)?;
     let link = mirror

@@ -1,4 +1,4 @@
-//! DescribeLogDirs and AlterReplicaLogDirs: in which data directories replicas lie, and moves between them.
+//! DescribeLogDirs and AlterReplicaLogDirs: the data directories of replicas, and moves between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -56,7 +56,7 @@ pub async fn describe_log_dirs(
                 .with_partitions(partitions.into_values().collect())
         });
         results.push(match space_of(broker, &dirs, dir).await {
-            // What is still free on a full one is the reserve, which no new replica may use.
+            // The free space of a full disk is the reserve, which no new replica may use.
             Some(space) => described
                 .with_total_bytes(saturated(space.total_bytes))
                 .with_usable_bytes(saturated(if space.is_full { 0 } else { space.free_bytes }))
@@ -78,7 +78,7 @@ pub(super) fn mark_cordoned(broker: &Broker, response: &mut DescribeLogDirsRespo
 
 async fn space_of(broker: &Broker, dirs: &LogDirs, dir: &LogDir) -> Option<DirSpace> {
     if dirs.has_map() {
-        // As of the last look, so that the response waits for no disk.
+        // Uses the last measurement, so that the response waits for no disk.
         return dir.space().filter(|_| dir.failure().is_none());
     }
     let store = &broker.shard().replicas().stores()[0];
@@ -91,7 +91,7 @@ async fn space_of(broker: &Broker, dirs: &LogDirs, dir: &LogDir) -> Option<DirSp
     })
 }
 
-/// A replica that is moving is also in its target, as a future replica.
+/// A moving replica is also listed in its target directory, as a future replica.
 async fn describe_replicas(
     broker: &Broker,
     dirs: &Arc<LogDirs>,
@@ -130,7 +130,7 @@ async fn describe_replicas(
     replicas
 }
 
-/// Those of the request that exist, or all.
+/// Returns the requested partitions that exist, or all partitions.
 fn named_partitions(
     broker: &Broker,
     request: DescribeLogDirsRequest,
@@ -140,7 +140,7 @@ fn named_partitions(
     match request.topics {
         Some(topics) => {
             for topic in topics {
-                // Each is told of once, however often it is named.
+                // Each partition is listed once, however often the request names it.
                 let partitions: BTreeSet<PartitionIndex> =
                     topic.partitions.into_iter().collect_compact();
                 for partition in partitions {
@@ -166,7 +166,7 @@ fn saturated(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Begins, redirects or cancels moves. A replica "moves" to where it is to cancel.
+/// Starts, redirects or cancels moves. A move to a replica's current directory cancels its move.
 pub fn alter_replica_log_dirs(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
@@ -229,7 +229,8 @@ fn request_move(
         (dirs.moves).request(topic, partition, target, image.version(), current);
         return Ok(());
     }
-    // kafka-reassign-partitions asks until the replica is here, and by then it is created.
+    // kafka-reassign-partitions retries until the replica is on this node, but by then the replica has been created, so
+    // remember the directory now.
     if dirs.has_map() {
         dirs.moves.prefer(name, partition, target);
     }

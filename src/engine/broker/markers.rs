@@ -1,5 +1,5 @@
-//! WriteTxnMarkers: ends transactions in partitions, without a word with their coordinators. For
-//! `kafka-transactions.sh abort`, which ends those that their coordinators have lost.
+//! WriteTxnMarkers: ends transactions in partitions without involving their coordinators. `kafka-transactions.sh abort`
+//! uses it to end hanging transactions.
 
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,

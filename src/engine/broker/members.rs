@@ -1,4 +1,4 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: what members say to their coordinator.
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: the classic group protocol.
 
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -19,7 +19,7 @@ use ringmain_coordinator::messages::{
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
 use ringmain_protocol::frame::RequestHeader;
 
-/// A copy that does not keep the request's frame in memory.
+/// Copies the name, so that it does not keep the request's frame in memory.
 pub(super) fn owned(name: &StrBytes) -> Text {
     Text::from(name.as_str())
 }
@@ -32,12 +32,12 @@ pub(super) fn nullable(name: Option<&Text>) -> Option<StrBytes> {
     name.map(|name| text(name))
 }
 
-/// As Java prints an address without a name.
+/// Formats the address as Java prints one without a host name.
 pub(super) fn client_host(context: &ConnectionContext) -> Text {
     format!("/{}", context.peer.ip()).into()
 }
 
-/// What a member says, in the coordinator's terms.
+/// Converts a JoinGroup request to the coordinator's type.
 pub fn join_request(
     context: &ConnectionContext,
     header: &RequestHeader,
@@ -67,7 +67,7 @@ pub fn join_request(
     })
 }
 
-/// Resolves when the coordinator is asked; the future returned with its answer.
+/// Resolves when the request has been sent to the coordinator. The returned future resolves with the response.
 pub async fn join_group(
     broker: &Broker,
     version: i16,
@@ -88,7 +88,7 @@ fn join_response(version: i16, reply: Reply) -> JoinGroupResponse {
             .with_error_code(ResponseError::UnknownServerError.code())
             .with_generation_id(-1),
     };
-    // Null is allowed from version 7 on, and an empty name is no longer.
+    // From version 7, an absent name is null instead of empty.
     let protocol_name = response.protocol_name.clone();
     let protocol_name = protocol_name.filter(|name| version < 7 || !name.is_empty());
     response.with_protocol_name(match version {
@@ -130,7 +130,7 @@ pub fn sync_request(request: &SyncGroupRequest) -> Request {
     })
 }
 
-/// Resolves when the coordinator is asked; the future returned with its answer.
+/// Resolves when the request has been sent to the coordinator. The returned future resolves with the response.
 pub async fn sync_group(
     broker: &Broker,
     version: i16,
@@ -213,7 +213,7 @@ pub async fn leave_group(
     let code =
         |answer: &Result<(), GroupError>| answer.map_or_else(|it| group_code(it).code(), |()| 0);
     if version < 3 {
-        // One member, whose error is that of the whole.
+        // These versions have a single member, whose error is the top-level error.
         let error_code = answers.first().map_or(0, code);
         return LeaveGroupResponse::default().with_error_code(error_code);
     }

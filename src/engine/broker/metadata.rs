@@ -1,4 +1,4 @@
-//! Metadata, DescribeCluster and DescribeTopicPartitions: what the cluster looks like.
+//! Metadata, DescribeCluster and DescribeTopicPartitions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,10 +35,10 @@ use ringmain_security::acl::ResourceType::{Cluster, Topic};
 /// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS (KIP-430).
 const TOPIC_OPERATIONS: i32 =
     1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
-/// Likewise on the cluster: CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS,
-/// ALTER_CONFIGS, IDEMPOTENT_WRITE.
+/// The bits of operations on the cluster that are allowed without an authorizer: CREATE, ALTER, DESCRIBE,
+/// CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE.
 const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
-/// "Not asked for."
+/// The value when authorized operations were not requested.
 pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 pub async fn handle_metadata(
@@ -115,7 +115,7 @@ fn wanted_topics(
     let mut topics = topics.filter(|topics| version > 0 || !topics.is_empty())?;
     let mut seen = BTreeSet::new();
     topics.retain(|topic| {
-        // Beside an id, a name says nothing.
+        // If there is an id, the name is ignored.
         let name = topic.name.clone().filter(|_| topic.topic_id.is_nil());
         seen.insert((name, topic.topic_id))
     });
@@ -138,7 +138,7 @@ async fn describe_wanted(
             .with_topic_id(id.0)
     };
     if id != TopicId::ZERO {
-        // Versions 10 and 11 carry the field, but ids may be asked for from version 12 on only.
+        // Versions 10 and 11 have the field, but lookup by id is allowed only from version 12.
         if version < 12 {
             return failed(
                 ResponseError::InvalidRequest,
@@ -228,7 +228,7 @@ fn known_topic(view: &ClusterView, version: i16, topic: &Arc<TopicImage>) -> Met
         .with_partitions(partitions.collect())
 }
 
-/// Whether Kafka keeps the topic for itself.
+/// Whether the topic is one of Kafka's internal topics.
 pub(super) fn is_internal(name: &str) -> bool {
     matches!(
         name,
@@ -247,7 +247,7 @@ pub fn describe_cluster(
     const ENDPOINT_BROKERS: i8 = 1;
     let response = DescribeClusterResponse::default().with_endpoint_type(ENDPOINT_BROKERS);
     if request.endpoint_type != ENDPOINT_BROKERS {
-        // Kafka's own answer of a broker that is asked for controllers (KIP-919).
+        // A Kafka broker gives the same response to a request for controllers (KIP-919).
         let (error, message) = if request.endpoint_type == 2 {
             (
                 ResponseError::MismatchedEndpointType,

@@ -1,4 +1,4 @@
-//! The broker's semantics: requests of Kafka's protocol carried out by the shards.
+//! The Kafka request handlers, which run on the shards.
 //!
 //! Reading order: [`dispatch`] (from a frame to a handler), `authorization` (what each API requires), the handlers by API family
 //! ([`produce`], [`fetch`] with its [`fetch_session`]s, [`offsets`], [`producer_ids`], [`markers`]; [`metadata`],
@@ -102,7 +102,7 @@ pub struct Broker {
     has_rack_selector: bool,
     /// This core's own copy, so that requests share no reference count with other cores.
     authorizer: Option<Arc<Authorizer>>,
-    /// Those of the last request.
+    /// The rules that the last request used.
     rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     kept_sessions: KeptSessions,
@@ -110,8 +110,8 @@ pub struct Broker {
     produce_buffers: Rc<produce::Buffers>,
     early_batches: EarlyBatches,
     redirections: cut_off::Redirections,
-    /// Descriptions of thousands of topics take milliseconds and megabytes each: they are made one at a
-    /// time, and others have their turn between them.
+    /// Describing thousands of topics takes milliseconds and megabytes, so such responses are built one at a time, and
+    /// other tasks run between them.
     describing: Semaphore,
 }
 
@@ -145,7 +145,7 @@ impl Broker {
         }
     }
 
-    /// The same broker, for the clients of the named listener.
+    /// Returns the same broker for the clients of the named listener.
     pub(crate) fn on_listener(&self, name: String) -> Self {
         Self {
             shard: Rc::clone(&self.shard),
@@ -177,7 +177,7 @@ impl Broker {
         &self.shard
     }
 
-    /// With the current ACLs. `None` on a node without an authorizer.
+    /// Returns the rules with the current ACLs, or `None` on a node without an authorizer.
     fn rules(&self) -> Option<Rc<Rules>> {
         let authorizer = self.authorizer.as_ref()?;
         let (image, mut rules) = (self.shard.security_image(), self.rules.borrow_mut());
@@ -190,7 +190,7 @@ impl Broker {
         Option::clone(&rules)
     }
 
-    /// The settings in force.
+    /// Returns the effective settings.
     fn config(&self) -> Arc<BrokerConfig> {
         self.shard.replicas().config()
     }
@@ -208,7 +208,7 @@ impl Broker {
     }
 }
 
-/// What a request names more than once.
+/// Returns the items that a request names more than once.
 fn repeated<T: Ord + Clone>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     named
@@ -216,7 +216,7 @@ fn repeated<T: Ord + Clone>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
         .collect_compact()
 }
 
-/// The partition, if the topic has one of this number.
+/// Returns the partition's key, if the topic has that partition.
 fn key_of(topic: &TopicImage, partition: PartitionIndex) -> Option<PartitionKey> {
     topic.partition(partition).map(|_| PartitionKey {
         topic_id: topic.id,
@@ -224,7 +224,6 @@ fn key_of(topic: &TopicImage, partition: PartitionIndex) -> Option<PartitionKey>
     })
 }
 
-/// The topic that a request names.
 fn find_topic<'a>(image: &'a MetadataImage, topic: &TopicRef) -> Option<&'a Arc<TopicImage>> {
     match topic {
         TopicRef::Name(name) => image.topic(name),

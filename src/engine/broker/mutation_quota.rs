@@ -2,8 +2,8 @@
 //! gains a client nothing.
 //!
 //! Topics are admitted one by one while the client is within its quota, whatever their size. The rest get
-//! THROTTLING_QUOTA_EXCEEDED. As in Kafka, only a valid change counts or is refused, even with `validate_only`: a dry run
-//! on the controller finds those.
+//! THROTTLING_QUOTA_EXCEEDED. As in Kafka, only valid changes are counted or throttled, even with `validate_only`. A
+//! dry run on the controller determines which are valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,7 +115,7 @@ pub(super) async fn delete_topics(
     let selected = request.topics.iter();
     let selected = selected.filter_map(|it| find(it.name.as_ref(), it.topic_id));
     let found: Vec<_> = named.chain(selected).collect();
-    // The controller refuses these.
+    // The controller rejects duplicates.
     let repeated = super::repeated(found.iter().map(|it| it.id));
     let mut refused = BTreeSet::new();
     let mut refusals = Vec::new();
@@ -143,7 +143,7 @@ pub(super) async fn delete_topics(
 }
 
 /// [`Broker::auto_create`] for a Metadata request. A client over its quota is told that the topic does not exist, and
-/// asks again.
+/// retries.
 pub(super) async fn auto_create(
     broker: &Broker,
     context: &RequestContext,
@@ -172,7 +172,7 @@ fn partition_count(broker: &Broker, topic: &str) -> i64 {
         .map_or(0, |it| it.partitions.len() as i64)
 }
 
-/// Puts the `actual` results in the place of those of the dry run.
+/// Replaces the dry run's results with the `actual` results.
 fn replace<T>(results: &mut [T], actual: Vec<T>, name_of: impl Fn(&T) -> TopicName) {
     let mut actual: BTreeMap<_, _> = actual
         .into_iter()

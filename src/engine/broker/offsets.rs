@@ -1,4 +1,4 @@
-//! ListOffsets, OffsetForLeaderEpoch and DeleteRecords: where records are.
+//! ListOffsets, OffsetForLeaderEpoch and DeleteRecords.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ use crate::shard::offsets::{
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_cluster::controller::schemas;
 
-/// Asks the owners of all partitions that exist; the others get the error of a partition that is
-/// not here. Answers come in the order of the questions.
+/// Calls the owners of all existing partitions. The other partitions get `PartitionError::NotHere`. Replies are in
+/// request order.
 pub(super) async fn ask<
     T,
     E: From<PartitionError>,
@@ -106,7 +106,7 @@ pub async fn list_offsets(
                         let response = response
                             .with_timestamp(found.timestamp.0)
                             .with_offset(found.offset.0);
-                        // The field came with version 4.
+                        // The field was added in version 4.
                         match version {
                             4.. => response.with_leader_epoch(found.leader_epoch.0),
                             _ => response,
@@ -126,7 +126,8 @@ pub async fn list_offsets(
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-/// `None` where the object store has not responded within `timeout_ms` (KIP-1075), or else the broker's limit.
+/// A result is `None` if the object store has not responded within `timeout_ms` (KIP-1075) or, without that, the
+/// broker's limit.
 async fn find_offsets(
     broker: &Broker,
     mut questions: Vec<Option<OffsetQuestion>>,
@@ -212,7 +213,7 @@ pub async fn offset_for_leader_epoch(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-/// Waits up to `remote.fetch.max.wait.ms` where a leader has yet to read its manifest.
+/// Waits up to `remote.fetch.max.wait.ms` if a leader has not yet read its manifest.
 async fn find_epoch_ends(
     broker: &Broker,
     mut questions: Vec<Option<EpochQuestion>>,
@@ -239,7 +240,7 @@ pub async fn delete_records(
     broker: &Broker,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    /// "Up to the high watermark."
+    /// The offset that means "up to the high watermark".
     const HIGH_WATERMARK: i64 = -1;
     let deadline = deadline_after(request.timeout_ms);
     let image = broker.image();
@@ -248,7 +249,7 @@ pub async fn delete_records(
     let mut questions = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            // What an internal topic has is needed to the last record.
+            // Every record of an internal topic is needed.
             let key = Some(&topic.name).filter(|name| !is_internal(name) && !is_protected(name));
             let key = key.and_then(|name| broker.key_by_name(name, partition.partition_index));
             let before = (partition.offset != HIGH_WATERMARK).then_some(Offset(partition.offset));

@@ -1,4 +1,4 @@
-//! Produce: batches go to their owners at once, the response when they are committed.
+//! Produce: batches go to their owners immediately, and the response is sent when they are committed.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -35,7 +35,7 @@ use ringmain_protocol::produce::{
 };
 use ringmain_protocol::records::{RecordError, RecordsError};
 
-/// The memory of earlier requests and responses, for the next ones.
+/// Buffers of earlier requests and responses, for reuse.
 #[derive(Default)]
 pub(super) struct Buffers {
     requests: Spares<(ProduceRequest, Vec<Range<usize>>)>,
@@ -46,7 +46,7 @@ pub(super) struct Buffers {
 /// What a started request needs for its response.
 struct Response {
     header: RequestHeader,
-    /// Those that are [`unanswered`] get the results, in their order.
+    /// The [`unanswered`] placeholders are filled with the results, in order.
     topics: Vec<ProduceTopicResponse>,
     wants_reply: bool,
     redirects: Redirects,
@@ -155,7 +155,7 @@ fn admit(
             let key = known.and_then(|known| key_of(known, index));
             response.partitions.push(match (refusal, key) {
                 (Some(code), _) => failed(index, code, Vec::new(), None),
-                // Only coordinators write there: nobody else's records would be known to them.
+                // Only coordinators write to these topics, because they would not see records from any other writer.
                 (None, Some(_)) if is_internal => {
                     let message = "clients may not write to an internal topic".to_owned();
                     let code = ResponseError::InvalidTopicException;
@@ -208,7 +208,7 @@ fn admit(
     refused
 }
 
-/// Lets the registry name the client when it finds records that it has not written.
+/// Records the client, so that the registry can name it on finding records that the registry did not write.
 #[cold]
 fn note_schemas_writer(broker: &Broker, context: &RequestContext, header: &RequestHeader) {
     let Some(registry) = broker.shard.registry() else {
@@ -277,7 +277,7 @@ impl Response {
             self.buffers.encoded.put(buffer, bytes);
             return Outcome::Reply(Reply::from_bytes(frame));
         }
-        // Without a reply the only way to tell of a failure is to close (as Kafka does).
+        // Without a response, closing the connection is the only way to report a failure (as in Kafka).
         let failure = topics
             .iter()
             .flat_map(|topic| &topic.partitions)
@@ -293,7 +293,7 @@ impl Response {
     }
 }
 
-/// `times` are those of the core that finished last.
+/// `times` come from the core that finished last.
 fn record(
     trace: &RequestTrace,
     times: Option<AppendTimes>,
@@ -315,7 +315,7 @@ fn record(
     }
 }
 
-/// Of a partition whose owner is asked.
+/// Returns the placeholder for a partition whose owner has not replied yet.
 fn unanswered(index: i32) -> ProducePartitionResponse {
     ProducePartitionResponse {
         index,

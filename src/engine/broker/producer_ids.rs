@@ -1,5 +1,5 @@
-//! InitProducerId, whose ids come from blocks that the controller hands out, and DescribeProducers:
-//! idempotent producers.
+//! InitProducerId and DescribeProducers, for idempotent producers. Producer ids come from blocks that the controller
+//! allocates.
 
 use std::cell::Cell;
 
@@ -22,7 +22,7 @@ use ringmain_cluster::controller::producer_ids::is_abandoned;
 use ringmain_cluster::controller::{ProducerIdBlock, validate_topic_name};
 use ringmain_cluster::{Command, Reply};
 
-/// What is left of this shard's block.
+/// The remainder of this shard's block.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
     next: Cell<i64>,
@@ -82,8 +82,8 @@ pub(super) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError
         {
             return Ok(id);
         }
-        // Two requests may both bring a block; the rest of the first is then lost, which ids can
-        // afford.
+        // Two requests may each allocate a block. The rest of the first block is then lost, which is harmless because
+        // ids are plentiful.
         match broker.control.submit(Command::AllocateProducerIds).await {
             Ok(Reply::ProducerIds(block)) => broker.producer_ids.refill(block),
             Ok(_) => return Err(ResponseError::UnknownServerError),
@@ -144,7 +144,6 @@ fn producer_state(producer: ActiveProducer) -> ProducerState {
         .with_current_txn_start_offset(transaction_start.0)
 }
 
-/// The producer that a request names.
 pub(super) fn session_of(id: kafka_protocol::messages::ProducerId, epoch: i16) -> ProducerSession {
     ProducerSession {
         id: ProducerId(id.0),

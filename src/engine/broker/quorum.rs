@@ -104,7 +104,7 @@ pub(super) async fn describe_quorum(
     response.with_topics(topics.collect())
 }
 
-/// The request's listeners are not used: the node has given its address when it joined.
+/// The request's listeners are ignored, because the node gave its address when it joined.
 pub(super) async fn add_voter(
     access: &AdminAccess,
     request: AddRaftVoterRequest,
@@ -147,7 +147,7 @@ pub(super) async fn remove_voter(
     }
 }
 
-/// A directory id of zero stands for whichever the node has.
+/// A directory id of zero matches any directory id of the node.
 async fn set_voter(
     access: &AdminAccess,
     cluster_id: Option<StrBytes>,
@@ -211,7 +211,7 @@ async fn ask(access: &AdminAccess, request: QuorumRequest) -> Result<QuorumDescr
         .ask_quorum(request)
         .await
         .map_err(|error| match error.kind {
-            // As from a Kafka broker that cannot forward a request.
+            // A Kafka broker returns this code when it cannot forward a request.
             ControllerErrorKind::NotController => (ResponseError::RequestTimedOut, error.message),
             _ => (controller_code(&error), error.message),
         })

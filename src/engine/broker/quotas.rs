@@ -172,7 +172,7 @@ fn parse_address(name: &str) -> Option<IpAddr> {
     name.parse().ok().map(|it: IpAddr| it.to_canonical())
 }
 
-/// `None` for an entity that a request could not name.
+/// Returns `None` if the components do not form a valid entity.
 pub fn entity_of(components: &Components<'_>) -> Option<QuotaEntity> {
     parse_entity(components).ok()
 }

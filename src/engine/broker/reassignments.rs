@@ -23,7 +23,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
 use ringmain_cluster::{ControllerError, MetadataImage};
 
-/// Resolves when this node has all metadata that was committed before.
+/// Resolves when this node has all metadata that was committed before the call.
 pub(super) async fn catch_up(broker: &AdminAccess) -> Result<(), ControllerError> {
     broker
         .control
@@ -111,8 +111,8 @@ pub(super) async fn list(
     broker: &AdminAccess,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    // A reassignment that another node has just started would otherwise seem complete. Named partitions are answered
-    // without a quorum too, so that `kafka-topics.sh --describe` still works then.
+    // A reassignment that another node has just started would otherwise seem complete. Requests for named partitions
+    // are served even without a quorum, so that `kafka-topics.sh --describe` still works.
     if let Err(error) = catch_up(broker).await
         && request.topics.is_none()
     {

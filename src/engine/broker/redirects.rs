@@ -1,4 +1,4 @@
-//! Tells a client that came to the wrong node where the leader is (KIP-951).
+//! Leader hints for clients that sent a request to the wrong node (KIP-951).
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use ringmain_base::PartitionIndex;
 use ringmain_protocol::leader_hints::{LeaderHints, NodeEndpoint};
 use ringmain_protocol::produce::TopicRef;
 
-/// Outlives the start of a request: the election may come while that waits.
+/// Kept until the response is built, because an election may happen while the request waits.
 pub(super) struct Redirects {
     shard: Rc<Shard>,
     listener: Option<Rc<str>>,
@@ -25,7 +25,7 @@ impl Redirects {
         }
     }
 
-    /// For messages. An unknown topic is named as in the request.
+    /// Returns the topic's name for error messages. An unknown topic is identified as in the request.
     pub fn topic_name(&self, topic: &TopicRef) -> String {
         match topic {
             TopicRef::Name(name) => name.clone(),
@@ -46,7 +46,8 @@ impl Redirects {
             ResponseError::FencedLeaderEpoch.code(),
         ];
         let replicas = self.shard.replicas();
-        // Requests fail as soon as the replicas have the new image, before it is shown to requests.
+        // Use the replicas' image: requests fail as soon as the replicas have a new image, before it is published to
+        // requests.
         let view = std::cell::LazyCell::new(|| ClusterView {
             image: Arc::new(replicas.image()),
             listener: self.listener.as_deref(),

@@ -12,12 +12,12 @@ use ringmain_protocol::fetch::FetchRequest;
 
 const FOLLOWER_READS_FROM: i16 = 11;
 
-/// The rack, perhaps empty, of a consumer that followers may serve.
+/// Returns the consumer's rack, possibly empty, if followers may serve the consumer.
 pub(super) fn client_rack(request: &FetchRequest, version: i16) -> Option<&str> {
     (version >= FOLLOWER_READS_FROM && request.replica_id < 0).then_some(&request.rack_id)
 }
 
-/// The brokers to which this one may send a consumer in `rack`.
+/// Returns the brokers to which this broker may redirect a consumer in `rack`.
 pub(super) fn nearby_brokers(broker: &Broker, rack: &str) -> Vec<NodeId> {
     if !broker.has_rack_selector || rack.is_empty() || broker.config().rack.as_deref() == Some(rack)
     {

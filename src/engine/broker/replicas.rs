@@ -32,7 +32,7 @@ fn unknown(topic: &str, partition: PartitionIndex) -> Refusal {
     (ResponseError::UnknownTopicOrPartition, message)
 }
 
-/// Holds the elections, and answers when this node's shards know the new leaders.
+/// Runs the elections, and responds when this node's shards know the new leaders.
 pub(super) async fn hold_elections(
     broker: &AdminAccess,
     request: ElectLeadersRequest,
@@ -125,7 +125,7 @@ fn election_response(
             .into_iter()
             .map(|it| answer(it.topic, it.partitions))
             .collect(),
-        // Where all are asked for, partitions that need no election are left out.
+        // If the request is for all partitions, those that need no election are omitted.
         None => image
             .topics()
             .map(|topic| {

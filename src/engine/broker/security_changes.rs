@@ -1,4 +1,4 @@
-//! What the handlers of ACLs, SCRAM credentials and quotas share: authorization, and committing validated changes.
+//! Shared by the handlers of ACLs, SCRAM credentials and quotas: authorization, and committing validated changes.
 
 use kafka_protocol::protocol::StrBytes;
 
@@ -36,7 +36,7 @@ impl From<ControllerError> for Refusal {
     }
 }
 
-/// `error_code` and `error_message`.
+/// Returns `error_code` and `error_message`.
 pub(super) fn error_fields(result: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
     match result {
         Ok(()) => (0, None),

@@ -32,7 +32,7 @@ use ringmain_protocol::batch::Compression;
 use ringmain_protocol::compression::decompress_within;
 use ringmain_protocol::frame::RequestHeader;
 
-/// Clients take the first that they have. The order is Kafka's.
+/// Clients use the first codec that they support. The order is Kafka's.
 const COMPRESSIONS: [Compression; 4] = [
     Compression::Zstd,
     Compression::Lz4,
@@ -40,13 +40,13 @@ const COMPRESSIONS: [Compression; 4] = [
     Compression::Snappy,
 ];
 
-/// No size bounds the cost of gzip. Beyond it: INVALID_RECORD.
+/// No size limit bounds the CPU cost of gzip. A push that exceeds this time gets INVALID_RECORD.
 const DECOMPRESSION_CPU_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Kafka's word for a client that has not named its software.
+/// Kafka's placeholder for a client that has not reported its software.
 const UNKNOWN_SOFTWARE: &str = "unknown";
 
-/// The APIs are served also without a subscription, for the clients that have connected earlier.
+/// The APIs are served even when they are not advertised, for clients that connected while a subscription existed.
 pub(super) fn is_advertised(image: &MetadataImage, api: ApiKey) -> bool {
     !matches!(
         api,
@@ -54,7 +54,7 @@ pub(super) fn is_advertised(image: &MetadataImage, api: ApiKey) -> bool {
     ) || !image.client_subscriptions().is_empty()
 }
 
-/// Remembers what an ApiVersions request says of its client.
+/// Records the client software that an ApiVersions request reports.
 pub(super) fn note_software(usage: &ConnectionUsage, header: &RequestHeader, frame: &[u8]) {
     let body = frame.get(header.body_start..).unwrap_or_default();
     if let Ok(software) = ClientSoftware::decode(body, header.api_version)
@@ -94,7 +94,7 @@ pub(super) async fn get_subscriptions(
 
 pub(super) async fn push(call: Call<'_>, request: PushTelemetryRequest) -> PushTelemetryResponse {
     let result = match request.client_instance_id {
-        // Kafka reserves these two.
+        // Kafka reserves the ids 0 and 1.
         id if id.as_u128() <= 1 => Err(ResponseError::InvalidRequest),
         id => on_worker(call, id, move |job| job.push(&request)).await,
     };
@@ -120,7 +120,7 @@ async fn on_worker<T: Send + 'static>(
         None => (UNKNOWN_SOFTWARE.to_owned(), UNKNOWN_SOFTWARE.to_owned()),
     };
     let client = Client {
-        // Kafka prints all its UUIDs alike.
+        // Kafka formats all UUIDs like topic ids.
         instance_id: TopicId(id).to_string(),
         client_id: bounded(call.header.client_id.as_deref().unwrap_or_default()),
         principal: bounded(&call.connection.principal),
@@ -139,7 +139,7 @@ async fn on_worker<T: Send + 'static>(
         if let Err(error) = metrics.cpu_budget().admit(&client, Instant::now()) {
             return (Err(error), Duration::ZERO);
         }
-        // Compiling is not this client's cost.
+        // Compiling the patterns is not charged to this client.
         let subscriptions = metrics.subscriptions(&stored, version);
         let began = thread_cpu_time();
         let result = work(Job {

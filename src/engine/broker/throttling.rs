@@ -1,4 +1,4 @@
-//! Enforces client quotas as KIP-219 does: a response says at once how long its client has to pause, and its connection
+//! Enforces client quotas as in KIP-219: the response is sent immediately with the throttle time, and the connection
 //! starts no request for that long.
 
 use std::cell::Cell;
@@ -31,7 +31,7 @@ pub(super) struct Meter {
     time: Option<Account>,
     spent: Cell<Duration>,
     throttle: Cell<Duration>,
-    /// What has been charged of a Fetch response.
+    /// The bytes of a Fetch response that have been charged.
     fetched_bytes: Cell<u64>,
 }
 
@@ -88,7 +88,7 @@ impl Meter {
         })
     }
 
-    /// Starts the request. `request_bytes` count first, so that requests in flight behind this one wait too.
+    /// Starts the request. `request_bytes` are charged first, so that pipelined requests behind this one wait too.
     pub async fn run(
         self: Rc<Self>,
         request_bytes: usize,
@@ -134,8 +134,8 @@ impl Meter {
         self.volume.map_or(usize::MAX, |it| it.burst() as usize)
     }
 
-    /// Charges the records that a fetch has read. False while the client is over its quota: they must then be left out,
-    /// so that ignoring the throttle or opening more connections gains it nothing.
+    /// Charges the records that a fetch has read. Returns false while the client is over its quota. The caller must
+    /// then omit the records, so that the client gains nothing by ignoring the throttle or opening more connections.
     pub fn admit_fetched(&self, bytes: u64) -> bool {
         let buckets = self.shard.security().quota_buckets();
         let is_admitted = self
@@ -151,8 +151,9 @@ impl Meter {
         self.volume.is_some()
     }
 
-    /// Charges partitions that are about to be created or deleted. False if the client is over its quota already: they
-    /// must then be refused. Requests older than THROTTLING_QUOTA_EXCEEDED succeed, and are throttled afterwards.
+    /// Charges partitions that are about to be created or deleted. Returns false if the client is already over its
+    /// quota; the caller must then refuse them. Request versions older than THROTTLING_QUOTA_EXCEEDED succeed, and are
+    /// throttled afterwards.
     pub fn admit_mutations(&self, partitions: i64) -> bool {
         let can_refuse = match self.api {
             ApiKey::CreateTopics => self.version >= 6,
@@ -173,7 +174,7 @@ impl Meter {
         is_admitted
     }
 
-    /// Adds to what was admitted, or takes from it, without a throttle.
+    /// Adjusts the admitted partition count up or down, without throttling.
     pub fn correct_mutations(&self, partitions: i64) {
         if let Some(account) = &self.volume {
             let buckets = self.shard.security().quota_buckets();
@@ -233,7 +234,7 @@ impl Meter {
     }
 }
 
-/// A request costs its time also if its client leaves before the response.
+/// Charges the request's time even if the client disconnects before the response.
 impl Drop for Meter {
     fn drop(&mut self) {
         if !self.spent.get().is_zero() {

@@ -1,4 +1,4 @@
-//! Topics that a request about offsets names by id (KIP-848, KIP-1319). ACLs and coordinators work with names.
+//! Topic ids in offset requests (KIP-848, KIP-1319). ACLs and coordinators work with names.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use ringmain_base::TopicId;
 use ringmain_cluster::MetadataImage;
 use ringmain_protocol::transcode::{TaggedFields, added_field};
 
-/// No topic's name has a space.
+/// Cannot collide with a topic name, because it contains a space.
 const UNKNOWN_PREFIX: &str = "unknown ";
 
-/// The ids of a request by name; empty in the versions that have names.
+/// A request's topic ids by name. Empty in the versions that use names.
 #[derive(Default)]
 pub(super) struct TopicIds(BTreeMap<TopicName, Uuid>);
 
@@ -29,7 +29,7 @@ impl TopicIds {
         self.0.insert(name.clone(), id);
     }
 
-    /// Takes the topics that got a placeholder out of a request's list.
+    /// Removes the topics that got a placeholder from a request's list.
     pub fn take_unknown<T>(
         &self,
         topics: &mut Vec<T>,

@@ -1,4 +1,4 @@
-//! CreateTopics, DeleteTopics and CreatePartitions: requests to the controller, and its answers.
+//! CreateTopics, DeleteTopics and CreatePartitions, which the controller carries out.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ use ringmain_config::{BrokerConfig, Entries, schema_registry};
 use ringmain_io::executor;
 
 impl Broker {
-    /// A topic that coordinators live in, made when the first one asks for it.
+    /// Returns a coordinators' internal topic, and creates it on first use.
     pub(super) async fn internal_topic(&self, name: &str) -> Option<Arc<TopicImage>> {
         if self.image().topic(name).is_none() {
             self.auto_create(name).await.ok()?;
@@ -40,7 +40,7 @@ impl Broker {
         self.image().topic(name).cloned()
     }
 
-    /// False if this node's file or the controller's forbids it.
+    /// Returns false if the config file of this node or of the controller disables deletion.
     pub(super) fn may_delete_topics(&self) -> bool {
         let config = self.config();
         let own = &config.settings.static_entries;
@@ -48,7 +48,7 @@ impl Broker {
             && self.image().controller_setting(DELETE_TOPIC_ENABLE, own) != Some(false)
     }
 
-    /// Makes a topic because somebody asked for it. False if it was there already.
+    /// Auto-creates a topic. Returns false if it already existed.
     pub(super) async fn auto_create(&self, name: &str) -> Result<bool, ResponseError> {
         let topics = vec![match name {
             OFFSETS_TOPIC => offsets_topic(&self.config(), &self.image()),
@@ -62,7 +62,7 @@ impl Broker {
             Err(error) => Some(Err(error)),
         };
         match created {
-            // Somebody else was faster: the topic is there.
+            // A concurrent request has created the topic.
             Some(Err(error)) if controller_code(&error) == ResponseError::TopicAlreadyExists => {
                 Ok(false)
             }
@@ -77,7 +77,7 @@ impl Broker {
     }
 }
 
-/// As in Kafka, what the broker's file sets comes before the controller's defaults.
+/// As in Kafka, the broker's config file takes precedence over the controller's defaults.
 fn auto_created_topic(config: &BrokerConfig, name: &str) -> NewTopic {
     let (mut topic, own) = (
         NewTopic::with_defaults(name),
@@ -92,7 +92,7 @@ fn auto_created_topic(config: &BrokerConfig, name: &str) -> NewTopic {
     topic
 }
 
-/// The topic that groups live in, as its own settings say.
+/// Returns the definition of `__consumer_offsets`, from its broker settings.
 pub fn offsets_topic(config: &BrokerConfig, image: &MetadataImage) -> NewTopic {
     let (configs, config) = (offsets_configs(config), &config.groups);
     NewTopic {
@@ -105,7 +105,7 @@ pub fn offsets_topic(config: &BrokerConfig, image: &MetadataImage) -> NewTopic {
 }
 
 impl Broker {
-    /// The topic that transactions live in, as its own settings say.
+    /// Returns the definition of `__transaction_state`, from its broker settings.
     fn transactions_topic(&self) -> NewTopic {
         let config = self.config();
         let replicas =
@@ -120,8 +120,8 @@ impl Broker {
     }
 }
 
-/// Fewer replicas are better than no groups and transactions; Kafka refuses that. The controller adds the
-/// rest when brokers join.
+/// Caps the replication factor so that groups and transactions work with too few brokers, where Kafka would refuse. The
+/// controller adds the missing replicas when brokers join.
 fn possible_replicas(image: &MetadataImage, wanted: i16) -> i16 {
     let broker_count = image.uncordoned_broker_count();
     wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
@@ -171,8 +171,8 @@ pub async fn create_topics(
     CreateTopicsResponse::default().with_topics(topics)
 }
 
-/// Refuses the topics that would validate schema ids, unless this node runs a registry. The controller's own check of settings
-/// also serves restores and changes to existing topics, which must pass.
+/// Rejects topics that would validate schema ids, unless this node runs a registry. The controller's config check
+/// cannot do this, because it also covers restores and changes to existing topics, which must pass.
 fn take_needing_registry(
     broker: &Broker,
     topics: &mut Vec<CreatableTopic>,
@@ -190,7 +190,7 @@ fn take_needing_registry(
     if broker.shard.registry().is_some() || topics.iter().all(|it| refusal(it).is_none()) {
         return refused;
     }
-    // The controller refuses those.
+    // The controller rejects duplicates.
     let repeated = repeated(topics.iter().map(|it| it.name.clone()));
     topics.retain(|topic| {
         let Some(message) = refusal(topic).filter(|_| !repeated.contains(&topic.name)) else {
@@ -309,7 +309,7 @@ pub async fn delete_topics(
             Err(error) => refuse_all(error, selectors),
         }
     } else {
-        // Kafka before version 3 of the request had no code for it.
+        // Before version 3, Kafka had no code for this error.
         let code = if version < 3 {
             ResponseError::InvalidRequest
         } else {

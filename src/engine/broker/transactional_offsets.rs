@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: how far a group has read, as part of a producer's transaction (KIP-98, KIP-447).
+//! TxnOffsetCommit: commits a group's offsets as part of a producer's transaction (KIP-98, KIP-447).
 
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -16,7 +16,7 @@ use ringmain_coordinator::transaction::messages::AddPartitions;
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
 
-/// From here on the commit itself takes the group into the transaction (KIP-890).
+/// From this version, the commit itself adds the group to the transaction (KIP-890).
 const ADDING_VERSION: i16 = 5;
 
 pub async fn txn_offset_commit(
@@ -46,7 +46,7 @@ pub async fn txn_offset_commit(
         false => commit(broker, version, &request, offsets).await,
     };
     let mut answers = Answers::new(outcome.map_err(|error| match error {
-        // Producers before Kafka 2.3 take it for fatal.
+        // Producers before Kafka 2.3 treat this code as fatal.
         ResponseError::CoordinatorLoadInProgress if version < 2 => {
             ResponseError::CoordinatorNotAvailable
         }
@@ -69,7 +69,8 @@ pub async fn txn_offset_commit(
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// Has the group's coordinator take the offsets, which asks for the transaction's once a transaction.
+/// Sends the offsets to the group coordinator, which requires a verification by the transaction coordinator once per
+/// transaction.
 async fn commit(
     broker: &Broker,
     version: i16,
@@ -111,8 +112,7 @@ async fn commit(
     }
 }
 
-/// Asks the transaction's coordinator whether the group's partition is in the transaction, or has it
-/// taken in.
+/// Verifies with the transaction coordinator that the group's partition is in the transaction, or adds the partition.
 async fn verify(
     broker: &Broker,
     version: i16,

@@ -1,5 +1,5 @@
-//! InitProducerId with a transactional id, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn,
-//! DescribeTransactions and ListTransactions: producers of transactions, and who looks after them.
+//! InitProducerId with a transactional id, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, DescribeTransactions and
+//! ListTransactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,20 +33,20 @@ use ringmain_coordinator::transaction::{Reply, Request, TransactionError};
 use ringmain_protocol::marker::TransactionResult;
 use ringmain_protocol::pattern::Subject;
 
-/// From here on clients know PRODUCER_FENCED, in InitProducerId and in the others.
+/// The first versions that know PRODUCER_FENCED: of InitProducerId, and of the other APIs.
 const INIT_FENCED_FROM: i16 = 4;
 const FENCED_FROM: i16 = 2;
 
-/// From here on each transaction has an epoch of its own (KIP-890, part 2).
+/// From this version, each transaction has its own epoch (KIP-890, part 2).
 const END_BUMPS_FROM: i16 = 5;
 
-/// From here on AddPartitionsToTxn comes from brokers, for many transactions at a time.
+/// From this version, AddPartitionsToTxn comes from brokers, and batches many transactions.
 pub(super) const ADD_MANY_FROM: i16 = 4;
 
-/// What Kafka knows and never tells of a transaction.
+/// Transient states that Kafka knows but never reports.
 const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// The code of an error, in words that the client knows.
+/// Maps an error to a code that the client's version knows.
 fn code(error: TransactionError, knows_fenced: bool) -> ResponseError {
     match transaction_code(error) {
         ResponseError::ProducerFenced if !knows_fenced => ResponseError::InvalidProducerEpoch,
@@ -54,7 +54,7 @@ fn code(error: TransactionError, knows_fenced: bool) -> ResponseError {
     }
 }
 
-/// Asks the coordinator, and once more with a new producer id where it needs one.
+/// Calls the coordinator, and retries with a new producer id if the coordinator needs one.
 async fn ask<T>(
     broker: &Broker,
     build: impl Fn(Option<ProducerId>) -> Request,
@@ -164,7 +164,7 @@ pub async fn add_partitions_to_txn(
     response.with_results_by_transaction(results)
 }
 
-/// Each partition once, in their order.
+/// Returns the distinct partitions, in order.
 pub(super) fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
     let partitions = topics.iter().flat_map(|topic| {
         let name = Text::from(topic.name.as_str());
@@ -180,7 +180,7 @@ pub(super) fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartiti
         .collect()
 }
 
-/// All partitions are taken, or none.
+/// Adds all partitions or none.
 async fn add_partitions(
     broker: &Broker,
     version: i16,
@@ -234,13 +234,13 @@ pub(super) fn topic_results(
     topics.collect()
 }
 
-/// Takes the partition that a group's offsets live in into the transaction.
+/// Adds the group's `__consumer_offsets` partition to the transaction.
 pub async fn add_offsets_to_txn(
     broker: &Broker,
     version: i16,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
-    // The first group may be looked for after this.
+    // This request may precede the first FindCoordinator for a group, so the topic may not exist yet.
     let Some(topic) = broker.internal_topic(OFFSETS_TOPIC).await else {
         let error = ResponseError::CoordinatorNotAvailable;
         return AddOffsetsToTxnResponse::default().with_error_code(error.code());
@@ -361,7 +361,7 @@ fn is_wanted(
     let has_state = states.is_empty() || states.iter().any(|it| it == transaction.state.name());
     let has_producer =
         producers.is_empty() || producers.iter().any(|it| it.0 == transaction.producer_id.0);
-    // As in Kafka, who has not begun a transaction has done so at the beginning of time.
+    // As in Kafka, an id that has never begun a transaction counts as infinitely old.
     let lasted_ms = now.0.saturating_sub(transaction.started_at.0);
     let is_old = request.duration_filter < 0 || lasted_ms > request.duration_filter;
     has_state && has_producer && is_old

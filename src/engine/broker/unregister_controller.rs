@@ -1,4 +1,4 @@
-//! UnregisterController. It has no `ApiKey`, and so no `Rule`: it authorizes and audits by itself.
+//! UnregisterController. It has no `ApiKey`, and so no `Rule`: it does its own authorization and auditing.
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
@@ -18,10 +18,10 @@ use ringmain_security::audit;
 
 pub(super) use ringmain_protocol::unregister_controller::API_KEY;
 
-/// For the request's context.
+/// The API key that stands in for it in the request's context.
 pub(super) const SIMILAR_API: ApiKey = ApiKey::UnregisterBroker;
 
-/// The error says why the connection is to be closed.
+/// An error is the reason to close the connection.
 pub(super) async fn handle(
     broker: &AdminAccess,
     context: &RequestContext,
@@ -56,7 +56,7 @@ pub(super) async fn handle(
     };
     let code = match error.kind {
         ControllerErrorKind::BrokerIdNotRegistered => CONTROLLER_ID_NOT_REGISTERED,
-        // As from a Kafka broker that cannot forward a request.
+        // A Kafka broker returns this code when it cannot forward a request.
         ControllerErrorKind::NotController => ResponseError::RequestTimedOut.code(),
         _ => controller_code(&error).code(),
     };

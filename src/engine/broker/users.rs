@@ -23,7 +23,7 @@ use ringmain_security::acl::Operation;
 use ringmain_security::image::{CredentialSet, SecurityChange};
 use ringmain_security::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
-/// The salt is sent to whoever starts a log-in with the user's name. Clients use about 32 bytes.
+/// The salt is sent to any client that starts a login with the user's name. Clients use about 32 bytes.
 const SALT_BYTES_MAX: usize = 1024;
 
 type Changes<'a> = BTreeMap<&'a str, Result<SecurityChange, Refusal>>;
@@ -102,8 +102,8 @@ pub(crate) async fn handle_alter(
 ) -> AlterUserScramCredentialsResponse {
     let mut accepted = authorize_cluster(context, Operation::Alter);
     if accepted.is_ok() && !request.deletions.is_empty() {
-        // Whether a credential exists is decided here, once. The controller would miss one that its own first attempt
-        // has removed.
+        // Check once, here, whether a credential exists. On a retry, the controller would not find a credential that
+        // its own first attempt has removed.
         accepted = broker
             .control
             .await_current_image()
@@ -139,7 +139,7 @@ pub(crate) async fn handle_alter(
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// A user's first error stays.
+/// Keeps a user's first error.
 fn add<'a>(changes: &mut Changes<'a>, user: &'a str, change: Result<SecurityChange, Refusal>) {
     let refuse_second = |first: &mut Result<_, _>| {
         if first.is_ok() {
@@ -199,7 +199,7 @@ fn parse_upsertion(upsertion: &ScramCredentialUpsertion) -> Result<SecurityChang
             "The salt must have 1 to {SALT_BYTES_MAX} bytes"
         )));
     }
-    // No password gives another length, so nobody could log in.
+    // Every password yields this length, so the user could never log in with another length.
     if upsertion.salted_password.len() != mechanism.key_bytes() {
         let (name, bytes) = (mechanism.name(), mechanism.key_bytes());
         return Err(unacceptable(&format!(

@@ -12,7 +12,7 @@ pub(super) struct ClusterView<'a> {
     pub image: Arc<MetadataImage>,
     /// `None` stands for each node's first client listener.
     pub listener: Option<&'a str>,
-    /// Knows this node's failed disks. On a node that runs alone, the image never has them.
+    /// Provides this node's failed disks. On a standalone node, the image never has them.
     pub shard: Option<&'a Shard>,
 }
 

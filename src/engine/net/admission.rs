@@ -1,7 +1,8 @@
-//! Bounds the connections that a listener holds for clients it does not know yet, so that silent sockets lock nobody out.
+//! Limits a listener's unauthenticated connections, so that silent sockets cannot lock out other clients.
 //!
-//! A listener's backlog is first in, first out, so a listener that stops accepting delays every address alike. A full
-//! one therefore evicts a connection instead; `policy` chooses it. The same code runs on the shards and on tokio.
+//! The accept backlog is first in, first out, so a listener that stops accepting delays all addresses equally. A full
+//! listener therefore evicts a connection instead, which `policy` chooses. The same code runs on the shards and on
+//! tokio.
 
 mod policy;
 
@@ -23,10 +24,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 type Queue = tokio::sync::Mutex<()>;
 
 pub struct Admission {
-    /// For the log.
+    /// The listener's name, for log messages.
     listener: String,
     state: Mutex<State>,
-    /// Of the callers of [`Self::admit`], so that only the first one retries.
+    /// Queues the callers of [`Self::admit`], so that only the first one retries.
     queue: Queue,
 }
 
@@ -34,12 +35,12 @@ struct State {
     policy: Policy,
     next_id: ConnectionId,
     evictions: HashMap<ConnectionId, (IpAddr, Eviction)>,
-    /// With the number of tickets that share each.
+    /// Each address's handshake queue, with the number of tickets that share it.
     handshake_queues: HashMap<IpAddr, (usize, Arc<Queue>)>,
     warnings: RateLimit<1, 10>,
 }
 
-/// Tells a connection that it has to close. Clones are the same signal.
+/// Signals that a connection must close. Clones share the signal.
 #[derive(Clone, Default)]
 pub struct Eviction(Arc<SetOnce<()>>);
 
@@ -149,25 +150,26 @@ impl Admission {
 }
 
 impl Ticket {
-    /// Whether all slots are taken.
+    /// Whether all of the listener's slots are taken.
     pub fn is_contended(&self) -> bool {
         self.admission.lock().policy.is_full()
     }
 
-    /// The server is working on a request, so the connection is not evicted.
+    /// Marks the connection as busy: the server is processing a request, so the connection is not evicted.
     pub fn set_busy(&self) {
         self.admission.lock().policy.set_waiting(self.id, None);
     }
 
-    /// The client owes the next step, from now on.
+    /// Marks the connection as waiting for the client, starting now.
     pub fn set_waiting(&self) {
         let now = Some(Instant::now());
         self.admission.lock().policy.set_waiting(self.id, now);
     }
 
-    /// Waits until a TLS handshake may start. One connection of each address at a time waits for `capacity`, so the
-    /// addresses take turns: a thousand handshakes from one delay another's no more than a single one does.
-    /// The grace period then starts anew, so queued handshakes are evicted before those that have cost a signature.
+    /// Waits until a TLS handshake may start. Only one connection per address waits for `capacity` at a time, so
+    /// addresses are served round-robin: a thousand handshakes from one address delay another address no more than a
+    /// single one does. The grace period then restarts, so queued handshakes are evicted before those that have already
+    /// cost a signature.
     pub async fn wait_for_handshake(&self, capacity: impl Future<Output = ()>) {
         let _first = self.handshake_queue.lock().await;
         capacity.await;

@@ -33,78 +33,80 @@ use ringmain_io::socket::Socket;
 use ringmain_io::splice::ReaderGuard;
 use ringmain_observability::request_trace::now_ns;
 
-/// Who is at the other end.
+/// The identity of a connection's peer.
 #[derive(Debug, Clone)]
 pub struct ConnectionContext {
     pub peer: SocketAddr,
-    /// On whose behalf requests run, such as `User:alice`; `User:ANONYMOUS` without authentication.
+    /// The principal that requests run as, such as `User:alice`; `User:ANONYMOUS` without authentication.
     pub principal: Rc<str>,
 }
 
-/// What a request came to.
+/// The result of handling a request.
 #[derive(Debug)]
 pub enum Outcome<S> {
     Reply(Reply<S>),
-    /// The request wants no reply (Produce with acks=0).
+    /// The request has no response (Produce with acks=0).
     Nothing,
-    /// The connection cannot go on.
+    /// The connection must be closed, for this reason.
     Close(String),
 }
 
-/// A request that was started: its outcome is there, or on its way.
+/// A started request, whose outcome is either ready or pending.
 pub enum Started<S> {
     Done(Outcome<S>),
     Pending(Pin<Box<dyn Future<Output = Outcome<S>>>>),
-    /// The same, but the connection's next request starts when it is there. Dropped soon after the peer's
-    /// end: it may take minutes.
+    /// Like `Pending`, but the connection's next request starts only after this one completes. It may take minutes, so
+    /// it is dropped soon after the peer closes its side.
     Alone(Pin<Box<dyn Future<Output = Outcome<S>>>>),
 }
 
-/// Answers requests. The futures run on the connection's executor.
+/// Handles requests. The futures run on the connection's executor.
 #[allow(async_fn_in_trait)] // stays on one thread
 pub trait Service<F: DiskFile>: 'static {
-    /// Called in the order of the requests, one at a time. Returns as soon as the next request may
-    /// start; what remains of this one is in [`Started::Pending`]. A reply that may be large and is
-    /// there before it is asked for tells `charge` its size.
+    /// Called in request order, one request at a time. Returns as soon as the next request may start, with the
+    /// remaining work in [`Started::Pending`]. If a possibly large reply is built before the writer task polls for it,
+    /// the service reports its size to `charge`.
     async fn start(
         &self,
         context: &ConnectionContext,
         frame: Frame,
         charge: &Rc<ReplyCharge>,
     ) -> Started<F::Shared>;
-    /// Bytes of a request, for the metrics.
+    /// Counts request bytes in the metrics.
     fn count_received(&self, bytes: u64);
-    /// Bytes of replies, for the metrics.
+    /// Counts response bytes in the metrics.
     fn count_sent(&self, bytes: SentBytes);
 
-    /// Takes out what the service keeps for a connection that moves to another core. `None` keeps it on this one.
+    /// Removes the service's state for a connection that moves to another core. `None` keeps the connection on this
+    /// core.
     fn detach_connection(&self, _connection: &ConnectionUnsent) -> Option<ServiceState> {
         None
     }
 
-    /// The counterpart on the other core. False refuses the connection, and leaves `state` as it is.
+    /// Installs the detached state on the new core. Returns false to refuse the connection, leaving `state` unchanged.
     fn attach_connection(&self, _connection: &ConnectionUnsent, _state: &mut ServiceState) -> bool {
         false
     }
 }
 
-/// What a [`Service`] keeps for one connection, between two cores.
+/// A [`Service`]'s state for one connection, in transit between cores.
 pub(crate) type ServiceState = Box<dyn Any + Send>;
 
-/// A connection that is to pause starts no request for this long at most, while its responses are sent.
+/// The longest time for which a pausing connection starts no request while its responses drain.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// A peer that has sent its end may still read, or may be gone: only a response would tell. The connection waits this
-/// long for its responses, which is the default of the clients' `request.timeout.ms`.
+/// How long a half-closed connection waits for its responses: the clients' default `request.timeout.ms`. The peer may
+/// still be reading or may be gone, and only sending a response would reveal which.
 const HALF_CLOSED_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The same for a request that runs [alone](Started::Alone), such as a join. Clients often die during that wait.
+/// The half-close timeout for a request that runs [alone](Started::Alone), such as JoinGroup. Clients often die while
+/// such a request waits.
 const HALF_CLOSED_ALONE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// After so many bytes of requests and replies other connections get their turn. Some milliseconds' worth
-/// of a fast client's bytes are in its socket's buffer: without turns, that is how long they would wait.
+/// The connection yields to others after this many request and response bytes. A fast client's socket buffer holds
+/// several milliseconds of work, which would otherwise delay other connections by that long.
 const TURN_BYTES: usize = 512 << 10;
 
-/// Serves a connection until either side ends it; returns why.
+/// Serves a connection until either side closes it, and returns the reason.
 pub async fn serve_frames<F: DiskFile, S: Service<F>>(
     mut reader: FrameReader,
     context: ConnectionContext,
@@ -116,11 +118,12 @@ pub async fn serve_frames<F: DiskFile, S: Service<F>>(
     end
 }
 
-/// [`serve_frames`], or until `pause` returns a value and all responses have been sent. The connection is then between
-/// two requests and used by no task, and can be served again.
+/// Like [`serve_frames`], but also returns once `pause` has returned a value and all responses have been sent. The
+/// connection is then between two requests, no task uses it, and it can be served again.
 ///
-/// `pause` is asked before a request, with the monotonic time of the last read. It is not asked while a fetch is in
-/// progress, which may be parked for long. Its value is dropped if the responses take over [`DRAIN_TIME_MAX`].
+/// `pause` is called before a request, with the monotonic time of the last read. It is not called while a fetch is in
+/// progress, because a fetch may be parked for long. Its value is dropped if the responses take longer than
+/// [`DRAIN_TIME_MAX`] to drain.
 pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
     reader: &mut FrameReader,
     context: &ConnectionContext,
@@ -142,19 +145,19 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
             turn_bytes = 0;
             executor::yield_to_ring().await;
         }
-        // A peer that has gone frees no room. What it has sent is read still.
+        // A disconnected peer never relieves the back-pressure, but the requests that it has sent must still be read.
         let ended = async || {
             socket.ended().await;
             Box::pin(outbound.linger(&socket, unsent, HALF_CLOSED_WAIT_MAX)).await;
         };
         futures_lite::future::or(outbound.wait_for_room(unsent), ended()).await;
-        // A response may mute the connection while it waits here. A muted one must hold no shared memory.
+        // A response may mute the connection during this wait. A muted connection must hold no shared memory.
         if let Err(end) = reader.wait_for_frame().await {
             break end;
         }
         if !unsent.expects_reply()
             && let Some(paused) = pause(Duration::from_nanos(reader.read_at_ns()))
-            // Boxed, so that the task does not keep room for it.
+            // Boxed, to keep the task's future small.
             && Box::pin(executor::timeout(DRAIN_TIME_MAX, outbound.drain())).await == Ok(true)
         {
             outbound.finish();
@@ -163,7 +166,7 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         }
         let next = async {
             wait_until_unmuted(&socket, unsent).await?;
-            // It waits unread, so it holds none of the request memory that producers need.
+            // A large request waits unread, so it holds none of the request memory that producers need.
             if unsent.core().is_full()
                 && let Some(api_key) = reader.peek_large_request().await?
                 && api_key != ApiKey::Produce as i16
@@ -205,14 +208,15 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         let abandoned = outbound.linger(&socket, unsent, HALF_CLOSED_WAIT_MAX);
         Box::pin(futures_lite::future::or(drained, abandoned)).await;
     }
-    // What was started goes on (acks=0 counts), but nobody reads replies any more.
+    // Started requests keep running (which matters for acks=0), but their responses are discarded.
     outbound.finish();
     reader.transport().shutdown();
     writer.cancel().await;
     Err(end)
 }
 
-/// The peer's end does not shorten the wait: what it has sent before is still served, and still subject to its quota.
+/// A half-close does not shorten the wait: requests sent before it are still served, and still subject to the client's
+/// quota.
 async fn wait_until_unmuted(socket: &Socket, unsent: &ConnectionUnsent) -> Result<(), FrameError> {
     const CHECK_INTERVAL: Duration = Duration::from_secs(1);
     while let Some(left) = unsent.muted_for() {
@@ -224,21 +228,21 @@ async fn wait_until_unmuted(socket: &Socket, unsent: &ConnectionUnsent) -> Resul
     Ok(())
 }
 
-/// A started request and what its reply is charged with.
+/// A started request and the memory charge of its reply.
 struct Queued<S> {
     started: Started<S>,
     charge: Rc<ReplyCharge>,
 }
 
-/// Replies that are sent together, with what they are charged with.
+/// Replies that are sent together, with their memory charges.
 struct Batch<S> {
     reply: Reply<S>,
     charges: SmallVec<[Rc<ReplyCharge>; 8]>,
-    /// Why the connection is to be closed then.
+    /// If set, the reason to close the connection after sending.
     close: Option<String>,
 }
 
-/// Started requests in order, between the two tasks.
+/// The ordered queue of started requests, from the reader task to the writer task.
 struct Outbound<F: DiskFile> {
     queue: RefCell<VecDeque<Queued<F::Shared>>>,
     /// The queue is empty, and the writer has sent all that it took.
@@ -263,7 +267,7 @@ impl<F: DiskFile> Default for Outbound<F> {
 impl<F: DiskFile> Outbound<F> {
     fn push(&self, queued: Queued<F::Shared>) {
         if self.finished.get() {
-            return; // nobody sends it any more
+            return; // the writer has stopped
         }
         if let Started::Done(outcome) = &queued.started {
             settle(&queued.charge, outcome);
@@ -278,8 +282,8 @@ impl<F: DiskFile> Outbound<F> {
         self.added.notify_all();
     }
 
-    /// For a peer that has sent its end. Has waiting fetches respond now, and resolves when the peer is taken for gone.
-    /// Its later requests get no responses then.
+    /// Handles a half-close: completes parked fetches now, and resolves when the peer is considered gone. Its later
+    /// requests then get no responses.
     async fn linger(&self, socket: &Socket, unsent: &ConnectionUnsent, wait_max: Duration) {
         if !self.finished.get() {
             unsent.interrupt_fetches();
@@ -308,7 +312,7 @@ impl<F: DiskFile> Outbound<F> {
         !self.finished.get()
     }
 
-    /// The oldest request's outcome, or none when the connection has ended.
+    /// Waits for the oldest request's outcome. Returns `None` if the connection has ended.
     async fn next(&self) -> Option<(Outcome<F::Shared>, Rc<ReplyCharge>)> {
         loop {
             let queued = self.queue.borrow_mut().pop_front();
@@ -327,7 +331,7 @@ impl<F: DiskFile> Outbound<F> {
         }
     }
 
-    /// The oldest request's outcome, where it is there already.
+    /// Returns the oldest request's outcome if it is ready.
     async fn next_ready(&self) -> Option<(Outcome<F::Shared>, Rc<ReplyCharge>)> {
         let Queued { started, charge } = self.queue.borrow_mut().pop_front()?;
         let mut pending = match started {
@@ -348,7 +352,7 @@ impl<F: DiskFile> Outbound<F> {
         }
     }
 
-    /// The outcomes that are there, as one reply.
+    /// Combines `first` and the ready outcomes that follow it into one reply.
     async fn gather(&self, first: (Outcome<F::Shared>, Rc<ReplyCharge>)) -> Batch<F::Shared> {
         let mut batch = Batch {
             reply: Reply::new(Vec::new()),
@@ -401,7 +405,7 @@ fn memory_bytes<S>(outcome: &Outcome<S>) -> usize {
     }
 }
 
-/// `reading` is charged with what is read from files on the way.
+/// `reading` is charged for the buffers of file reads.
 async fn write_replies<F: DiskFile, S: Service<F>>(
     transport: Transport,
     outbound: Rc<Outbound<F>>,

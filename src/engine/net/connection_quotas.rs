@@ -16,7 +16,7 @@ use ringmain_io::executor;
 use ringmain_io::ring::across_threads;
 use ringmain_observability::rate_limit::RateLimit;
 
-/// An address may have this many unidentified connections even if its limit is lower, since it may be a node's.
+/// An address may have this many unidentified connections even if its limit is lower, since it may belong to a node.
 const UNIDENTIFIED_PER_IP_MIN: usize = 16;
 
 const PER_IP_SETTING: &str = "max.connections.per.ip or its override";
@@ -47,19 +47,20 @@ struct State {
     /// The overrides that were given by host name.
     resolved: BTreeMap<IpAddr, usize>,
     node: Usage,
-    /// By the name in lower case. Also for those without limits, which may get some.
+    /// Keyed by lower-case name. Includes listeners without limits, since limits may be set later.
     listeners: HashMap<String, ListenerState>,
     open_by_address: HashMap<IpAddr, usize>,
     /// Connections that may be a node's or a client's. They do not count as open.
     unidentified_by_address: HashMap<IpAddr, usize>,
-    /// By setting.
+    /// Keyed by setting name.
     warnings: HashMap<String, RateLimit<1, 10>>,
 }
 
 #[derive(Default)]
 struct ListenerState {
     usage: Usage,
-    /// Only the first of these connections joins the node's queue, so a listener at its limit delays no other.
+    /// Only the first of the listener's waiting connections joins the node's queue, so a listener at its limit delays
+    /// no other listener.
     queue: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -67,7 +68,7 @@ struct ListenerState {
 #[derive(Default)]
 struct Usage {
     open: usize,
-    /// What is missing from a token bucket that holds one second's worth of new connections.
+    /// The tokens taken from a token bucket that holds one second's worth of new connections.
     spent_tokens: f64,
     refilled_at: Option<Instant>,
 }
@@ -94,7 +95,7 @@ impl ConnectionQuotas {
         }
     }
 
-    /// Applies to new connections. Returns whether [`Self::resolve_host_names`] has to follow.
+    /// Sets the limits for new connections. Returns whether the caller must then call [`Self::resolve_host_names`].
     pub fn set_limits(&self, limits: ConnectionLimits) -> bool {
         let mut state = self.lock();
         let names_changed = state.limits.by_host_name != limits.by_host_name;
@@ -168,8 +169,8 @@ impl ConnectionQuotas {
         }
     }
 
-    /// For a connection that only its TLS handshake can show to be a node's. Returns `None` if the address has as many
-    /// of those as its limit: the connection must then be closed.
+    /// Admits a connection that only its TLS handshake can identify as a node's. Returns `None` if the address is at
+    /// its limit of such connections: the connection must then be closed.
     pub(crate) fn admit_unidentified(
         self: &Arc<Self>,
         address: IpAddr,

@@ -18,9 +18,10 @@ use ringmain_base::versions::VersionRange;
 pub(crate) const MAGIC: [u8; 4] = *b"\xF3RMC";
 pub const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
 pub const PREAMBLE_BYTES: usize = 8;
-/// Of a hello or a query, which may hold the longest group id with every character escaped.
+/// The maximum size of a hello or a query, which may hold the longest group id with every character escaped.
 pub const REQUEST_BYTES_MAX: usize = 256 << 10;
-/// Of a request that one schema registry forwards to another, and of its response. A larger one ends the connection.
+/// The maximum size of a request that one schema registry forwards to another, and of its response. A larger one closes
+/// the connection.
 pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,13 +35,13 @@ pub struct Hello {
 pub enum Purpose {
     /// Kafka's protocol follows, as this user for the rest of the connection.
     Kafka(User),
-    /// A query in JSON up and `Result<String, String>` down, in turns.
+    /// JSON queries alternate with `Result<String, String>` responses.
     Stats,
-    /// Likewise, between schema registries.
+    /// The same exchange as `Stats`, between schema registries.
     Registry,
 }
 
-/// Who has logged in to the console.
+/// The authenticated console user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     pub principal: String,
@@ -51,7 +52,7 @@ pub fn preamble() -> Vec<u8> {
     [MAGIC, VERSIONS.to_bytes()].concat()
 }
 
-/// The versions that the other side offers; `None` if these bytes are no preamble.
+/// Returns the versions that the peer offers, or `None` if the bytes are not a preamble.
 pub fn parse_preamble(bytes: &[u8]) -> Option<VersionRange> {
     let versions = bytes.strip_prefix(&MAGIC)?.try_into().ok()?;
     Some(VersionRange::from_bytes(versions))

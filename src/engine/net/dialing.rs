@@ -1,4 +1,4 @@
-//! Tries every address of a name, on a shard or on tokio.
+//! Tries every address of a host name, on a shard or on tokio.
 
 use std::future::{pending, poll_fn};
 use std::net::SocketAddr;
@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 
-/// An attempt has this long before the next one starts beside it, as RFC 8305 recommends.
+/// The delay before the next attempt starts in parallel, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The result of the first attempt that succeeds, or all errors. An attempt should include the handshake, so that an
-/// address at which the wrong server answers counts as a failure. The caller bounds the time.
+/// Returns the result of the first attempt that succeeds, or all errors. An attempt should include the handshake, so
+/// that reaching the wrong server counts as a failure. The caller must apply a timeout.
 pub async fn first_success<T, E, Attempt, Sleep>(
     addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> Attempt,

@@ -17,7 +17,7 @@ use ringmain_security::node::NodeSecurity;
 use ringmain_security::tls::server_name;
 use ringmain_security::{ANONYMOUS, audit};
 
-/// A connection with or without TLS. What is written must be flushed.
+/// A connection with or without TLS. Writes must be flushed.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
@@ -45,7 +45,8 @@ impl LoginStream for Box<dyn Duplex + '_> {
     }
 }
 
-/// Runs a step of a log-in that reads files. Strangers can cause these, so they get few of tokio's blocking threads.
+/// Runs a login step that reads files. Unauthenticated peers can trigger these steps, so they may use only a few of
+/// tokio's blocking threads.
 pub async fn unblock<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
@@ -58,8 +59,8 @@ pub async fn unblock<T: Send + 'static>(
     Ok(task.await?)
 }
 
-/// Also returns the principal of the caller's certificate. A failure of TLS itself has the kind `InvalidData`, and goes
-/// to the audit log under `via`. The caller bounds the time.
+/// Also returns the principal of the peer's certificate. A TLS failure has the kind `InvalidData`, and goes to the
+/// audit log under `via`. The caller must apply a timeout.
 pub async fn accept(
     socket: TcpStream,
     address: IpAddr,
@@ -82,8 +83,8 @@ pub async fn accept(
     Err(error)
 }
 
-/// `socket` is connected to `listener` of the node at `host`. A failure of TLS itself has the kind `InvalidData`. The
-/// caller bounds the time.
+/// `socket` must be connected to `listener` of the node at `host`. A TLS failure has the kind `InvalidData`. The caller
+/// must apply a timeout.
 pub async fn dial(
     socket: TcpStream,
     host: &str,

@@ -1,5 +1,5 @@
-//! Cuts a stream into frames: four bytes of length (big-endian, not counting themselves), then
-//! that many bytes (Kafka protocol, "common request and response structure").
+//! Splits a stream into frames: a four-byte big-endian length that excludes itself, then that many bytes (Kafka
+//! protocol, "common request and response structure").
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -39,8 +39,8 @@ pub enum FrameError {
     Io(#[from] io::Error),
 }
 
-/// A request as it came, without its length prefix, and its share of the network-in budget, which
-/// is given back when the frame is dropped.
+/// A raw request without its length prefix, and its permits from the network-in budget, which are released when the
+/// frame is dropped.
 #[derive(Debug)]
 pub struct Frame {
     pub bytes: BytesMut,
@@ -51,8 +51,8 @@ pub struct Frame {
 #[derive(Debug, Clone)]
 pub struct RequestBudget {
     bytes: Semaphore,
-    /// One request that waits may come whole. Else those that have come in part could take all there is, and wait for
-    /// each other.
+    /// Lets one waiting request exceed the budget and be read in full. Otherwise partly read requests could use up the
+    /// budget and deadlock.
     beyond: Semaphore,
     node: RequestQuotas,
 }
@@ -66,7 +66,7 @@ impl RequestBudget {
         }
     }
 
-    /// The same budget, also subject to the node's quotas.
+    /// Returns a handle to the same budget that also applies the node's quotas.
     pub(crate) fn within(&self, node: RequestQuotas) -> Self {
         Self {
             node,
@@ -82,7 +82,7 @@ impl RequestBudget {
         self.bytes.held()
     }
 
-    /// For all clones. Requests that hold more than the new size keep it.
+    /// Resizes the budget for all clones. Requests keep what they hold, even above the new size.
     pub fn resize(&self, bytes: usize) {
         self.bytes.set_capacity(bytes);
     }
@@ -98,14 +98,14 @@ pub struct FrameReader {
     transport: Transport,
     buffer: BytesMut,
     read_bytes: usize,
-    /// The last read brought little. After a full one that is the rest of the same requests.
+    /// Whether the last read was small. One small read after a full one is only the rest of the same requests.
     was_small: bool,
     read_at_ns: u64,
     frame_bytes_max: usize,
     budget: RequestBudget,
 }
 
-/// A reader on its way to another core, with the bytes that it has read ahead.
+/// A reader in transit to another core, with its buffered bytes.
 pub(crate) struct DetachedReader {
     transport: Detached,
     buffer: BytesMut,
@@ -113,7 +113,7 @@ pub(crate) struct DetachedReader {
 }
 
 impl DetachedReader {
-    /// As [`Detached::attach`].
+    /// See [`Detached::attach`].
     pub fn attach(self, frame_bytes_max: usize, budget: RequestBudget) -> io::Result<FrameReader> {
         Ok(FrameReader {
             buffer: self.buffer,
@@ -144,7 +144,7 @@ impl FrameReader {
         &self.transport
     }
 
-    /// When the last frame's last byte was read. Frames that came together share one clock reading.
+    /// The time at which the last frame's last byte was read. Frames that arrived together share one timestamp.
     pub(crate) fn read_at_ns(&self) -> u64 {
         self.read_at_ns
     }
@@ -153,7 +153,7 @@ impl FrameReader {
         (self.frame_bytes_max, self.budget) = (frame_bytes_max, budget);
     }
 
-    /// As [`Transport::detach_as`]. Only between two frames.
+    /// See [`Transport::detach_as`]. Must be called between two frames.
     pub(crate) fn detach(self, descriptor: OwnedFd) -> io::Result<DetachedReader> {
         Ok(DetachedReader {
             transport: self.transport.detach_as(descriptor)?,
@@ -162,7 +162,7 @@ impl FrameReader {
         })
     }
 
-    /// The next frame, whole.
+    /// Reads the next complete frame.
     pub async fn next(&mut self) -> Result<Frame, FrameError> {
         let len = self.read_length().await?;
         let (mut frame, charge) = if len <= SMALL_FRAME_BYTES_MAX {
@@ -191,7 +191,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// The API key of the frame that has begun, if that is a large one. The frame stays unread.
+    /// Returns the API key of the next frame if that frame is large, without consuming it.
     pub(super) async fn peek_large_request(&mut self) -> Result<Option<i16>, FrameError> {
         self.wait_for_frame().await?;
         let len = usize::try_from((&self.buffer[..]).get_i32()).unwrap_or(0);
@@ -230,7 +230,7 @@ impl FrameReader {
         })
     }
 
-    /// One read into the shared buffer; its size follows what the connection sends.
+    /// Reads once into the shared buffer, and adapts the read size to the connection's traffic.
     async fn fill(&mut self) -> io::Result<usize> {
         let count = self
             .transport
@@ -247,7 +247,7 @@ impl FrameReader {
         Ok(count)
     }
 
-    /// Reads straight into a buffer of the frame's size, charging the budget as bytes come.
+    /// Reads directly into a buffer of the frame's size, charging the budget as bytes arrive.
     async fn read_large(&mut self, len: usize) -> Result<(Frame, ByteCharge), FrameError> {
         let mut charge = FrameCharge {
             budget: &self.budget,
@@ -258,8 +258,7 @@ impl FrameReader {
             len,
         };
         charge.cover(self.buffer.len().min(len)).await?;
-        // Reserving all at once is no promise of memory: pages are touched as bytes arrive, and
-        // those were charged.
+        // This allocation commits no memory: pages are touched only as bytes arrive, and those bytes are charged.
         let mut bytes = BytesMut::with_capacity(len);
         let buffered = self.buffer.len().min(len);
         bytes.extend_from_slice(&self.buffer[..buffered]);
@@ -272,8 +271,8 @@ impl FrameReader {
             }
         }
         self.transport.set_low_water(1);
-        // After a large frame comes another, mostly: its start is copied, so little of it should be
-        // read along with its length.
+        // A large frame is usually followed by another. Bytes read along with the length have to be copied, so keep
+        // that read small.
         self.read_bytes = SOCKET_READ_BYTES_MIN;
         self.read_at_ns = now_ns();
         let permits = charge.permits;
@@ -281,7 +280,7 @@ impl FrameReader {
     }
 }
 
-/// A large frame's growing share of the budget.
+/// The part of the budget that a large frame has acquired so far.
 struct FrameCharge<'a> {
     budget: &'a RequestBudget,
     transport: &'a Transport,
@@ -295,14 +294,14 @@ impl FrameCharge<'_> {
     /// Waits until at least `bytes` of the frame are charged; returns how many are.
     async fn cover(&mut self, bytes: usize) -> Result<usize, FrameError> {
         while self.covered < bytes {
-            // Steps double, so that a large frame costs few of them.
+            // The step doubles, so that a large frame needs few steps.
             let step = self
                 .covered
                 .max(FRAME_CHARGE_BYTES)
                 .min(self.len - self.covered);
             let (permit, covered) = match self.budget.bytes.try_acquire(step) {
                 Some(permit) => (permit, self.covered + step),
-                // Those that hold the core's budget may be waiting for this request's overdraft.
+                // The requests that hold the core's budget may be waiting for this request's overdraft.
                 None if self.node.has_overdraft => {
                     self.covered = self.len;
                     break;
@@ -311,7 +310,7 @@ impl FrameCharge<'_> {
             };
             self.permits.push(permit);
             if self.budget.node.limits_bytes() {
-                // As in `wait_for`: the peer is not to blame for this wait.
+                // As in `wait_for`: this wait is caused by the broker, not by the peer.
                 self.transport.set_low_water(1);
                 let charged = self
                     .budget
@@ -326,9 +325,9 @@ impl FrameCharge<'_> {
         Ok(self.covered)
     }
 
-    /// Waits for the next `step` bytes, or for all that is left.
+    /// Waits for budget for the next `step` bytes, or for permission to exceed it with the rest of the frame.
     async fn wait_for(&self, step: usize) -> Result<(Permit, usize), FrameError> {
-        // What the socket has waits for us now, not for the peer.
+        // The socket's bytes now wait for the broker, not for more data from the peer.
         self.transport.set_low_water(1);
         let some = async { (self.budget.bytes.acquire(step).await, self.covered + step) };
         let all = async { (self.budget.beyond.acquire(1).await, self.len) };

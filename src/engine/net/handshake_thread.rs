@@ -1,5 +1,5 @@
-//! A thread for the TLS handshakes of one tokio listener. Anybody who reaches the port can cause signatures, which must
-//! not delay the quorum's or the node's heartbeats.
+//! A thread for the TLS handshakes of one tokio listener. Any client that reaches the port can trigger signature
+//! operations, which must not delay the quorum's or the node's heartbeats.
 
 use std::io;
 
@@ -16,7 +16,7 @@ impl HandshakeThread {
     pub fn spawn() -> io::Result<Self> {
         let (_running, stopped) = oneshot::channel();
         let (sender, started) = std::sync::mpsc::channel();
-        // The runtime is built there, because it must not be dropped inside another one.
+        // The runtime is built on the new thread, because it must not be dropped inside another runtime.
         let run = move || match Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => {
                 let _ = sender.send(Ok(runtime.handle().clone()));
@@ -31,7 +31,7 @@ impl HandshakeThread {
         Ok(Self { runtime, _running })
     }
 
-    /// It has timers and no sockets: a socket stays with the runtime that accepted it.
+    /// The runtime has timers but no I/O driver: a socket stays with the runtime that accepted it.
     pub fn runtime(&self) -> &Handle {
         &self.runtime
     }

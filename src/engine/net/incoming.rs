@@ -21,10 +21,10 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// It holds at most `connections_max`, and fewer under a low limit on open files.
+    /// Holds at most `connections_max` connections, or fewer if the limit on open files is low.
     pub fn new(listener: TcpListener, name: &str, connections_max: usize) -> Self {
-        // The standard library's backlog is short, and a client that overflows it retries only after a second. The
-        // listener works with that one too.
+        // The standard library's accept backlog is short, and a client that overflows it retries only after a second. A
+        // failure to enlarge it is harmless.
         let _ = rustix::net::listen(&listener, LISTEN_BACKLOG);
         let capacity = control_connections_max(process_limit()).min(connections_max);
         Self {
@@ -50,10 +50,10 @@ impl Incoming {
     }
 }
 
-/// Resolves when the client's first TLS record is there, and it is the turn of its address on this thread. A client
-/// that stalls in that record never joins the queue, so it does not delay a probe from its own address.
+/// Resolves when the client's first TLS record has arrived and its address is next in the handshake queue. A client
+/// that stalls within that record never joins the queue, so it does not delay a health probe from the same address.
 pub async fn wait_for_handshake(socket: &TcpStream, ticket: &Ticket) {
-    // The handshake reports a failure.
+    // Errors are ignored here, because the handshake reports them.
     while let Ok(ready) = socket.ready(Interest::READABLE).await {
         let peeked = socket.try_io(Interest::READABLE, || peek_record(socket));
         let is_partial = peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
@@ -77,7 +77,8 @@ fn peek_record(socket: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// New connections, evictions and the later steps of handshakes come from other threads, and go before a signature.
+/// Yields, so that new connections, evictions and later handshake steps, which come from other threads, run before a
+/// signature operation.
 async fn let_cheap_work_run() {
     const YIELDS_MAX: usize = 64;
     for _ in 0..YIELDS_MAX {

@@ -1,13 +1,14 @@
-//! Connections: frames in, replies out in the order of their requests.
+//! Connections: reads request frames, and sends responses in request order.
 //!
-//! Reading order: `transport` and `tls` (the bytes), [`reply`] (what is sent), [`unsent`] (what it keeps in memory until then),
-//! [`frame_reader`] (what comes in), [`connection`]
-//! (the two tasks of one connection, and the [`Service`](connection::Service) they serve), `usage` (what decides its core),
-//! `admission` (connections before their log-in), `connection_quotas` and `request_quotas` (the node's limits), `dialing`, `peer`, `console_link` and `peer_login` (connections between
-//! nodes), `incoming`, `duplex` and `handshake_thread` (accepting and TLS for the threads that run tokio).
+//! Reading order: `transport` and `tls` (the byte stream), [`reply`] (sending responses), [`unsent`] (memory accounting
+//! for unsent responses), [`frame_reader`] (reading requests), [`connection`] (a connection's two tasks, and the
+//! [`Service`](connection::Service) that they call), `usage` (the statistics that choose a connection's core),
+//! `admission` (unauthenticated connections), `connection_quotas` and `request_quotas` (the node's limits), `dialing`,
+//! `peer`, `console_link` and `peer_login` (connections between nodes), `incoming`, `duplex` and `handshake_thread`
+//! (accepting and TLS for the threads that run tokio).
 //!
-//! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
-//! fills [`Service`](connection::Service).
+//! This module deliberately knows nothing of Kafka's protocol beyond the length prefix. The broker implements
+//! [`Service`](connection::Service).
 
 pub mod admission;
 pub mod connection;
@@ -32,5 +33,5 @@ pub use frame_reader::{Frame, FrameError, RequestBudget};
 pub use reply::{Reply, SentBytes};
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
 
-/// The interface behind a listener's address.
+/// The network interface behind a listener's address.
 pub use ringmain_io::link::Link;

@@ -32,7 +32,7 @@ use ringmain_io::workers::Lane;
 use ringmain_security::node::NodeSecurity;
 
 pub(crate) const MAGIC: [u8; 4] = *b"\xF2RMP";
-/// Without it, TCP's backoff would keep a connection silent long after a network partition has healed.
+/// Without this timeout, TCP's backoff would keep a connection silent long after a network partition has healed.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ impl From<FrameError> for PeerError {
     }
 }
 
-/// All addresses of the host.
+/// Resolves all addresses of the endpoint's host.
 pub(crate) async fn look_up(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = endpoint.host.parse() {
         return Ok(vec![SocketAddr::new(ip, endpoint.port)]);
@@ -73,8 +73,8 @@ pub(crate) async fn look_up(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> 
     on_own_thread("resolver", move || endpoint.resolve_all()).await?
 }
 
-/// Connects to one address of `endpoint`, negotiates the protocol version and logs in. Returns the version too. The
-/// caller bounds the time.
+/// Connects to one address of `endpoint`, negotiates the protocol version and logs in. Also returns the version. The
+/// caller must apply a timeout.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
     address: SocketAddr,
@@ -123,8 +123,8 @@ async fn on_own_thread<T: Send + 'static>(
         .map_err(io::Error::other)
 }
 
-/// The other side of [`connect`], up to the log-in; returns the protocol version. Without a common one, both sides learn
-/// why.
+/// The accepting side of [`connect`], up to the login. Returns the protocol version. If there is no common version,
+/// both sides get the reason.
 pub async fn accept(transport: &Transport) -> Result<u16, PeerError> {
     let theirs = read_preamble(transport).await?;
     write_preamble(transport).await?;
@@ -183,7 +183,7 @@ impl PeerReader {
         ))
     }
 
-    /// A message and the batches behind it.
+    /// Reads the next message and the batches that follow it.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<(T, Bytes), PeerError> {
         decode(self.0.next().await?.bytes.freeze())
     }
@@ -216,7 +216,7 @@ pub fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {
     Ok(frame.freeze())
 }
 
-/// `frame` is without its length.
+/// `frame` excludes the length prefix.
 pub fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes), PeerError> {
     let short = || PeerError::Malformed("a frame is too short");
     let length = frame.try_get_u32().map_err(|_| short())? as usize;

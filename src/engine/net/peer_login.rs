@@ -1,5 +1,5 @@
-//! How a node proves who it is to another, after TLS and the preamble. The inter-broker listener and the controller
-//! listener share it.
+//! Authentication between nodes, after TLS and the preamble. Used on both the inter-broker listener and the controller
+//! listener.
 //!
 //! ```text
 //!   message    kind u8 | length u16, big-endian | bytes
@@ -23,7 +23,8 @@ const MECHANISM: u8 = b'M';
 const TOKEN: u8 = b'T';
 const ACCEPTED: u8 = b'A';
 pub const REFUSED: u8 = b'R';
-/// For a refusal on a PLAINTEXT listener whose reason cannot be read. Nothing else is refused there.
+/// The reason to report for a refusal on a PLAINTEXT listener if the peer's reason cannot be read. Such a listener
+/// refuses for no other reason.
 pub const PLAINTEXT_REFUSAL: &str = "this node lacks ClusterAction on the cluster, as User:ANONYMOUS; use SASL or client \
     certificates on the inter-broker listener, or allow that one operation with an ACL";
 
@@ -45,7 +46,7 @@ pub enum PeerLoginError {
         "the nodes do not use the same security protocol; compare their `listener.security.protocol.map`"
     )]
     OtherProtocol,
-    /// By either side. The text may be the peer's.
+    /// Either side refused the login. The text may come from the peer.
     #[error("authentication between nodes failed: {0:.300}")]
     Refused(String),
 }
@@ -65,7 +66,7 @@ pub fn start(client: &SaslClient, host: &str) -> Result<StartedLogin, PeerLoginE
     Ok((client.mechanism(), exchange, token))
 }
 
-/// The side that has dialed. The caller bounds the time.
+/// Runs the connecting side of the login. The caller must apply a timeout.
 pub async fn log_in<S: LoginStream>(
     stream: &mut S,
     protocol: SecurityProtocol,
@@ -88,7 +89,8 @@ pub async fn log_in<S: LoginStream>(
     Ok(())
 }
 
-/// The side that was dialed; returns the peer's principal. `caller` is who TLS says it is. The caller bounds the time.
+/// Runs the accepting side of the login, and returns the peer's principal. `caller` is the identity from TLS. The
+/// calling code must apply a timeout.
 pub async fn admit<S: LoginStream>(
     stream: &mut S,
     node: &NodeSecurity,
@@ -124,7 +126,7 @@ pub async fn admit<S: LoginStream>(
     }
 }
 
-/// The principal, or what to tell the peer.
+/// Returns the principal, or the reason for refusal to send to the peer.
 async fn authenticate<S: LoginStream>(
     stream: &mut S,
     listener: &ListenerSecurity,

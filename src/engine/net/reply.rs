@@ -1,5 +1,5 @@
-//! A response on its way out. Long file ranges are spliced where the kernel can do it. Memory, and the file ranges
-//! that are read ahead into memory, go in gathered writes.
+//! Sends responses. Long file ranges are spliced where the kernel supports it. Memory, including file ranges that are
+//! read ahead into memory, is sent with vectored writes.
 
 use std::collections::HashMap;
 use std::io;
@@ -27,7 +27,7 @@ mod read_ahead;
 #[cfg(test)]
 mod tests;
 
-/// So many small pieces in memory are sent as they are, without an allocation.
+/// A response with at most this many small in-memory pieces is sent directly, without an allocation.
 const FEW_PIECES: usize = 8;
 
 /// The bytes of one response frame, its length prefix included, in order. `S` is a file that can
@@ -51,7 +51,7 @@ impl<S> Reply<S> {
         Self::new(vec![Extent::Memory(bytes.into())])
     }
 
-    /// Bytes of the whole.
+    /// The total size in bytes.
     pub fn len(&self) -> u64 {
         self.pieces.iter().map(Extent::len).sum()
     }
@@ -74,19 +74,19 @@ impl<S> Reply<S> {
     }
 }
 
-/// What was sent.
+/// Byte counts of a sent response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SentBytes {
     pub all: u64,
-    /// Of all, what was spliced from files, and what was read from them.
+    /// The parts of `all` that were spliced from files and read from files.
     pub spliced: u64,
     pub read: u64,
-    /// Of what was read, the part whose read began during an earlier response.
+    /// The part of `read` that was prefetched during an earlier response.
     pub prefetched: u64,
 }
 
-/// Sends a reply. `charge` is told what is read from files for it. After an error the stream is in the middle of a
-/// frame: the caller closes it. What has to be encrypted cannot be spliced, and is read from its file.
+/// Sends a reply, and charges the buffers of its file reads to `charge`. After an error the stream is in the middle of
+/// a frame, so the caller must close it. With TLS, file ranges cannot be spliced and are read instead.
 pub async fn send_over<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,
@@ -95,7 +95,7 @@ pub async fn send_over<F: DiskFile>(
     send_to_client::<F>(transport, reply, charge, None).await
 }
 
-/// As [`send_over`]. With `prefetch`, it begins to read the next response.
+/// Like [`send_over`]. With `prefetch`, also starts the reads for the next response.
 pub(super) async fn send_to_client<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,
@@ -116,7 +116,7 @@ pub(super) async fn send_to_client<F: DiskFile>(
     Ok(sent)
 }
 
-/// As [`send_over`], to a follower.
+/// Like [`send_over`], for a response to a follower.
 pub(super) async fn send_to_peer<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,
@@ -178,7 +178,7 @@ async fn send_pieces<F: DiskFile>(
             ));
         }
     }
-    // Both kinds of reads go on while the other kind is sent.
+    // Direct reads continue while spliced ranges are sent, and vice versa.
     let prefetch = prefetch.filter(|_| spliced.is_empty());
     let (mut reads, mut next) = (ReadAhead::new(&pieces, charge, prefetch), 0);
     for (at, mut piece) in spliced {
@@ -190,7 +190,7 @@ async fn send_pieces<F: DiskFile>(
             *position += sent;
             *len -= sent;
         }
-        // What got no pipe.
+        // Read directly whatever could not be spliced for lack of a pipe.
         if !piece.is_empty() {
             let (rest, charge) = ([piece], charge.sibling());
             let mut reads = ReadAhead::<F>::new(&rest, &charge, None);
@@ -202,8 +202,8 @@ async fn send_pieces<F: DiskFile>(
     Ok(sent_bytes)
 }
 
-/// The pieces to splice, by index. A splice makes the kernel read ahead. That pays in a segment, of which a response
-/// has one range, and is wasted among the scattered runs of a file that partitions share.
+/// Returns the pieces to splice, by index. A splice triggers kernel read-ahead. That helps in a segment, where a
+/// response has one range, but is wasted on the scattered ranges of a backlog file, which partitions share.
 fn choose_spliced<F: DiskFile>(pieces: &[Extent<F::Shared>]) -> Vec<(usize, SpliceSource)> {
     let is_long = |at: usize| pieces[at].len() >= SPLICED_SCATTERED_BYTES_MIN;
     let is_file = |at: usize| matches!(pieces.get(at), Some(Extent::File { .. }));
@@ -227,7 +227,7 @@ fn choose_spliced<F: DiskFile>(pieces: &[Extent<F::Shared>]) -> Vec<(usize, Spli
     chosen
 }
 
-/// Sends pieces with gathered writes. Their file ranges are the next ones of `reads`.
+/// Sends pieces with vectored writes. Their file ranges must be the next ones in `reads`.
 async fn write_pieces<F: DiskFile>(
     transport: &Transport,
     pieces: &[Extent<F::Shared>],
@@ -266,7 +266,7 @@ async fn write_pieces<F: DiskFile>(
     reads.start_reads()
 }
 
-/// One buffer of a gathered write. `B` is what a read brings.
+/// One buffer of a vectored write. `B` is the buffer type of a file read.
 enum Slice<'a, B> {
     Memory(&'a [u8]),
     Copied(BytesMut),
@@ -286,7 +286,7 @@ impl<B: Deref<Target = [u8]>> Slice<'_, B> {
 /// Bytes that wait to be sent together.
 struct Gathered<'a, B> {
     slices: Vec<Slice<'a, B>>,
-    /// Follows `slices`.
+    /// Small pieces copied together, to be sent after `slices`.
     copied: BytesMut,
     bytes: usize,
 }
@@ -303,10 +303,10 @@ impl<B> Default for Gathered<'_, B> {
 
 impl<'a, B: Deref<Target = [u8]>> Gathered<'a, B> {
     const BYTES_MAX: usize = 1 << 20;
-    /// A push adds up to two, and one system call takes 64.
+    /// A push adds up to two slices, and one system call takes at most 64.
     const SLICES_MAX: usize = 62;
 
-    /// For a small piece, whose copy costs less than a slice of its own.
+    /// Copies a small piece, which costs less than a separate slice.
     fn copy(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len();
         self.copied.extend_from_slice(bytes);

@@ -49,14 +49,14 @@ impl RequestQuotas {
         }
     }
 
-    /// Also true whenever a request waits: the semaphore assigns it all that is free.
+    /// Also true whenever a request waits, because the semaphore assigns all free permits to the waiter.
     pub(super) fn is_out_of_bytes(&self) -> bool {
         self.bytes
             .as_ref()
             .is_some_and(|quota| quota.shared.free.available_permits() == 0)
     }
 
-    /// Charges the next `bytes` of a request as they arrive: a slow sender holds little.
+    /// Charges the next `bytes` of a request as they arrive, so that a slow sender holds little of the quota.
     pub(super) async fn charge(
         &self,
         charge: &mut ByteCharge,
@@ -78,7 +78,7 @@ impl RequestQuotas {
         self.bytes.is_some()
     }
 
-    /// Waits until the request may start, and ties its share of both quotas to the frame.
+    /// Waits until the request may start, and attaches its permits for both quotas to the frame.
     pub(super) async fn admit(&self, frame: &mut Frame, bytes: ByteCharge) {
         let slot = match &self.requests {
             Some(quota) => quota.acquire(1).await,

@@ -12,7 +12,7 @@ use ringmain_io::workers::{self, Lane};
 
 /// The largest record on the wire (RFC 5246, 6.2.3).
 const RECORD_BYTES_MAX: usize = 5 + (16 << 10) + 2048;
-/// Of one read from the socket, and of one write to it. Both buffers exist only while they hold bytes.
+/// The maximum size of one socket read or write. Both buffers exist only while they hold bytes.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_READ_BYTES: usize = 4 << 10;
 
@@ -24,7 +24,7 @@ pub struct TlsSession {
 }
 
 impl TlsSession {
-    /// The caller bounds the time. A failure of TLS itself has the kind `InvalidData`.
+    /// The caller must apply a timeout. A TLS failure has the kind `InvalidData`.
     pub async fn handshake(
         socket: &Socket,
         mut connection: Connection,
@@ -49,7 +49,7 @@ impl TlsSession {
             {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            // A signature takes up to milliseconds, for which the core's other clients must not wait.
+            // A signature can take milliseconds, which must not block the core's other clients.
             let result;
             (session, result) = workers::run(lane, move || {
                 let result = session.advance_handshake();
@@ -57,7 +57,7 @@ impl TlsSession {
             })
             .await;
             if let Err(error) = result {
-                // The alert that tells the peer why.
+                // Send the TLS alert, which gives the peer the reason.
                 let _ = session.send_pending(socket);
                 return Err(error);
             }
@@ -78,7 +78,7 @@ impl TlsSession {
     /// Gives rustls some of the incoming bytes.
     fn feed(&mut self) -> io::Result<()> {
         match self.connection.read_tls(&mut &self.incoming[..])? {
-            // It takes nothing after the peer's close_notify.
+            // rustls accepts no input after the peer's close_notify.
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             all if all == self.incoming.len() => self.incoming = BytesMut::new(),
             some => self.incoming.advance(some),
@@ -89,8 +89,8 @@ impl TlsSession {
         }
     }
 
-    /// Shows the next plaintext to `take`, which returns how much it has used. The slice is empty at the peer's end.
-    /// `None` if more has to come from the socket.
+    /// Passes the next plaintext to `take`, which returns how many bytes it consumed. The slice is empty at EOF.
+    /// Returns `None` if more input from the socket is needed.
     fn take_plaintext(&mut self, take: impl FnOnce(&[u8]) -> usize) -> io::Result<Option<usize>> {
         loop {
             let mut reader = self.connection.reader();
@@ -107,7 +107,7 @@ impl TlsSession {
         }
     }
 
-    /// As much as can be had without the socket; `Some(0)` at the peer's end.
+    /// Decrypts as much as possible without reading the socket. Returns `Some(0)` at EOF.
     fn decrypt_into(&mut self, buffer: &mut BytesMut, limit: usize) -> io::Result<Option<usize>> {
         buffer.reserve(self.incoming.len().min(limit));
         let mut count = 0;
@@ -126,7 +126,7 @@ impl TlsSession {
         Ok(Some(count))
     }
 
-    /// False if the socket has no room for all.
+    /// Returns false if the socket would block before everything is sent.
     fn send_pending(&mut self, socket: &Socket) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut SocketWriter(socket)) {
@@ -156,7 +156,7 @@ impl Write for SocketWriter<'_> {
     }
 }
 
-/// A session that one task reads and another writes. Neither holds it across a wait.
+/// A session that one task reads and another writes. Neither borrows it across an await.
 pub(super) struct TlsStream {
     session: RefCell<TlsSession>,
     /// In bytes of plaintext.
@@ -204,11 +204,11 @@ impl TlsStream {
         }
     }
 
-    /// Reads records for about `wanted` bytes of plaintext. False at the peer's end.
+    /// Reads records for about `wanted` bytes of plaintext. Returns false at EOF.
     async fn receive(&self, socket: &Socket, wanted: usize) -> io::Result<bool> {
         // A fast peer's socket is always readable.
         executor::yield_if_needed().await;
-        // rustls may hold most of a record, which the socket will not get again.
+        // rustls may already hold most of a record, and those bytes do not count toward the socket's low-water mark.
         socket.set_low_water_beside(self.low_water.get(), RECORD_BYTES_MAX);
         let limit = wanted.saturating_add(RECORD_BYTES_MAX).min(CHUNK_BYTES_MAX);
         let incoming = socket.read_chunk(limit).await?;
@@ -233,7 +233,7 @@ impl TlsStream {
                 .connection
                 .writer()
                 .write_vectored(rest)?;
-            // It takes nothing while its buffer is full, and for good once the keys are used up.
+            // rustls accepts nothing while its buffer is full, or ever again once its keys are exhausted.
             if taken == 0 && !self.session.borrow().connection.wants_write() {
                 return Err(io::ErrorKind::WriteZero.into());
             }

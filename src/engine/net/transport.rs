@@ -10,17 +10,17 @@ use bytes::BytesMut;
 use super::tls::{TlsSession, TlsStream};
 use ringmain_io::socket::Socket;
 
-/// Clones are the same connection. One task may read while another writes.
+/// Clones share the connection. One task may read while another writes.
 #[derive(Clone)]
 pub struct Transport {
     socket: Rc<Socket>,
     tls: Option<Rc<TlsStream>>,
 }
 
-/// A connection on its way to another core.
+/// A connection in transit to another core.
 pub struct Detached {
     descriptor: OwnedFd,
-    /// A socket that was reset no longer tells.
+    /// Saved, because a socket that was reset no longer reports its peer address.
     peer: SocketAddr,
     tls: Option<TlsSession>,
 }
@@ -35,7 +35,7 @@ impl Transport {
         Self { socket, tls }
     }
 
-    /// For what concerns the connection as a whole. Bytes go through `self`.
+    /// The socket, for connection-level operations. Reads and writes must go through `self`.
     pub fn socket(&self) -> &Rc<Socket> {
         &self.socket
     }
@@ -57,7 +57,7 @@ impl Transport {
         }
     }
 
-    /// Reads no byte beyond `len`.
+    /// Reads exactly `len` bytes, and never reads ahead.
     pub async fn read_exact(&self, len: usize) -> io::Result<BytesMut> {
         let mut bytes = BytesMut::new();
         while bytes.len() < len {
@@ -87,7 +87,7 @@ impl Transport {
         }
     }
 
-    /// As [`Socket::limit_send_queue`], and likewise for what TLS has encrypted ahead.
+    /// As [`Socket::limit_send_queue`]. Also limits the encrypted bytes that TLS buffers.
     pub fn limit_send_queue(&self, bytes: usize) {
         self.socket.limit_send_queue(bytes);
         if let Some(tls) = &self.tls {
@@ -111,13 +111,13 @@ impl Transport {
         self.socket.shutdown();
     }
 
-    /// Fails if it has a clone.
+    /// Fails if the transport has a clone.
     pub fn detach(self) -> io::Result<Detached> {
         let descriptor = self.socket.as_fd().try_clone_to_owned()?;
         self.detach_as(descriptor)
     }
 
-    /// [`Self::detach`] with a duplicate of the socket's descriptor that the caller has made.
+    /// Like [`Self::detach`], but the caller supplies the duplicate of the socket's descriptor.
     pub fn detach_as(self, descriptor: OwnedFd) -> io::Result<Detached> {
         let tls = self.tls.map(Rc::try_unwrap).transpose();
         let tls = tls.map_err(|_| io::Error::other("the connection is still in use"))?;
@@ -130,7 +130,7 @@ impl Transport {
 }
 
 impl Detached {
-    /// Brings the connection to the executor that calls. Fails only if that has no ring.
+    /// Attaches the connection to the current executor. Fails only if the executor has no ring.
     pub fn attach(self) -> io::Result<Transport> {
         let socket = Socket::of_pair(self.descriptor, self.peer)?;
         Ok(Transport::new(Rc::new(socket), self.tls))

@@ -1,9 +1,10 @@
-//! What replies keep in memory until they are sent: counted per connection and per core, so that
-//! peers that ask much and read little hold a bounded part of the memory.
+//! Accounts for the memory of unsent replies, per connection and per core, so that clients that request much and read
+//! little hold a bounded amount.
 //!
-//! The records of fetches are [reserved](records) before they are read. All else is counted when it is there; a large
-//! response that can be made again, or later, then [waits its turn](ReplyCharge::admit_repeatable) while memory is short.
-//! Other responses grow with their requests, so large requests wait while the core is [full](CoreUnsent::is_full).
+//! Memory for fetched records is [reserved](records) before they are read. Everything else is counted once it is built.
+//! While memory is short, a large response that can be rebuilt or delayed [waits for a
+//! permit](ReplyCharge::admit_repeatable). Other responses grow with their requests, so large requests wait while the
+//! core is [full](CoreUnsent::is_full).
 
 mod records;
 
@@ -22,14 +23,15 @@ use ringmain_base::limits::{
 use ringmain_io::local::{Notified, Notify, Permit, Semaphore};
 use ringmain_observability::request_trace::{ConnectionTrace, RequestTrace};
 
-/// Memory whose holders take only what the core allows. It never makes the core full, so no client that reads is closed for it.
+/// Kinds of memory that are taken only within the core's allowance. They never make the core full, so they never cause
+/// a reading client to be disconnected.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Bounded {
     ReadAhead,
     Repeatable,
 }
 
-/// The parts of a core's limit that [`CoreUnsent::turns`] have.
+/// The core's limit divided by these gives the capacities of [`CoreUnsent::turns`].
 const TURN_PARTS: [usize; 2] = [8, 4];
 
 /// The unsent replies of a core.
@@ -37,13 +39,14 @@ const TURN_PARTS: [usize; 2] = [8, 4];
 pub struct CoreUnsent {
     bytes_max: Cell<usize>,
     held_bytes: Cell<usize>,
-    /// Rings when [`is_over`](Self::is_over) or [`is_full`](Self::is_full) changes.
+    /// Notified when [`is_over`](Self::is_over) or [`is_full`](Self::is_full) changes.
     fullness_changed: Notify,
     reads: Semaphore,
     records: Records,
-    /// Bytes for small and for large repeatable responses while the core is over its limit.
+    /// Byte permits for small and for large repeatable responses while the core is over its limit.
     turns: [Semaphore; 2],
-    /// Once it is below, those that wait for a turn go on one at a time: the first may take all the room.
+    /// Once the core is below its limit, waiting responses resume one at a time, because the first may take all the
+    /// free memory.
     resuming: Semaphore,
     /// The [`Bounded`] parts of `held_bytes`.
     read_ahead_bytes: Cell<usize>,
@@ -60,7 +63,7 @@ impl Default for CoreUnsent {
 }
 
 impl CoreUnsent {
-    /// `bytes_max` stands for [`UNSENT_REPLY_BYTES_PER_CORE_MAX`].
+    /// `bytes_max` replaces the default, [`UNSENT_REPLY_BYTES_PER_CORE_MAX`].
     pub fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max: Cell::new(bytes_max),
@@ -90,34 +93,35 @@ impl CoreUnsent {
         self.records.released.notify_all();
     }
 
-    /// With so much, the core [is full](Self::is_full).
+    /// The threshold at which the core [is full](Self::is_full).
     pub fn full_bytes(&self) -> usize {
         self.bytes_max.get() * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
     }
 
-    /// Bytes in memory of all replies that are there and not sent.
+    /// The memory held by all unsent replies.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.get()
     }
 
-    /// Those that are not only reserved.
+    /// The held bytes, excluding reservations for records that are still being read.
     fn occupied_bytes(&self) -> usize {
         self.held_bytes.get() - self.records.reserved_bytes.get()
     }
 
-    /// Responses should stay in their files, so that slow readers never bring the core [over](Self::is_over) its limit.
+    /// Whether records should be sent from their files instead of memory, so that slow readers never bring the core
+    /// [over](Self::is_over) its limit.
     pub(crate) fn is_short(&self) -> bool {
         self.occupied_bytes() >= self.bytes_max.get() / 2
     }
 
-    /// There is too much: requests should bring little.
+    /// Whether the core is over its limit, so that responses should be kept small.
     pub fn is_over(&self) -> bool {
         self.held_bytes.get() >= self.bytes_max.get()
     }
 
-    /// No large request may start, except Produce.
+    /// Whether large requests other than Produce must wait.
     pub fn is_full(&self) -> bool {
-        // A single batch may be larger than all of the limit.
+        // A single batch may be larger than the whole limit.
         let excess = self.records.bytes.get().saturating_sub(self.records_end());
         let bounded = self.read_ahead_bytes.get() + self.repeatable_bytes.get();
         self.held_bytes.get() - excess - bounded >= self.full_bytes()
@@ -129,7 +133,7 @@ impl CoreUnsent {
         }
     }
 
-    /// Responses that are neither reserved nor bounded have gone on growing although the core is full.
+    /// Whether responses that are neither reserved nor bounded have kept growing although the core is full.
     fn is_exhausted(&self) -> bool {
         let bounded = self.read_ahead_bytes.get() + self.repeatable_bytes.get();
         self.held_bytes.get() - self.records.bytes.get() - bounded >= self.full_bytes() / 2 * 3
@@ -143,12 +147,13 @@ impl CoreUnsent {
         self.is_full() || self.has_waiting_fetches() || self.turns.iter().any(|it| it.waiters() > 0)
     }
 
-    /// An application's own metadata does not wait behind the listings of a whole cluster.
+    /// Small responses have their own queue, so that an application's metadata does not wait behind cluster-wide
+    /// listings.
     fn turns_for(&self, bytes: usize) -> &Semaphore {
         &self.turns[usize::from(bytes > FETCH_BYTES_OVER_LIMIT)]
     }
 
-    /// Replaces `before` bytes by `after`, also in a `subtotal`.
+    /// Changes a charge from `before` to `after` bytes, in both the total and `subtotal`.
     fn resize(&self, before: usize, after: usize, subtotal: &Cell<usize>) {
         let fullness = (self.is_over(), self.is_full());
         for total in [subtotal, &self.held_bytes] {
@@ -166,7 +171,7 @@ impl CoreUnsent {
         }
     }
 
-    /// Rings when the core holds too much, or is full, and when it is so no longer.
+    /// Resolves when [`Self::is_over`] or [`Self::is_full`] changes.
     pub fn fullness_changed(&self) -> Notified {
         self.fullness_changed.notified()
     }
@@ -176,20 +181,20 @@ impl CoreUnsent {
 #[derive(Debug)]
 pub struct ConnectionUnsent {
     core: Rc<CoreUnsent>,
-    /// Of replies that are there.
+    /// The memory of completed replies.
     held_bytes: Cell<usize>,
-    /// Of replies that are not there yet, at most.
+    /// An upper bound on the memory of pending replies.
     expected_bytes: Cell<usize>,
     changed: Notify,
     interrupted: Notify,
-    /// A quota keeps further requests from starting until then.
+    /// The end of a quota's throttle time. No request starts before then.
     muted_until: Cell<Option<Instant>>,
     trace: Rc<ConnectionTrace>,
     usage: ConnectionUsage,
     bulk_sender: RefCell<Option<Rc<()>>>,
     /// The part of `held_bytes` that is neither reserved nor bounded.
     unreserved_bytes: Cell<usize>,
-    /// How much of its next response may be read ahead.
+    /// How many bytes of the next response may be prefetched.
     prefetch_bytes: Cell<u64>,
 }
 
@@ -210,7 +215,7 @@ impl ConnectionUnsent {
         })
     }
 
-    /// Bytes in memory of replies that are there.
+    /// The memory held by completed, unsent replies.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.get()
     }
@@ -223,13 +228,14 @@ impl ConnectionUnsent {
         self.unreserved_bytes.get()
     }
 
-    /// Gives up its part of the [send queues](ReplyCharge::send_queue_bytes) if it has one, and all is sent.
+    /// Releases the connection's part of the [send queue budget](ReplyCharge::send_queue_bytes) if everything has been
+    /// sent.
     pub(crate) fn release_send_queue(&self, is_socket_empty: impl FnOnce() -> bool) {
         let mut own = self.bulk_sender.borrow_mut();
         own.take_if(|_| self.held_bytes() == 0 && is_socket_empty());
     }
 
-    /// A charge for the reply to one request; of nothing, for now.
+    /// Creates an empty charge for the reply to one request.
     pub fn charge(self: &Rc<Self>) -> ReplyCharge {
         ReplyCharge {
             connection: Rc::clone(self),
@@ -249,8 +255,8 @@ impl ConnectionUnsent {
         self.is_within_limit() && !self.core.is_full()
     }
 
-    /// The connection's bytes are below its limit, and while the core's are above theirs, it holds none itself. So
-    /// nobody waits here for others who do not read.
+    /// Whether the connection is below its own limit and, if the core is over its limit, holds no memory. So a
+    /// connection never waits here for other clients that do not read.
     pub(super) fn is_within_limit(&self) -> bool {
         let bytes = self
             .held_bytes
@@ -263,12 +269,12 @@ impl ConnectionUnsent {
         &self.usage
     }
 
-    /// Whether a reply is [expected](ReplyCharge::expect), as that of a parked fetch is.
+    /// Whether a reply is [expected](ReplyCharge::expect), as for a parked fetch.
     pub(crate) fn expects_reply(&self) -> bool {
         self.expected_bytes.get() > 0
     }
 
-    /// Has its waiting fetches respond now, so that the responses behind them can be sent.
+    /// Completes the connection's parked fetches now, so that the responses queued behind them can be sent.
     pub(crate) fn interrupt_fetches(&self) {
         self.interrupted.notify_all();
     }
@@ -289,14 +295,14 @@ impl ConnectionUnsent {
         left
     }
 
-    /// Resolves when there may be room again.
+    /// Resolves when the connection's or the core's usage changes, so that a request may be able to start.
     pub async fn changed(&self) {
         let changed = self.changed.notified();
         futures_lite::future::or(changed, self.core.fullness_changed()).await;
     }
 }
 
-/// What the reply to one request is charged with until it is dropped.
+/// The memory charge for one request's reply. Dropping it releases the charge.
 #[derive(Debug)]
 pub struct ReplyCharge {
     connection: Rc<ConnectionUnsent>,
@@ -306,20 +312,22 @@ pub struct ReplyCharge {
     bounded: Cell<Option<Bounded>>,
     /// The part of `held_bytes` that the core has counted already.
     records: RefCell<Option<Box<RecordMemory>>>,
-    /// Of [`CoreUnsent::turns`].
+    /// A permit from [`CoreUnsent::turns`].
     turn: RefCell<Option<Permit>>,
     held_bytes: Cell<usize>,
     expected_bytes: Cell<usize>,
 }
 
 impl ReplyCharge {
-    /// Whether it may take memory that it can do without. Clients that then pause do not make the core short.
+    /// Whether the reply may take optional memory. The threshold is low enough that clients that then pause do not make
+    /// the core short of memory.
     pub(super) fn has_spare_memory(&self) -> bool {
         let core = &self.connection.core;
         core.occupied_bytes() < core.bytes_max.get() / 4
     }
 
-    /// What the core has left for reads that no response needs yet. They leave it [spare memory](Self::has_spare_memory).
+    /// The bytes that the core has left for prefetching. Prefetches always leave it [spare
+    /// memory](Self::has_spare_memory).
     pub(super) fn prefetch_room(&self) -> usize {
         let core = &self.connection.core;
         let bytes_max = PREFETCH_BYTES_PER_CORE_MAX.min(core.bytes_max.get() / 8);
@@ -330,7 +338,7 @@ impl ReplyCharge {
         self.connection.prefetch_bytes.set(bytes);
     }
 
-    /// How much of the connection's next response a reply may [name](super::Reply::next).
+    /// The most bytes that a reply may [list for prefetching](super::Reply::next).
     pub(crate) fn prefetch_bytes_max(&self) -> u64 {
         self.connection.prefetch_bytes.get() * u64::from(self.has_spare_memory())
     }
@@ -340,24 +348,24 @@ impl ReplyCharge {
         ConnectionUnsent::new(Rc::clone(&self.connection.core)).charge()
     }
 
-    /// The request's times and errors. They are kept here, since the charge lasts exactly from request to response.
+    /// The request's timings and errors. They are stored here, since the charge lives exactly from request to response.
     pub(crate) fn trace(&self) -> &RequestTrace {
         &self.trace
     }
 
-    /// Of the request's connection.
+    /// The usage of the request's connection.
     pub fn usage(&self) -> &ConnectionUsage {
         &self.connection.usage
     }
 
-    /// The reply will bring at most so many bytes: they count for the connection until it is there.
-    /// One reply counts for half of the limit at most, so that other requests, perhaps the one
-    /// that it waits for, can start beside a parked fetch.
+    /// Charges the connection for a pending reply of at most `bytes`, until the reply is complete. One reply counts for
+    /// at most half of the limit, so that other requests can start while a fetch is parked, including a request that
+    /// the fetch waits for.
     pub fn expect(&self, bytes: usize) {
         self.set(self.held_bytes.get(), bytes.min(UNSENT_REPLY_BYTES_MAX / 2));
     }
 
-    /// The reply is there, with so many bytes in memory.
+    /// Replaces the estimate with the completed reply's actual memory.
     pub fn settle(&self, bytes: usize) {
         self.set(bytes, 0);
     }
@@ -368,7 +376,7 @@ impl ReplyCharge {
         self.records.replace(memory.map(Box::new));
     }
 
-    /// The most that its reads from files may hold. Thousands of slow readers may have such a window at a time.
+    /// The memory limit for the reply's file reads. Thousands of slow readers may each hold such a window at once.
     pub(super) fn read_ahead_bytes_max(&self) -> usize {
         let (core, allowance) = (&self.connection.core, self.connection.core.allowance());
         match core.is_short() {
@@ -382,8 +390,8 @@ impl ReplyCharge {
         self.connection.interrupted.notified()
     }
 
-    /// Whether a response of this size may be kept. If not, the caller drops it, [waits](Self::wait_for_turn), and
-    /// makes it again. One that fits any socket's queue always may.
+    /// Whether a response of this size may be held in memory. If not, the caller must drop it, call
+    /// [`Self::wait_for_turn`] and rebuild it. A response that fits the smallest send queue is always admitted.
     pub(crate) fn admit_repeatable(&self, bytes: usize) -> bool {
         let (core, mut turn) = (&self.connection.core, self.turn.borrow_mut());
         if bytes <= SEND_QUEUE_BYTES_MIN {
@@ -397,13 +405,13 @@ impl ReplyCharge {
     }
 
     pub(super) fn mark_bounded(&self, kind: Bounded) {
-        // What it holds already has to be given back where it was counted.
+        // Bytes that are already held must be released from the subtotal that counted them.
         if self.held_bytes.get() == 0 {
             self.bounded.set(Some(kind));
         }
     }
 
-    /// The caller keeps the result until it has [asked again](Self::admit_repeatable).
+    /// The caller must hold the result until it has [retried admission](Self::admit_repeatable).
     pub(crate) async fn wait_for_turn(&self, bytes: usize) -> Option<Permit> {
         let core = &self.connection.core;
         let has_room = async {
@@ -421,7 +429,8 @@ impl ReplyCharge {
         futures_lite::future::or(turn, has_room).await
     }
 
-    /// For a response that takes no memory of its own until it is encoded. The caller keeps the result until then.
+    /// Waits to admit a response that takes no memory of its own until it is encoded. The caller must hold the result
+    /// until then.
     pub async fn admit(&self, bytes: usize) -> Option<Permit> {
         let mut first = None;
         while !self.admit_repeatable(bytes) {
@@ -436,8 +445,8 @@ impl ReplyCharge {
         self.connection.charge()
     }
 
-    /// How much of a large response may wait in each buffer on the way to the peer. No budget counts those, and the
-    /// kernel's would take megabytes for each client that does not read.
+    /// The limit for each send buffer of a large response. No budget covers these buffers, and the kernel's would
+    /// otherwise take megabytes for each client that does not read.
     pub(super) fn send_queue_bytes(&self) -> usize {
         let core = &self.connection.core;
         let mut own = self.connection.bulk_sender.borrow_mut();
@@ -449,7 +458,7 @@ impl ReplyCharge {
             .ilog2()
     }
 
-    /// Starts no further request of the connection for so long. Responses are still sent (KIP-219).
+    /// Starts no further request on the connection for `duration`. Responses are still sent (KIP-219).
     pub(crate) fn mute(&self, duration: Duration) {
         self.connection.mute(duration);
     }
@@ -459,7 +468,7 @@ impl ReplyCharge {
         self.is_last.set(true);
     }
 
-    /// Tells the service that the request's connection has logged in with a delegation token.
+    /// Records, for the service, that the request's connection authenticated with a delegation token.
     pub(crate) fn mark_token_session(&self) {
         self.is_of_token_session.set(true);
     }
@@ -472,7 +481,6 @@ impl ReplyCharge {
         self.is_last.get()
     }
 
-    /// The core holds too much already.
     pub fn is_core_over(&self) -> bool {
         self.connection.core.is_over()
     }

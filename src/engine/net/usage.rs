@@ -1,4 +1,4 @@
-//! What a connection's requests use, as far as a move to another core depends on it.
+//! The per-connection statistics and state that matter for moving a connection to another core.
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
@@ -6,23 +6,24 @@ use std::cell::{Cell, OnceCell, Ref, RefCell};
 use ringmain_base::ShardId;
 use ringmain_protocol::api_versions::ClientSoftware;
 
-/// The service counts; whoever serves the connection takes the counts.
+/// The service adds to the counts, and the task that serves the connection takes them.
 #[derive(Debug, Default)]
 pub struct ConnectionUsage {
     requests: Cell<u32>,
     bytes_by_owner: RefCell<Vec<u64>>,
     /// The ids of the fetch sessions that the connection has used on this core.
     pub fetch_sessions: RefCell<Vec<i32>>,
-    /// What the service remembers of the last fetch without a session.
+    /// The service's state from the last sessionless fetch.
     pub last_fetch: RefCell<Option<Box<dyn Any>>>,
-    /// From its last ApiVersions request that named one.
+    /// The client software from the last ApiVersions request that named it.
     pub software: RefCell<Option<Box<ClientSoftware>>>,
     /// Set once the connection has opened a share session. Dropping it ends those sessions.
     pub share_sessions: OnceCell<Box<dyn Any>>,
 }
 
 impl ConnectionUsage {
-    /// Counts one request's bytes of records by the owners of their partitions. One without records does not count.
+    /// Counts one request's record bytes by the owner shards of their partitions. A request without records is not
+    /// counted.
     pub fn count(&self, partitions: impl Iterator<Item = (ShardId, u64)>) {
         let mut by_owner = self.bytes_by_owner.borrow_mut();
         let mut has_records = false;
@@ -42,12 +43,12 @@ impl ConnectionUsage {
         self.requests.get()
     }
 
-    /// The bytes by owner so far. Must not be held across a wait.
+    /// The bytes per owner so far. Must not be held across an await.
     pub fn bytes(&self) -> Ref<'_, Vec<u64>> {
         self.bytes_by_owner.borrow()
     }
 
-    /// The bytes by owner. Counting starts again.
+    /// Returns the bytes per owner, and resets the counts.
     pub fn take(&self) -> Vec<u64> {
         self.requests.set(0);
         self.bytes_by_owner.take()

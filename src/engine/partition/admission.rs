@@ -1,11 +1,11 @@
 //! Decides whether a producer that is new to a partition may write to it.
 //!
-//! Producer state is what detects a retry, so a full `ringmain.producer.state.bytes` refuses newcomers instead of
-//! dropping state that a retry may need.
+//! Producer state is what detects retries. So when `ringmain.producer.state.bytes` is full, new producers are refused,
+//! instead of evicting state that a retry may need.
 //!
-//! A partition accepts any sequence number from a producer that it does not know. If the first batch in flight is
-//! refused and the second accepted, the first is lost or reordered. So retriable refusals are remembered, and later
-//! batches wait for the refused one.
+//! A partition accepts any sequence number from an unknown producer. If the first in-flight batch is refused and the
+//! second accepted, the first is lost or reordered. So retriable refusals are remembered, and later batches are refused
+//! until the first one is retried.
 
 pub mod early;
 pub(crate) mod gaps;
@@ -36,7 +36,7 @@ pub struct FirstBatch {
 }
 
 impl FirstBatch {
-    /// `None` for a batch without a producer, or with one that the partition `knows`.
+    /// Returns `None` if the batch has no producer id, or if the partition already `knows` its producer.
     pub fn of(
         key: PartitionKey,
         header: &BatchHeader,
@@ -56,25 +56,26 @@ struct Refusal {
     at: TimestampMs,
 }
 
-/// Of one core. It counts a producer once for each partition.
+/// The producer admission state of one core. A producer counts once for each partition that it writes to.
 #[derive(Default)]
 pub struct Admission {
     count: usize,
     count_max: usize,
     refusals: HashMap<(PartitionKey, ProducerId), Refusal>,
-    /// When a refusal last found no room in `refusals`.
+    /// The last time that a refusal could not be recorded because `refusals` was full.
     overflowed_at: Option<TimestampMs>,
     refused_count: u64,
     evicted_count: u64,
-    /// The last attempt found too few recovered producers to evict.
+    /// Whether the last eviction attempt found too few recovered producers.
     is_exhausted: bool,
-    /// Until then, all recovered producers may be ones that were admitted, and a retry may need any of them.
+    /// Whether the budget was ever exceeded. Until it is, every recovered producer may be one that was admitted, whose
+    /// state a retry may need.
     was_exceeded: bool,
     pub(crate) gaps: gaps::SequenceGaps,
 }
 
 impl Admission {
-    /// Sets the true count, which expiry, deletions and moves change, and drops old refusals.
+    /// Sets the actual producer count, which expiry, deletions and moves change, and drops old refusals.
     pub fn update(&mut self, count: usize, budget_bytes: usize, now: TimestampMs) {
         self.gaps.expire(now);
         self.count = count;
@@ -95,7 +96,7 @@ impl Admission {
         self.count * PRODUCER_STATE_BYTES
     }
 
-    /// How often the budget has refused since the last call.
+    /// Returns the number of batches refused for the budget since the last call.
     pub fn take_refused_count(&mut self) -> u64 {
         std::mem::take(&mut self.refused_count)
     }
@@ -104,14 +105,14 @@ impl Admission {
         std::mem::take(&mut self.evicted_count)
     }
 
-    /// Counts producers that were not admitted here: replayed, copied or migrated ones.
+    /// Counts producers that bypassed admission: those from a log replay, replication or a core move.
     pub fn added(&mut self, count: usize, is_any_evictable: bool) {
         self.count += count;
         self.was_exceeded |= self.count > self.count_max;
         self.is_exhausted &= !is_any_evictable;
     }
 
-    /// Of a partition that has moved to another core.
+    /// Subtracts the producers of a partition that has moved to another core.
     pub fn departed(&mut self, count: usize) {
         self.count = self.count.saturating_sub(count);
     }
@@ -125,10 +126,12 @@ impl Admission {
         (self.count, self.is_exhausted) = (remaining, is_exhausted);
     }
 
-    /// Whether the batch may be appended. Follow with [`admitted`](Self::admitted) or [`refuse`](Self::refuse).
+    /// Checks whether the batch may be appended. The caller must then call [`admitted`](Self::admitted) or
+    /// [`refuse`](Self::refuse).
     ///
-    /// After a failover, earlier batches may still be waiting at the former leader. So a batch that is not the
-    /// producer's first is refused once, which makes the producer settle those before it sends this one again.
+    /// After a failover, earlier batches may still be pending at the former leader. So a batch that is not the
+    /// producer's first is refused once, which makes the producer resolve the earlier batches before it resends this
+    /// one.
     pub fn check(
         &mut self,
         batch: FirstBatch,
@@ -154,15 +157,15 @@ impl Admission {
         Ok(())
     }
 
-    /// Whether to keep the state that the marker of an unknown producer made. Markers are never refused. Their state,
-    /// which only repeats the coordinator's fencing, may exceed the budget by a quarter.
+    /// Whether to keep the state that a transaction marker created for an unknown producer. Markers are never refused.
+    /// Their state, which only duplicates the coordinator's fencing, may exceed the budget by a quarter.
     pub fn admit_marker(&mut self) -> bool {
         let has_room = self.count < self.count_max + self.count_max / 4;
         self.count += usize::from(has_room);
         has_room
     }
 
-    /// Whether a refused batch of the partition is still expected.
+    /// Whether the retry of a refused batch is still expected for the partition.
     pub fn awaits_retry(&self, key: PartitionKey) -> bool {
         self.overflowed_at.is_some() || self.refusals.keys().any(|(other, _)| *other == key)
     }
@@ -172,7 +175,7 @@ impl Admission {
         self.refusals.remove(&(batch.key, batch.producer.id));
     }
 
-    /// Notes a batch that does not reach its log, and returns the error for its producer. `knows` is as for
+    /// Records a batch that was not appended, and returns the error for its producer. For `knows`, see
     /// [`FirstBatch::of`].
     pub fn refuse(
         &mut self,
@@ -194,7 +197,7 @@ impl Admission {
         error
     }
 
-    /// Notes a batch from [`early::EarlyBatches::take`].
+    /// Records a refused batch that [`early::EarlyBatches::take`] returned.
     pub fn refused_early(&mut self, batch: FirstBatch, now: TimestampMs) {
         if !flaw!(EarlyBatchesForgotten) {
             self.refused(batch, &PartitionError::NotHere.into(), now);
@@ -230,7 +233,7 @@ impl Admission {
     }
 }
 
-/// Whether the Java client and librdkafka send the same batch again.
+/// Whether the Java client and librdkafka retry the batch after this error.
 fn is_retriable(error: &PartitionError) -> bool {
     use PartitionError::{
         NotEnoughReplicas, NotHere, NotLeader, Offline, Records, Stopping, Unverified,

@@ -1,8 +1,8 @@
 //! When a leader must assume that it has been replaced. Pure; times are monotonic.
 //!
-//! A node that has lost the quorum learns of no election. Its followers are its only evidence: each pings its leaders,
-//! and stops when its own image names another one. Safety does not rest on this rule. It bounds the time in which
-//! `acks=1` writes are lost, and in which clients stay with a former leader.
+//! A node that has lost the quorum does not learn of elections. Its followers are its only evidence: each pings its
+//! leaders, and stops when its own metadata image names another leader. Safety does not depend on this rule. The rule
+//! bounds the time in which `acks=1` writes are lost, and in which clients stay with a former leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::QuorumContact;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A follower pings once a second, so a shorter session timeout does not apply to it.
+/// The minimum silence, even if the session timeout is shorter, because a follower pings only once a second.
 const SILENCE_MIN: Duration = Duration::from_secs(2);
-/// After a silence, a node counts as heard once its messages span this long. The first ones may be old: a healed
-/// network and a resumed process deliver what had been waiting.
+/// After a silence, a node counts as reachable again once its messages span this long. The first messages may be stale:
+/// a healed network or a resumed process delivers what was queued.
 const RESUMPTION: Duration = Duration::from_millis(900);
 
 /// When other nodes last sent something on a replication connection.
@@ -59,8 +59,8 @@ impl Contacts {
         now >= quorum.at + self.session_timeout
     }
 
-    /// Whether `node`, which has these contacts with followers, leads the partition and is cut off: it has lost the
-    /// quorum, and either hears no follower, or misses one that a quorum on the other side could have elected.
+    /// Whether `node`, whose contacts these are, leads the partition and is cut off: it has lost the quorum, and either
+    /// all followers are silent, or a silent follower could have been elected by a quorum on the other side.
     pub fn is_cut_off(
         &self,
         quorum: QuorumContact,
@@ -105,7 +105,7 @@ mod tests {
         let seconds = Duration::from_secs;
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let all = &[1, 2, 3][..];
-        // Replicas, ISR, followers that are heard, the quorum's silence, whether it is down, and the result.
+        // Replicas, ISR, reachable followers, the quorum's silence, whether the quorum is down, and the result.
         for row in [
             (all, all, &[][..], 3, false, true),
             (all, all, &[], 3, true, true),

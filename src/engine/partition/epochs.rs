@@ -14,10 +14,10 @@ use super::error::CorruptCheckpoint;
 #[cfg(test)]
 mod tests;
 
-/// An answer to "where does this epoch end?"; both unknown (-1) when nothing is known.
+/// The end of a leader epoch. Both fields are -1 if it is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The epoch that the offset belongs to: the asked one or the nearest before it.
+    /// The epoch that the offset belongs to: the requested epoch, or the nearest earlier one.
     pub epoch: LeaderEpoch,
     /// The offset after its last record.
     pub end_offset: Offset,
@@ -48,9 +48,8 @@ impl LeaderEpochs {
         self.0.last().map(|(epoch, _)| *epoch)
     }
 
-    /// Notes that `epoch` appends from `start` on. Call it with each batch: only a new epoch
-    /// changes anything. Entries that contradict the new one are dropped. True when something
-    /// changed.
+    /// Records that `epoch` appends from `start` on. Call it for each batch: only a new epoch changes anything. Drops
+    /// entries that contradict the new one. Returns true if anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
@@ -113,7 +112,8 @@ impl LeaderEpochs {
         self.0.get(index(from)..index(until)).unwrap_or_default()
     }
 
-    /// Takes a batch that recovery found. The entries may be ahead of the scan, or left over from a lost tail.
+    /// Records a batch that recovery found. The existing entries may be ahead of the scan, or left over from a lost
+    /// tail.
     pub fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
         let is_before_all = self
             .0
@@ -125,7 +125,7 @@ impl LeaderEpochs {
                 && (agrees(base_offset) || self.epoch_at(base_offset).is_none())))
         {
             self.truncate_from_end(base_offset);
-            // If this epoch was interrupted by higher ones, those were damaged. It keeps its start.
+            // If higher epochs interrupted this epoch, their batches were damaged, so this epoch keeps its start.
             if let Some(own) = self.0.iter().rposition(|it| it.0 == epoch) {
                 self.0.truncate(own + 1);
             }
@@ -133,7 +133,7 @@ impl LeaderEpochs {
         }
     }
 
-    /// Takes a batch that fills a gap. Entries that were rebuilt from the log lack the epochs that began there.
+    /// Records a batch that fills a gap. Entries that were rebuilt from the log lack the epochs that began in the gap.
     pub(super) fn insert(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.epoch_at(start) < Some(epoch) {
             let above = self.0.partition_point(|it| it.1 <= start);
@@ -143,8 +143,8 @@ impl LeaderEpochs {
         }
     }
 
-    /// The log now starts at `log_start`: forgets the epochs that ended before it, and lets the
-    /// one that contains it start there. True when something changed.
+    /// Drops the epochs that ended before `log_start`, and moves the start of the epoch that contains it there. Returns
+    /// true if anything changed.
     pub fn truncate_from_start(&mut self, log_start: Offset) -> bool {
         let above = self.0.partition_point(|(_, start)| *start <= log_start);
         let Some(kept) = above.checked_sub(1) else {
@@ -158,8 +158,7 @@ impl LeaderEpochs {
         true
     }
 
-    /// The log now ends at `log_end`: forgets the epochs that begin at or after it. True when
-    /// something changed.
+    /// Drops the epochs that begin at or after `log_end`. Returns true if anything changed.
     pub fn truncate_from_end(&mut self, log_end: Offset) -> bool {
         let kept = self.0.partition_point(|(_, start)| *start < log_end);
         let changed = kept < self.0.len();

@@ -1,4 +1,4 @@
-//! What a partition answers instead of doing what was asked, and what is wrong with a file.
+//! The errors of partition operations and of corrupt checkpoint files.
 
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ringmain_cluster::tier::store::StoreError;
@@ -36,7 +36,7 @@ pub enum PartitionError {
     OffsetOutOfRange {
         asked: Offset,
         log_start: Offset,
-        /// The offset after the last one that may be asked for.
+        /// The offset after the last one that may be requested.
         end: Offset,
     },
     /// FENCED_LEADER_EPOCH (74)
@@ -99,7 +99,7 @@ pub enum PartitionError {
     /// TRANSACTION_COORDINATOR_FENCED (52)
     #[error("coordinator epoch {found} is over: the last one seen is {current}")]
     CoordinatorFenced { found: i32, current: i32 },
-    /// As the kind of fault says: CORRUPT_MESSAGE (2), INVALID_RECORD (87), INVALID_TIMESTAMP (32),
+    /// Depending on the error: CORRUPT_MESSAGE (2), INVALID_RECORD (87), INVALID_TIMESTAMP (32),
     /// MESSAGE_TOO_LARGE (10), UNSUPPORTED_COMPRESSION_TYPE (76)
     #[error(transparent)]
     Records(#[from] RecordsError),
@@ -120,7 +120,7 @@ pub enum PartitionError {
 /// Why a disk or the object store has not served a request. I/O errors are kept as text, since they cannot be cloned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// The log takes or flushes nothing at present.
+    /// The log currently accepts no appends or flushes.
     #[error(transparent)]
     Log(LogError),
     /// The log has refused this batch, as when it does not continue at the log's end.
@@ -148,7 +148,7 @@ pub enum StorageError {
     NoObjectStore,
 }
 
-/// Why a healthy leader has a producer try again.
+/// Why a healthy leader returns a retriable error to a producer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Busy {
     #[error(
@@ -213,7 +213,7 @@ impl From<StoreError> for PartitionError {
     }
 }
 
-/// A derived file does not hold what it should. It can be rebuilt from the log: delete it.
+/// A derived file is corrupt. It can be deleted and rebuilt from the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CorruptCheckpoint(pub String);

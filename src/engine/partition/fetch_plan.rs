@@ -1,26 +1,28 @@
-//! When a follower fetches. Each partition has one fetch outstanding, sent again after its response is applied, and
-//! reports its progress after each flush.
+//! Decides when a follower fetches. Each partition has one outstanding fetch, which is sent again after its response is
+//! applied. The follower also reports its progress after each flush.
 
 use std::time::Duration;
 
 use super::replication::Position;
 use ringmain_base::LeaderEpoch;
 
-/// The broker's [`FetchSettings::pipelined_bytes_min`].
+/// The broker's value for [`FetchSettings::pipelined_bytes_min`].
 pub const PIPELINED_BYTES_MIN: usize = 64 << 10;
-/// The first pause after a failure, which mostly is that the leader has not heard of its election yet.
+/// The first backoff after a failure. The usual cause is that the leader has not yet learned of its election.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone, Copy)]
 pub struct FetchSettings {
     /// `replica.fetch.backoff.ms`.
     pub backoff_max: Duration,
-    /// After a smaller response, the next fetch shares a message with the report of the flush.
+    /// After a smaller response, the next fetch waits for the flush, so that it shares a message with the progress
+    /// report.
     pub pipelined_bytes_min: usize,
 }
 
 impl FetchSettings {
-    /// The pause before a new connection. The time that the failed one `lasted` counts against the pause before it.
+    /// Returns the backoff before reconnecting. The time that the failed connection `lasted` is first subtracted from
+    /// the `previous` backoff.
     pub fn reconnect_backoff(&self, previous: Duration, lasted: Duration) -> Duration {
         self.doubled(previous.saturating_sub(lasted))
     }
@@ -30,7 +32,7 @@ impl FetchSettings {
     }
 }
 
-/// Of one partition and one leader node.
+/// The fetch state for one partition and one leader node.
 #[derive(Debug, Default)]
 pub struct FetchPlan {
     /// The leader epoch of the fetch that is outstanding.
@@ -47,14 +49,14 @@ pub enum Update {
     Progress,
 }
 
-/// A response that the replica has acted on.
+/// A response that the replica has applied.
 #[derive(Debug, Clone, Copy)]
 pub struct Applied {
-    /// Of the fetch that it answers.
+    /// The leader epoch of the corresponding fetch.
     pub leader_epoch: LeaderEpoch,
     pub batch_bytes: usize,
     pub is_ok: bool,
-    /// The replica's, afterwards.
+    /// The replica's position after applying the response.
     pub position: Option<Position>,
 }
 
@@ -64,14 +66,14 @@ pub enum Next {
     Fetch,
     /// Do not poll. The flush wakes the partition; if it hangs, the next tick does.
     AwaitFlush,
-    /// Poll now, for the progress, and call [`FetchPlan::handle_retry_due`] after this time.
+    /// Poll now to report progress, and call [`FetchPlan::handle_retry_due`] after this time.
     RetryAfter(Duration),
-    /// The response does not answer the outstanding fetch.
+    /// The response does not belong to the outstanding fetch.
     Ignore,
 }
 
 impl FetchPlan {
-    /// What the leader has yet to hear. `passes_throttle` is asked only if a fetch is due.
+    /// Returns the update to send to the leader, if any. `passes_throttle` is called only if a fetch would be sent.
     pub fn poll(
         &mut self,
         position: Position,
@@ -106,12 +108,12 @@ impl FetchPlan {
         }
     }
 
-    /// Poll afterwards.
+    /// Ends the backoff. The caller must poll afterwards.
     pub fn handle_retry_due(&mut self) {
         self.is_backing_off = false;
     }
 
-    /// The outstanding fetch is lost. Poll when there is a new connection.
+    /// Forgets the outstanding fetch. The caller must poll once there is a new connection.
     pub fn handle_disconnected(&mut self) {
         self.fetching = None;
     }
@@ -179,7 +181,7 @@ mod tests {
                 }
             }
         };
-        // Events, leader epoch, flushed offset, the throttle's answer if it may be asked, and the update.
+        // Events, leader epoch, flushed offset, the throttle's result if it may be called, and the update.
         for row in [
             (&[][..], 1, 5, None, None),
             (&[], 1, 9, None, Some(Progress)),
@@ -242,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_lasted_shortens_the_pause_before_the_next() {
-        // The previous pause, the connection's lifetime, and the next pause.
+        // The previous backoff, the connection's lifetime, and the next backoff.
         for row in [
             (0, 0, 5),
             (10, 0, 20),

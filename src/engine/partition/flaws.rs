@@ -1,4 +1,4 @@
-//! Rules of replication that tests break on purpose, to show that the simulation notices.
+//! Replication rules that tests break on purpose, to show that the simulation detects the violation.
 
 use std::cell::Cell;
 
@@ -16,17 +16,17 @@ pub enum Flaw {
     NoBrokerEpochCheck,
     /// The leader does not compare the epoch of a follower's last record with its own.
     NoDivergenceCheck,
-    /// A restarted replica takes up its former role.
+    /// A restarted replica resumes its former role.
     RoleFromSavedImage,
-    /// A new leader names its high watermark as the latest offset at once.
+    /// A new leader immediately reports its high watermark as the latest offset.
     LatestBeforeEpochStart,
-    /// Markers are taken in any order.
+    /// Transaction markers are accepted in any order.
     NoMarkerSerial,
     /// Compaction drops tombstones and markers that a replica lacks.
     NoTombstoneBound,
     /// A follower continues its log although it has missed dropped tombstones or markers.
     NoResetBelowDropped,
-    /// A damaged replica reports progress although it is about to be emptied.
+    /// A damaged replica reports progress although it is about to be rebuilt.
     ProgressBeforeRebuild,
     /// A replica trusts that equal epochs and offsets mean equal records.
     NoBatchComparison,
@@ -48,7 +48,7 @@ pub enum Flaw {
     VerificationByName,
     /// A mirror remembers the producers of its source.
     MirroredProducersKept,
-    /// A mirror continues its log without looking whether the source still has its last batch.
+    /// A mirror continues its log without checking that the source still has its last batch.
     NoSourceComparison,
     /// A mirror is promoted with open transactions.
     SealWithoutAborts,
@@ -56,25 +56,26 @@ pub enum Flaw {
     NoResumeAfterLoad,
     /// Local retention does not wait for uploads.
     DeleteBeforeUpload,
-    /// A sweep deletes all that its manifest does not list, also what a later leader has uploaded.
+    /// A sweep deletes everything that its manifest does not list, including a later leader's uploads.
     DeleteUncommittedObjects,
     /// A replica leads although it lacks tiered records.
     LeadBelowTierEnd,
-    /// A follower that begins at an object boundary knows no producers.
+    /// A follower that starts at an object boundary has no producer state.
     NoTieredProducers,
-    /// Consumers do not hear that records were deleted.
+    /// Consumers are not notified when records are deleted.
     LogStartNotNotified,
-    /// Consumers do not hear of a new role, a move or the end of a replica.
+    /// Consumers are not notified when a replica changes its role, moves or closes.
     RoleNotNotified,
-    /// A replica moves to a core whose checkpoint does not say that its commit log may have it.
+    /// A replica moves to a core whose checkpoint does not record that the core's commit log may hold the replica's
+    /// entries.
     MoveWithoutCheckpoint,
-    /// A replica moves to a core that has yet to hear of it.
+    /// A replica moves to a core whose metadata image does not contain it yet.
     MoveAheadOfImage,
     /// A share-partition's locks stay behind when its replica moves to another core.
     MoveWithoutLocks,
     /// A share-partition delivers without a lease.
     NoShareLease,
-    /// A replica takes appends on its new disk before its folder has its name there.
+    /// A replica accepts appends on its new disk before its folder has its final name there.
     HandoverWithoutInstall,
     /// A startup expects a replica's folder although that was never durable.
     NewFolderRequired,

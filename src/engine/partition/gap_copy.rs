@@ -1,4 +1,4 @@
-//! What a replica with a gap asks its peers, and which of their records it can take.
+//! The messages with which a replica requests a gap's records from its peers, and the validation of those records.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -13,7 +13,8 @@ use ringmain_protocol::compaction::gap_filler;
 use ringmain_storage::BatchView;
 use ringmain_storage::log::CopiedBatches;
 
-/// Of one response, unless its first batch is larger. Transaction markers share the connection.
+/// The size limit of one response, unless its first batch is larger. Kept small, because transaction markers share the
+/// connection.
 pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -39,7 +40,7 @@ pub struct PeerRecords {
     /// Compaction may have removed batches below this offset.
     pub gaps_below: Offset,
     pub compacted: Compacted,
-    /// Each aborted transaction with offsets among the batches, and the first of those.
+    /// Each aborted transaction that overlaps the batches, with its first offset among them.
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
@@ -64,15 +65,15 @@ pub(super) enum Refusal {
     UnknownAbort(Offset),
 }
 
-/// The missing offsets, and what their replica knows.
+/// The missing offsets, and the state of the replica that lacks them.
 pub(super) struct Gap<'a> {
     pub offsets: Range<Offset>,
     pub log_start: Offset,
     pub epochs: &'a LeaderEpochs,
     pub transactions: &'a Transactions,
     pub compacted: Compacted,
-    /// Both replicas are in the ISR, so they have the same records. Epochs that were rebuilt from a log lack those that
-    /// began in its gaps.
+    /// Whether both replicas are in the ISR, and so have the same records. This matters because epochs that were
+    /// rebuilt from a log lack those that began in its gaps.
     pub are_in_sync: bool,
 }
 
@@ -83,7 +84,8 @@ pub(super) struct Accepted {
 }
 
 impl Gap<'_> {
-    /// Takes the batches within the gap, up to the first bad one, with empty ones in place of those that are compacted.
+    /// Accepts the batches within the gap, up to the first invalid one. Empty batches replace those that compaction has
+    /// removed.
     pub fn accept(&self, records: &PeerRecords) -> Result<Accepted, Refusal> {
         let (mut bytes, mut markers) = (Vec::new(), HashSet::new());
         let (mut rest, from) = (&records.batches[..], self.offsets.start);
@@ -120,7 +122,7 @@ impl Gap<'_> {
         })
     }
 
-    /// The CRC covers neither a batch's base offset nor its epoch.
+    /// Validates the first batch, including its base offset and epoch, which the CRC does not cover.
     fn check<'b>(
         &self,
         batches: &'b [u8],
@@ -151,7 +153,7 @@ impl Gap<'_> {
         }
     }
 
-    /// Whether the peer's records up to `end` agree with what this replica has made of the records around them.
+    /// Checks that the peer's records up to `end` are consistent with this replica's compaction and transaction state.
     fn check_state(&self, records: &PeerRecords, end: Offset) -> Result<(), Refusal> {
         let (from, own, theirs) = (self.offsets.start, self.compacted, records.compacted);
         let revives_theirs = own.dropped_below > from.max(theirs.clean_below);
@@ -168,7 +170,7 @@ impl Gap<'_> {
         }
     }
 
-    /// One empty batch for each leader epoch.
+    /// Appends one empty batch for each leader epoch in `offsets`.
     fn put_fillers(&self, mut offsets: Range<Offset>, bytes: &mut Vec<u8>) {
         while !offsets.is_empty() {
             let base = offsets.start;
@@ -189,7 +191,7 @@ mod tests {
     use ringmain_protocol::batch::{Compression, assign};
     use ringmain_protocol::builder::BatchBuilder;
 
-    /// The peer has a record at each of these offsets, in that epoch.
+    /// A peer with one record at each of the given (offset, epoch) pairs.
     fn peer(records: &[(i64, i32)]) -> PeerRecords {
         let mut peer = PeerRecords::default();
         for (offset, epoch) in records {

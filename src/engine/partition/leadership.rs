@@ -10,10 +10,10 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::{BrokerEpoch, IsrChange};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// The high watermark waits for a follower outside the ISR that lags by less. Under steady load it could never reach
-/// the high watermark otherwise.
+/// The high watermark waits for a follower outside the ISR that lags by less than this. Otherwise, under steady load,
+/// the follower could never reach the high watermark.
 const JOINING_LAG_MAX: Duration = Duration::from_secs(1);
-/// Consumers are not sent to a follower that lags by more.
+/// Consumers are not redirected to a follower that lags by more than this.
 const READABLE_LAG_MAX: Duration = Duration::from_secs(3);
 /// An ISR change is sent again after this time without a newer image.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,11 +24,11 @@ pub(super) struct Leadership {
     own: ReplicaId,
     partition_epoch: i32,
     followers: Vec<Follower>,
-    /// With the time at which it was sent last.
+    /// The pending ISR change, and when it was last sent.
     proposal: Option<(IsrChange, Duration)>,
-    /// The highest serial number from each coordinator partition.
+    /// The highest transaction marker serial number from each coordinator partition.
     markers: BTreeMap<i32, MarkerSerial>,
-    /// The LEO, while nobody polls.
+    /// The leader's LEO while polling is paused.
     paused_at: Option<Offset>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Leadership {
 struct Follower {
     node: NodeId,
     progress: Option<Progress>,
-    /// The last moment whose LEO it has flushed; at first, the start of the epoch.
+    /// The latest time whose leader LEO the follower has flushed; initially the start of the epoch.
     caught_up_at: Duration,
 }
 
@@ -45,7 +45,7 @@ struct Progress {
     broker_epoch: BrokerEpoch,
     flushed: Offset,
     saved_log_start: Offset,
-    /// The leader's LEO at a moment, which the follower has to flush next.
+    /// The offset that the follower must flush next, and the time at which it was the leader's LEO.
     target: (Offset, Duration),
     has_caught_up: bool,
 }
@@ -76,7 +76,7 @@ impl Follower {
         now.saturating_sub(self.caught_up_at)
     }
 
-    /// Its progress, if the controller would accept it into the ISR.
+    /// Returns the follower's progress, if the controller would accept the follower into the ISR.
     fn eligible(&self, key: PartitionKey, image: &MetadataImage) -> Option<Progress> {
         let registered = image.registration(self.node)?.epoch;
         self.progress.filter(|progress| {
@@ -99,7 +99,7 @@ impl Leadership {
         }
     }
 
-    /// Follows a change of the partition within the leader epoch.
+    /// Applies a change of the partition's metadata within the same leader epoch.
     pub fn reassigned(&mut self, replicas: &[NodeId], partition_epoch: i32, now: Duration) {
         self.resume(now);
         if partition_epoch > self.partition_epoch {
@@ -174,7 +174,7 @@ impl Leadership {
             return Some(change.clone());
         }
         let is_member = |follower: &Follower| state.assignment().in_sync.contains(&follower.node);
-        // Below the epoch's start lie records that an earlier leader may have committed.
+        // Records below the epoch's start may have been committed by an earlier leader.
         let required = state.high_watermark().max(if flaw!(JoinBelowEpochStart) {
             Offset::ZERO
         } else {
@@ -210,7 +210,7 @@ impl Leadership {
         Some(change)
     }
 
-    /// Whether time alone changes nothing: the ISR has all records, and nobody else could join it.
+    /// Whether time alone changes nothing: the ISR has all records, and no other follower is eligible to join it.
     pub fn is_idle(&self, state: &PartitionState, image: &MetadataImage) -> bool {
         let stays = |follower: &Follower| match state.assignment().in_sync.contains(&follower.node)
         {
@@ -222,12 +222,13 @@ impl Leadership {
         self.proposal.is_none() && self.followers.iter().all(stays)
     }
 
-    /// Polls end here, and must resume promptly after an append.
+    /// Pauses polling. The caller must resume polling promptly after an append.
     pub fn pause(&mut self, log_end: Offset) {
         self.paused_at = Some(log_end);
     }
 
-    /// Makes up for the polls of a pause. Otherwise all of it would count as lag after the first append.
+    /// Makes up for the polls skipped during a pause. Otherwise the whole pause would count as lag after the first
+    /// append.
     fn resume(&mut self, now: Duration) {
         if let Some(log_end) = self.paused_at.take() {
             for follower in &mut self.followers {
@@ -273,7 +274,7 @@ impl Leadership {
             .map(|follower| (follower.node, follower.flushed()))
     }
 
-    /// The same; `None` until it reports.
+    /// How far each follower has flushed; `None` until it reports.
     pub fn reported(&self) -> impl Iterator<Item = (NodeId, Option<Offset>)> {
         self.followers
             .iter()
@@ -307,7 +308,7 @@ impl Leadership {
             })
     }
 
-    /// False for a marker that a later one has overtaken, or that came before.
+    /// Returns false for a transaction marker that is a duplicate, or that a later marker has overtaken.
     pub fn admit_marker(&mut self, stamp: MarkerStamp) -> bool {
         let is_new = self
             .markers

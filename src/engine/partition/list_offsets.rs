@@ -1,4 +1,4 @@
-//! What ListOffsets asks for, and what can be answered without looking into the log.
+//! Interprets ListOffsets requests, and resolves those that need no log search.
 
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 
@@ -21,7 +21,7 @@ const LATEST_TIERED: (i64, i16) = (-5, 9);
 /// KIP-1023.
 const EARLIEST_PENDING_UPLOAD: (i64, i16) = (-6, 11);
 
-/// A record's place as ListOffsets reports it.
+/// A record's position as ListOffsets reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
     pub timestamp: TimestampMs,
@@ -38,8 +38,7 @@ impl ListedOffset {
     };
 }
 
-/// What to do for one partition. What is found by looking counts only below `below`; see
-/// [`confine`].
+/// How to resolve one partition. A search result counts only if it is below `below`; see [`confine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plan {
     Answer(ListedOffset),
@@ -52,7 +51,7 @@ pub enum Plan {
     FindMaxTimestamp,
 }
 
-/// Whether the records' timestamps decide the answer.
+/// Whether the result depends on the records' timestamps.
 pub(crate) fn is_search(timestamp: i64) -> bool {
     timestamp >= 0 || timestamp == MAX_TIMESTAMP.0
 }
@@ -61,7 +60,8 @@ pub(crate) fn is_earliest(timestamp: i64) -> bool {
     timestamp == EARLIEST.0
 }
 
-/// Plans the answer; a search is of the local log. With [`Isolation::LogEnd`] a follower answers too, for its own log.
+/// Plans the lookup. Searches cover only the local log. With [`Isolation::LogEnd`] a follower also responds, for its
+/// own log.
 ///
 /// # Errors
 /// Those of `check_leadership`; `UnsupportedTimestamp`; `OffsetNotAvailable` for "latest" just
@@ -141,7 +141,7 @@ fn check_version(timestamp: i64, version: i16) -> Result<(), PartitionError> {
     }
 }
 
-/// The answer to a look into the log: what was found, unless it may not be seen yet.
+/// Returns the result of a log search, unless the record that was found is not visible yet.
 ///
 /// # Errors
 /// `OffsetNotAvailable` when nothing visible was found just after an election.

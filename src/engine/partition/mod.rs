@@ -1,8 +1,8 @@
-//! What a partition knows beside its bytes, as pure logic (now and events in, decisions out), and
-//! the [`Partition`] that ties it to its log.
+//! A partition's state other than its records, as pure logic (time and events in, decisions out), and the [`Partition`]
+//! that ties this state to its log.
 //!
-//! Deliberately absent: requests and responses, clocks, and other shards. The host on the owner
-//! shard passes the time and sends the answers.
+//! This module deliberately has no requests, responses, clocks or access to other shards. The caller on the owner shard
+//! passes in the time and sends the responses.
 
 /// Whether a test has broken this rule on purpose; false in every other build.
 macro_rules! flaw {

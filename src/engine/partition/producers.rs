@@ -1,6 +1,6 @@
-//! What idempotent producers have written to one partition (KIP-98): for each producer id its
-//! epoch and its last five batches. A retry of one of these is answered with the offsets that it
-//! got the first time; anything else must follow the last sequence number without a gap.
+//! The state of one partition's idempotent producers (KIP-98): each producer id's epoch and last five batches. A retry
+//! of one of these batches gets its original offsets. Any other batch must follow the last sequence number without a
+//! gap.
 //!
 //! ```text
 //! sequence   0 ..= 9   10 ..= 14   15 ..= 15   16 ..= 99   100 ..= 104   105 …
@@ -12,8 +12,8 @@
 //! that batches in flight are checked against each other. The reply to a duplicate must therefore
 //! wait, like the reply to the original, until the high watermark passes its last offset.
 //!
-//! Transactional batches open a transaction, which a marker ends; see [`verification`] for who may open one.
-//! Only [`expiry`] forgets a producer: the shard bounds their number before it appends.
+//! Transactional batches open a transaction, which a transaction marker ends; see [`verification`] for which producers
+//! may open one. Only [`expiry`] removes a producer: the shard limits their number before it appends.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
@@ -59,11 +59,11 @@ fn wrapped(sequence: i64) -> i32 {
     (sequence & i64::from(i32::MAX)) as i32
 }
 
-/// May the batch be appended?
+/// Whether a batch may be appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Accept,
-    /// It is here already: answer with these offsets once they are below the high watermark.
+    /// The batch is already in the log. Respond with these offsets once they are below the high watermark.
     Duplicate(RememberedBatch),
 }
 
@@ -72,7 +72,7 @@ pub enum Verdict {
 pub struct RememberedBatch {
     pub last_sequence: i32,
     pub last_offset: Offset,
-    /// Last offset minus base offset, which is last sequence minus first sequence too.
+    /// Last offset minus base offset, which equals last sequence minus first sequence.
     pub offset_delta: i32,
     /// The batch's largest timestamp.
     pub timestamp: TimestampMs,
@@ -88,7 +88,7 @@ impl RememberedBatch {
     }
 }
 
-/// A batch of data as it went into the log, or as its header is found there.
+/// A data batch as it was appended, or as read from its header in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendedBatch {
     pub producer_id: ProducerId,
@@ -123,12 +123,12 @@ struct Producer {
     /// Oldest first, all of this epoch.
     batches: VecDeque<RememberedBatch>,
     coordinator_epoch: i32,
-    /// Where the transaction in progress began.
+    /// The first offset of the ongoing transaction.
     transaction_first_offset: Option<Offset>,
     last_timestamp: TimestampMs,
     /// The broker's clock at the last append, or at the restore.
     last_append: TimestampMs,
-    /// The offset after its last batch or marker, or a later one where a snapshot does not tell that.
+    /// The offset after the producer's last batch or marker, or a later offset if a snapshot lacks that information.
     written_below: Offset,
 }
 
@@ -157,7 +157,7 @@ impl Producer {
             .map_or(Offset::UNKNOWN, |batch| batch.last_offset)
     }
 
-    /// The remembered batch of exactly these sequence numbers.
+    /// Returns the remembered batch with exactly these sequence numbers.
     fn known_batch(
         &self,
         epoch: ProducerEpoch,
@@ -198,7 +198,7 @@ impl Producer {
     }
 }
 
-/// What is told of a producer to those who ask for all of them.
+/// A producer's state, as DescribeProducers reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ActiveProducer {
     pub id: ProducerId,
@@ -206,7 +206,7 @@ pub struct ActiveProducer {
     pub last_sequence: i32,
     /// The greatest timestamp of its last batch.
     pub last_timestamp: TimestampMs,
-    /// Of the coordinator that ended its last transaction; -1 for none.
+    /// The epoch of the coordinator that ended its last transaction; -1 for none.
     pub coordinator_epoch: i32,
     pub transaction_first_offset: Option<Offset>,
 }
@@ -214,14 +214,15 @@ pub struct ActiveProducer {
 /// All producers of one partition.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
-    /// A tree: with hundreds of thousands, a rehash or a sort for a snapshot would stall the core.
+    /// A tree, because with hundreds of thousands of producers a rehash, or a sort for a snapshot, would stall the
+    /// core.
     producers: BTreeMap<ProducerId, Producer>,
     transactions: Transactions,
     verifications: Verifications,
-    /// Producers whose last write is below it have expired, unless their transaction is open.
+    /// Producers whose last write is below this offset have expired, unless their transaction is open.
     expired_below: Offset,
-    /// Those without an open transaction whose last write was replayed or copied later, so that its time is unknown.
-    /// By `written_below`.
+    /// Producers without an open transaction whose last write was replayed or replicated after the fact, so that its
+    /// time is unknown. Ordered by `written_below`.
     recovered: BTreeSet<(Offset, ProducerId)>,
 }
 
@@ -248,7 +249,6 @@ impl ProducerStates {
         }
     }
 
-    /// How many producers are remembered.
     pub fn len(&self) -> usize {
         self.producers.len()
     }
@@ -257,7 +257,7 @@ impl ProducerStates {
         self.producers.is_empty()
     }
 
-    /// All that are remembered, in the order of their ids.
+    /// Returns all producers, ordered by id.
     pub fn active(&self) -> Vec<ActiveProducer> {
         let active = self.producers.iter().map(|(id, producer)| ActiveProducer {
             id: *id,
@@ -274,12 +274,12 @@ impl ProducerStates {
         &self.transactions
     }
 
-    /// The log begins at `log_start` now.
+    /// Drops the aborted transactions that end below the new `log_start`.
     pub fn forget_aborted_below(&mut self, log_start: Offset) {
         self.transactions.forget_aborted_below(log_start);
     }
 
-    /// The log has nothing more of the transactions that these markers end.
+    /// Drops the aborted transactions that end at these markers, because the log no longer has any of their records.
     pub fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
         self.transactions.forget_aborted(markers);
     }
@@ -289,7 +289,8 @@ impl ProducerStates {
         self.producers.values().map(Producer::last_offset)
     }
 
-    /// The same, and of each one's last committed batch, which is its last again if the later ones are truncated.
+    /// The last offsets of each producer's last batch and of its last committed batch, which becomes the last again if
+    /// later batches are truncated.
     pub(crate) fn retained_offsets(&self, high_watermark: Offset) -> HashSet<Offset> {
         let last_committed = |producer: &Producer| {
             producer
@@ -313,7 +314,7 @@ impl ProducerStates {
             .flat_map(|producer| &producer.batches)
     }
 
-    /// The oldest batch that is remembered of each producer.
+    /// The oldest remembered batch of each producer.
     pub(crate) fn oldest_batches(
         &self,
     ) -> impl Iterator<Item = (ProducerSession, RememberedBatch)> {
@@ -323,10 +324,10 @@ impl ProducerStates {
         })
     }
 
-    /// Judges a client's batch by Kafka's rules. Call it only for batches with a producer id.
+    /// Validates a client's batch by Kafka's rules. Call it only for batches with a producer id.
     ///
-    /// Without a stored state any first sequence is good: the state may have expired, or gone
-    /// with the log's old segments. A new epoch begins at sequence 0.
+    /// For an unknown producer any first sequence is valid: its state may have expired, or been deleted with the log's
+    /// old segments. A new epoch begins at sequence 0.
     ///
     /// # Errors
     /// `NegativeSequence`, `InvalidProducerEpoch` (an older epoch), `OutOfOrderSequence` (a gap,
@@ -390,7 +391,8 @@ impl ProducerStates {
         }
     }
 
-    /// Whether a marker may be appended. One for a producer without an open transaction may.
+    /// Checks whether a transaction marker may be appended. A marker for a producer without an open transaction is
+    /// valid.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`.
@@ -408,7 +410,7 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Records an accepted batch with its offsets. Whether a transaction begins with it.
+    /// Records an accepted batch with its offsets. Returns whether it begins a transaction.
     pub fn update(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let producer = self.touch(batch.producer_id, batch.epoch, batch.last_offset, now);
         producer.enter_epoch(batch.epoch);
@@ -431,7 +433,8 @@ impl ProducerStates {
         begins
     }
 
-    /// Records an appended marker. The first offset of the transaction that it ends, if one was open.
+    /// Records an appended transaction marker. Returns the first offset of the transaction that it ends, if one was
+    /// open.
     pub fn end(
         &mut self,
         marker: &EndMarker,
@@ -451,8 +454,8 @@ impl ProducerStates {
         Some(first_offset)
     }
 
-    /// Records a batch of the log without judging it, and returns whether a transaction begins with it. Batches that
-    /// the state covers already, and batches without a producer id, change nothing.
+    /// Records a stored batch without validating it, and returns whether it begins a transaction. Ignores batches that
+    /// the state already covers, and batches without a producer id.
     pub fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let covered = self
             .producers
@@ -468,7 +471,7 @@ impl ProducerStates {
         })
     }
 
-    /// The producer's entry, made where it is missing, with its idle time reset.
+    /// Returns the producer's entry, creating it if needed, and resets its idle time.
     fn touch(
         &mut self,
         producer_id: ProducerId,
@@ -487,7 +490,7 @@ impl ProducerStates {
         producer
     }
 
-    /// For a snapshot at an offset below which all transactions are decided.
+    /// Drops all transaction state, for a snapshot at an offset below which all transactions are decided.
     pub(crate) fn forget_transactions(&mut self) {
         for producer in self.producers.values_mut() {
             producer.transaction_first_offset = None;
@@ -495,7 +498,7 @@ impl ProducerStates {
         self.transactions.clear();
     }
 
-    /// Forgets everything: the log was cut or emptied, and what remains will be replayed.
+    /// Clears the state after a truncation or reset. The remaining log will be replayed.
     pub fn clear(&mut self) {
         self.producers.clear();
         self.recovered.clear();

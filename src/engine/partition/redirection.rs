@@ -1,31 +1,32 @@
-//! How a [cut-off](super::cut_off) node gets a client to ask another broker. Pure; times are monotonic.
+//! How a [cut-off](super::cut_off) node redirects a client to another broker. Pure; times are monotonic.
 //!
-//! After an error, Java and librdkafka clients ask for metadata on a connection that they have, and open no other. So
-//! an error alone keeps them here. A broker list without this node moves them, but for good, and the node cannot tell
-//! whether it is the last one alive. Instead, for each connection:
+//! After an error, Java and librdkafka clients request metadata on an existing connection, and open no new one. So an
+//! error alone keeps them on this node. A broker list without this node would move them, but permanently, and the node
+//! cannot tell whether it is the last one alive. Instead, for each connection:
 //!
-//! 1. Writes are refused. Reads are served while there are records, and refused now and then at the end of the log.
-//! 2. For a moment after a refusal, Metadata names a follower as that partition's leader, in the same epoch. The client
-//!    connects there, learns the new epoch, and from then on ignores what this node says of the partition.
-//! 3. A client that finds nobody there asks again, and is told that this node leads.
-//! 4. A connection that only repeats lookups is closed: its client waits for something that this node cannot know.
+//! 1. Writes are refused. Reads are served while there are records, and refused periodically at the log end.
+//! 2. Briefly after a refusal, Metadata names a follower as that partition's leader, in the same epoch.
+//! 3. The client connects there, learns the new epoch, and then ignores this node's metadata for the partition.
+//! 4. A client that cannot reach that follower requests metadata again, which then names this node as the leader.
+//! 5. A connection that only repeats lookups is closed: its client waits for something that this node cannot know.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Long enough for several attempts: the follower named may not be the new leader, and the client may ask here again.
+/// Long enough for several attempts: the named follower may not be the new leader, and the client may request metadata
+/// here again.
 const REDIRECT_TIME: Duration = Duration::from_secs(3);
-/// So long a consumer is served at the end of the log before it is refused, so that it sees that end.
+/// How long a consumer is served at the log end before it is refused, so that it sees the log end.
 const END_OF_LOG_TIME: Duration = Duration::from_secs(1);
-/// Lookups in a row that are answered. A client that starts needs fewer.
+/// The most consecutive lookups that are served. A starting client needs fewer.
 const LOOKUPS_MAX: u32 = 6;
 
-/// Which of the possible successors to name. Each has its turn, since some may be down, and a turn lasts a second.
+/// Chooses which possible successor to name. Rotates through the candidates once a second, since some may be down.
 ///
-/// The answers to a burst of lookups must agree. If librdkafka is told of leaders A, B and A within a millisecond, it
-/// fetches from B for good. And it reconnects at each change of its coordinator.
+/// The responses to a burst of lookups must agree. If librdkafka sees leaders A, B and A within a millisecond, it
+/// fetches from B indefinitely. It also reconnects at each change of its coordinator.
 pub(crate) fn successor_at<T: Copy>(candidates: &[T], now: Duration) -> Option<T> {
     let index = now.as_secs().checked_rem(candidates.len() as u64)?;
     Some(candidates[index as usize])
@@ -42,7 +43,7 @@ pub(crate) struct Redirection {
 }
 
 impl Redirection {
-    /// False if the connection is to be closed instead.
+    /// Returns false if the connection must be closed instead.
     pub fn admit_request(&mut self, is_lookup: bool, now: Duration) -> bool {
         if self.redirects_until.take_if(|it| now >= *it).is_some() {
             self.refused.clear();
@@ -59,13 +60,13 @@ impl Redirection {
         self.refused.insert(key);
     }
 
-    /// A fetch has found the end of a log that is cut off. True if it is to be refused.
+    /// Called when a fetch reaches the log end on a cut-off leader. Returns true if the fetch must be refused.
     pub fn refuses_at_end(&mut self, now: Duration) -> bool {
         let is_due = now >= *self.at_end_since.get_or_insert(now) + END_OF_LOG_TIME;
         self.at_end_since.take_if(|_| is_due).is_some()
     }
 
-    /// Whether a Metadata response is to name another leader.
+    /// Whether a Metadata response should name another leader for the partition.
     pub fn redirects(&mut self, key: PartitionKey, now: Duration) -> bool {
         let is_refused = self.refused.contains(&key);
         if is_refused {

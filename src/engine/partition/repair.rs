@@ -2,11 +2,11 @@
 //!
 //! 1. The node reports a replica as offline or damaged.
 //! 2. Once an intact replica leads, the controller takes it out of the ISR and ELR, in a new leader epoch.
-//! 3. The node sees that in its image, puts the folder aside, opens an empty one, and reports it no more.
+//! 3. The node sees that in its image, moves the folder aside, opens an empty one, and stops reporting the replica.
 //! 4. The replica copies the leader's log and joins the ISR. The node deletes the damaged copy.
 //!
-//! A replica from another history of the cluster goes the same way, but its folder is left to the operator. One that only
-//! lacks segments first tries to [copy just those](filling), which needs no intact replica.
+//! A replica from a divergent history of the cluster is rebuilt the same way, but its folder is left for the operator.
+//! A replica that only lacks segments first tries to [copy just those](filling), which needs no intact replica.
 
 mod filling;
 
@@ -29,11 +29,11 @@ use ringmain_observability::rate_limit::RateLimit;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
 
-/// A disk counts as full until it has had ample space for so long.
+/// A disk counts as full until it has had ample space for this long.
 const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
-/// With so many replicas in sync, a full disk gives up a damaged copy before its rebuild.
+/// On a full disk, a damaged copy is deleted before its rebuild only if this many replicas are in sync.
 const COPIES_TO_MAKE_ROOM: usize = 2;
-/// The least time between two rebuilds of one replica.
+/// The minimum time between two rebuilds of one replica.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct Repairs<D: Disk> {
@@ -41,14 +41,15 @@ pub struct Repairs<D: Disk> {
     logs: Rc<LogManager<D, Rc<Partition<D>>>>,
     /// The replicas that are being rebuilt, each with its damaged copy if it has one.
     copies: RefCell<BTreeMap<PartitionKey, Option<PathBuf>>>,
-    /// Outlasts a failed attempt to set one aside, which closes the replica.
+    /// The diverged replicas. Tracked here, because a failed attempt to move a folder aside closes its replica.
     diverged: RefCell<BTreeSet<PartitionKey>>,
     attempted_at: RefCell<BTreeMap<PartitionKey, Duration>>,
-    /// Since when each replica with a gap awaits its rebuild, and has copied none of the missing records.
+    /// For each replica with a gap, the time since which it has awaited its rebuild without copying any missing
+    /// records.
     gap_due_since: RefCell<BTreeMap<PartitionKey, Duration>>,
     full_until: Cell<Option<Duration>>,
     fill_failures: RateLimit<1, 10>,
-    /// Within it, the controller has heard what a node knows, and has acted on that.
+    /// The time within which the controller receives a node's report and acts on it.
     report_time: Duration,
 }
 
@@ -97,8 +98,8 @@ where
         }
     }
 
-    /// Gives up all replicas, because their disk has failed. Returns them with their folder names. The caller reports
-    /// them as offline from now on.
+    /// Abandons all replicas, because their disk has failed. Returns them with their folder names. The caller must
+    /// report them as offline from now on.
     pub fn fail(&self, reason: &str) -> Vec<(PartitionKey, String)> {
         self.copies.borrow_mut().clear();
         let give_up = |(key, slot): (_, Slot<Rc<Partition<D>>>)| match slot {
@@ -157,7 +158,8 @@ where
         report.is_disk_full |= self.is_disk_full();
     }
 
-    /// For one of several disks, after [`Self::report`]: its replicas, if it takes no records.
+    /// Returns this disk's replicas if it accepts no writes. For nodes with several disks; call it after
+    /// [`Self::report`].
     pub fn unwritable(&self) -> Vec<PartitionKey> {
         if !self.is_disk_full() && !self.logs.storage().is_stalled() {
             return Vec::new();
@@ -165,19 +167,19 @@ where
         self.logs.online().into_iter().map(|it| it.0).collect()
     }
 
-    /// As of the last report.
+    /// Whether the disk was full at the last report.
     pub fn is_disk_full(&self) -> bool {
         self.full_until.get().is_some()
     }
 
-    /// The replicas that are offline, damaged, or not yet back in the ISR after that.
+    /// The number of replicas that are offline, damaged, or not yet back in the ISR after a rebuild.
     pub fn unrepaired_count(&self, report: &ReplicaReport) -> usize {
         let copies = self.copies.borrow();
         let reported = report.offline.iter().chain(&report.damaged);
         copies.len() + reported.filter(|key| !copies.contains_key(key)).count()
     }
 
-    /// Looks for missing segments where that was asked for. True if any replica has a gap.
+    /// Checks the logs whose files are suspect for missing segments. Returns true if any replica has a gap.
     pub async fn find_gaps(&self, timestamp: TimestampMs) -> bool {
         let mut has_gaps = false;
         for (_, slot) in self.unhealthy() {
@@ -204,7 +206,7 @@ where
         }
     }
 
-    /// Verifies all records that the logs have now. Nothing else looks at those that consumers get by splice.
+    /// Verifies all records currently in the logs. Nothing else verifies the records that are spliced to consumers.
     pub async fn scrub(&self, pace: impl AsyncFn(u64)) {
         for (_, replica) in self.logs.online() {
             replica
@@ -214,7 +216,7 @@ where
         self.finish_scrub(pace).await;
     }
 
-    /// Verifies what is left of a pass, also of one that began on another core.
+    /// Finishes the current scrub pass, including one that began on another core.
     pub async fn finish_scrub(&self, pace: impl AsyncFn(u64)) {
         let keys: Vec<_> = self.logs.online().into_iter().map(|it| it.0).collect();
         for key in keys {
@@ -235,8 +237,8 @@ where
         self.copies.borrow().get(&key).is_some_and(Option::is_some)
     }
 
-    /// The replicas to rebuild. `image` has this process's registration, all replicas have followed it, and they follow
-    /// no other until they are [set aside](Self::set_aside).
+    /// Returns the replicas to rebuild. `image` must contain this process's registration. All replicas must have
+    /// applied it, and must apply no newer image until they are [set aside](Self::set_aside).
     pub fn due(&self, image: &MetadataImage, now: Duration) -> Vec<PartitionKey> {
         let mut report = ReplicaReport::default();
         self.report(&mut report, now);
@@ -259,7 +261,8 @@ where
         });
         keys.sort_compact();
         keys.dedup();
-        // The other replicas are checking their files now. If they lack some too, the controller takes the rebuild back.
+        // Wait while the other replicas check their files. If they also lack segments, the controller cancels the
+        // rebuild.
         let mut due_since = self.gap_due_since.borrow_mut();
         due_since.retain(|key, _| keys.binary_search(key).is_ok());
         keys.retain(|key| {
@@ -268,7 +271,8 @@ where
         keys
     }
 
-    /// True if the caller is to open the replica again, which is then empty. Must not be cancelled.
+    /// Moves the replica's folder aside. Returns true if the caller must reopen the replica, which is then empty. Must
+    /// not be cancelled.
     pub async fn set_aside(&self, key: PartitionKey, topic: &str, now: Duration) -> bool {
         self.attempted_at.borrow_mut().insert(key, now);
         if let Some(Slot::Online(replica)) = self.logs.get(key) {

@@ -1,4 +1,4 @@
-//! What follows from a partition's batches, as the log replays them: producers and leader epochs.
+//! The state that is derived by replaying a partition's batches: producers and leader epochs.
 
 use std::collections::HashSet;
 
@@ -13,22 +13,23 @@ use ringmain_protocol::batch::Attributes;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::{AbortedTransaction, BatchView, DerivedState};
 
-/// Of a marker that ends all open transactions of a mirror. It stands in a skipped gap that has no room for one marker each.
+/// The coordinator epoch of a marker that ends all open transactions of a mirror. It is used when a skipped range has
+/// too few offsets for one marker per transaction.
 pub(super) const GAP_COORDINATOR_EPOCH: i32 = -2;
 
-/// Producers are in the log's snapshots; leader epochs in a file of their own, which Kafka's tools
-/// know, and which recovery brings up to date with the batches that it scans.
+/// Producers are stored in the log's snapshots. Leader epochs have their own file, which Kafka's tools can read, and
+/// which recovery updates from the batches that it scans.
 #[derive(Debug)]
 pub struct Replayed {
     pub producers: ProducerStates,
     pub epochs: LeaderEpochs,
-    /// What their file has.
+    /// The epochs as stored in their file.
     saved_epochs: LeaderEpochs,
-    /// The clock when the log is opened: what a producer's silence is counted from.
+    /// The time at which the log was opened, from which producers' idle times are counted.
     opened_at: TimestampMs,
-    /// Until the replay is finished.
+    /// Limits the producers until the replay is finished.
     bound: ReplayBound,
-    /// Whether its batches below [`PROMOTED_EPOCH`] are another cluster's.
+    /// Whether the batches below [`PROMOTED_EPOCH`] were copied from another cluster.
     pub was_mirror: bool,
 }
 
@@ -68,16 +69,17 @@ impl Replayed {
         }
     }
 
-    /// The log has been recovered, and ends at `log_end`.
+    /// Called once the log has been recovered and ends at `log_end`.
     pub(crate) fn finish_replay(&mut self, log_end: Offset) {
         let bound = std::mem::take(&mut self.bound);
         self.producers.finish_replay(bound, log_end);
     }
 
-    /// Updates the producers with a stored batch, without judging it.
+    /// Updates the producers with a stored batch, without validating it.
     ///
-    /// Of a mirrored batch, only an open transaction is remembered. Both clusters may have counted producer ids from 0, so a
-    /// remembered sequence would make a new producer's batch a duplicate: acknowledged, and lost.
+    /// For a mirrored batch, only an open transaction is remembered. Both clusters may have counted producer ids from
+    /// 0, so a remembered sequence would make a new producer's batch look like a duplicate, which would be acknowledged
+    /// and lost.
     pub fn apply(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> Option<TransactionChange> {
         if !self.was_mirror
             || batch.leader_epoch() >= PROMOTED_EPOCH
@@ -100,7 +102,8 @@ impl Replayed {
         change
     }
 
-    /// Their records are deleted. None is listed as aborted, since a consumer would wait for its marker.
+    /// Ends all open transactions, whose records are already deleted. None is listed as aborted, since a consumer would
+    /// wait for its marker.
     fn end_all(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> TransactionChange {
         let (offset, timestamp) = (batch.base_offset(), batch.max_timestamp());
         let mut first_offsets = Vec::new();
@@ -123,14 +126,14 @@ impl Replayed {
         let attributes = Attributes(batch.attributes());
         let base_offset = batch.base_offset();
         if attributes.is_control() {
-            // Of a transaction that compaction removed, an empty batch may be left.
+            // Compaction may have left an empty batch in place of the marker.
             let marker = EndMarker::decode(&Bytes::copy_from_slice(batch.bytes())).ok()??;
             let first_offset =
                 self.producers
                     .end(&marker, base_offset, batch.max_timestamp(), now)?;
             return Some(TransactionChange::Ended { first_offset });
         }
-        // Compaction leaves the offsets of a batch, not its records.
+        // Compaction preserves a batch's offset range, but not its record count.
         let count = batch.last_offset().0 - base_offset.0 + 1;
         let appended = AppendedBatch {
             producer_id: batch.producer_id(),

@@ -65,7 +65,7 @@ pub use moving::PartitionParts;
 /// How long ListOffsets waits for followers to commit the record with the largest timestamp.
 const MAX_TIMESTAMP_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What a partition is opened with.
+/// The parameters for opening a partition.
 pub struct PartitionSetup {
     pub dir: PathBuf,
     pub identity: LogIdentity,
@@ -73,29 +73,29 @@ pub struct PartitionSetup {
     pub leader_epoch: LeaderEpoch,
     pub config: TopicConfig,
     pub checkpoint: Option<PartitionCheckpoint>,
-    /// What the commit logs hold of it, in order.
+    /// The partition's entries in the commit logs, in order.
     pub logged: Vec<Entry>,
     /// Called when the high watermark has moved.
     pub on_commit: Box<dyn Fn()>,
-    /// Called once when a write or flush failed: the process must end.
+    /// Called once when a write or flush has failed: the process must exit.
     pub on_failed: Box<dyn Fn(&str)>,
     pub now: TimestampMs,
 }
 
-/// What an append came to.
+/// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Produced {
     pub base_offset: Offset,
     pub last_offset: Offset,
-    /// The broker's clock where the topic asks for it, else [`TimestampMs::NONE`].
+    /// The broker's clock if the topic uses LogAppendTime, else [`TimestampMs::NONE`].
     pub log_append_time: TimestampMs,
     pub log_start_offset: Offset,
-    /// Records and bytes that were appended; none where the batch was there already.
+    /// The records and bytes that were appended; zero for a duplicate batch.
     pub record_count: u64,
     pub bytes: u64,
 }
 
-/// What a reader learns beside the records.
+/// The partition offsets that a read returns with its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadInfo {
     pub high_watermark: Offset,
@@ -113,30 +113,32 @@ impl ReadInfo {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Debug)]
 pub struct PartitionRead<S> {
     pub extents: Vec<Extent<S>>,
     pub bytes: u64,
-    /// A limit or the end of a file left out what follows.
+    /// Whether a size limit or the end of a file cut the read short.
     pub has_more: bool,
     pub info: ReadInfo,
     /// Aborted transactions that have records here, by first offset; for read_committed only.
     pub aborted: Option<Vec<AbortedTransaction>>,
 }
 
-/// A read, and how many offsets it covers from the one asked for.
+/// A read, and how many offsets it covers from the requested offset.
 #[derive(Debug)]
 pub struct CountedRead<S> {
     pub read: PartitionRead<S>,
     pub records: u64,
-    /// The records are on their way from the object store or the backlog.
+    /// Whether the records are being loaded from the object store or the backlog.
     pub is_loading: bool,
-    /// Since when, by the monotonic clock, if a fetch is to wait for them even though it has other records.
+    /// The monotonic time at which the load began, if a fetch should wait for it even though the fetch has other
+    /// records.
     pub awaited_since: Option<std::time::Duration>,
     /// The size of a first batch that was left out, because the reader has no memory for it.
     pub needed_bytes: usize,
-    /// Nothing was read, because the reader's log differs from this one after that point. Boxed, since it is rare.
+    /// Set if nothing was read because the reader's log diverges from this log after that point. Boxed, since it is
+    /// rare.
     pub diverging_epoch: Option<Box<EpochEnd>>,
 }
 
@@ -278,7 +280,7 @@ impl<D: Disk> Partition<D> {
         self.state.borrow().visible_end(isolation)
     }
 
-    /// Takes changed settings of the topic.
+    /// Applies a changed topic configuration.
     pub fn set_config(&self, config: TopicConfig) {
         let former = self.log.config();
         self.log.set_config(log_config(&config, former));
@@ -328,13 +330,13 @@ impl<D: Disk> Partition<D> {
         self.replication.changed.mark();
     }
 
-    /// Whether it has no records, also none that are being written.
+    /// Whether the log has no records, including those being written.
     pub fn is_empty(&self) -> bool {
         self.log_start() >= self.log_end()
     }
 
-    /// Whether an append of the broker's own would be refused at present: the device is full, the log
-    /// closed, or too few replicas are in sync.
+    /// Whether an internal append would currently be refused: the disk is full, the log is closed, or too few replicas
+    /// are in sync.
     pub fn refuses_appends(&self) -> bool {
         self.log.refuses_appends() || self.check_in_sync().is_err()
     }
@@ -343,7 +345,7 @@ impl<D: Disk> Partition<D> {
     /// `min.insync.replicas` needs all of them, as in Kafka.
     ///
     /// # Errors
-    /// They are fewer, or this node does not lead.
+    /// Too few replicas are in sync, or this node is not the leader.
     pub fn check_in_sync(&self) -> Result<(), PartitionError> {
         self.check_writable()?;
         let state = self.state.borrow();
@@ -354,11 +356,11 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Finds committed records from `offset` on: whole batches, of `bytes_max` together at most, except as `first`
-    /// says.
+    /// Reads committed records from `offset` on, as whole batches. They total at most `bytes_max`, unless `first`
+    /// allows a larger first batch.
     ///
     /// # Errors
-    /// A wrong epoch, an offset outside of the log, or the device.
+    /// A wrong epoch, an offset out of range, or a disk error.
     pub async fn read_on_leader(
         &self,
         offset: Offset,
@@ -379,14 +381,14 @@ impl<D: Disk> Partition<D> {
         leader_epoch: LeaderEpoch,
         isolation: Isolation,
     ) -> Result<FetchRange, PartitionError> {
-        // The consumer may come from a later leader, and must not reset its offset.
+        // The consumer may have read from a newer leader, and must not reset its offset.
         if self.is_cut_off() && offset > self.log_end() {
             return Err(PartitionError::NotLeader);
         }
         (self.state.borrow()).fetch_range(leader_epoch, offset, isolation)
     }
 
-    /// `recheck` says whether the replica may still serve what was read.
+    /// `recheck` checks after the read that the replica may still serve the records.
     async fn read_range(
         &self,
         range: FetchRange,
@@ -412,7 +414,7 @@ impl<D: Disk> Partition<D> {
             .log
             .read_records(from, bytes_max as u64, range.until, first, may_load)
             .await;
-        // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
+        // A former leader may have truncated meanwhile, and a move removes the aborted transactions from this replica.
         recheck()?;
         if self.replication.has_moved.get() {
             return Err(PartitionError::NotLeader.into());
@@ -442,11 +444,10 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// Reads committed batches from `offset` on into memory, as [`Partition::read`] finds them; nothing
-    /// at the end of the log.
+    /// Reads committed batches from `offset` on into memory, like [`Partition::read`]. Returns nothing at the log end.
     ///
     /// # Errors
-    /// An offset outside of the log, or the device.
+    /// An offset out of range, or a disk error.
     pub(crate) async fn read_into_memory(
         &self,
         offset: Offset,
@@ -467,10 +468,10 @@ impl<D: Disk> Partition<D> {
         bytes.map_err(|error| StorageError::Read(error.to_string()).into())
     }
 
-    /// Answers ListOffsets.
+    /// Handles ListOffsets.
     ///
     /// # Errors
-    /// A wrong epoch, a special timestamp that `version` does not know, or the device.
+    /// A wrong epoch, a special timestamp that `version` does not support, or a disk error.
     pub async fn find_offset(
         &self,
         timestamp: i64,
@@ -490,7 +491,7 @@ impl<D: Disk> Partition<D> {
             Plan::FindTimestamp { timestamp, below } => {
                 let found = self.log.search_time(timestamp, below, None).await;
                 if let Ok(found) = &found {
-                    // The right answer may be in a gap just before it.
+                    // The correct record may be in a gap just before this offset.
                     let next = found.as_ref().map_or(below, |it| it.offset);
                     self.skip_gap(next.plus(-1))?;
                 }
@@ -510,7 +511,7 @@ impl<D: Disk> Partition<D> {
         let found = found?.map(|found| ListedOffset {
             timestamp: found.timestamp,
             offset: found.offset,
-            // No checksum covers the one in the batch.
+            // Prefer the epoch history, because no checksum covers the batch's epoch.
             leader_epoch: (self.replayed.borrow().epochs.epoch_at(found.offset))
                 .unwrap_or(found.leader_epoch),
         });
@@ -518,10 +519,10 @@ impl<D: Disk> Partition<D> {
         Ok(list_offsets::confine(found, below, isolation, &state)?)
     }
 
-    /// Answers OffsetForLeaderEpoch.
+    /// Handles OffsetForLeaderEpoch.
     ///
     /// # Errors
-    /// A wrong current epoch. `OffsetNotAvailable` if only a manifest that is not in memory has the answer.
+    /// A wrong current epoch. `OffsetNotAvailable` if the result is only in a manifest that is not in memory.
     pub fn end_of_epoch(
         &self,
         current: LeaderEpoch,
@@ -532,7 +533,7 @@ impl<D: Disk> Partition<D> {
             let current = self.state.borrow().leader_epoch();
             return Err(PartitionError::OffsetNotAvailable { current });
         }
-        // Replication needs the epoch before the log start; clients are told nothing below it.
+        // Replication needs the epoch before the log start, but clients see nothing below the log start.
         Ok(self.visible_epochs().end_offset_for(asked, self.log_end()))
     }
 
@@ -543,16 +544,15 @@ impl<D: Disk> Partition<D> {
     ) -> Result<(), PartitionError> {
         let state = self.state.borrow();
         state.check_leadership(current)?;
-        // The consumer would take an unknown epoch for a truncation.
+        // The consumer would mistake an unknown epoch for a truncation.
         if self.is_cut_off() && asked > state.leader_epoch() {
             return Err(PartitionError::NotLeader);
         }
         Ok(())
     }
 
-    /// Moves the log's start up to `before` (the high watermark where none is given) and returns
-    /// where it is. The caller makes a checkpoint durable before it answers, then calls
-    /// [`Partition::remove_old_segments`].
+    /// Advances the log start to `before`, or to the high watermark for `None`, and returns the new log start. The
+    /// caller must make a checkpoint durable before it responds, and then call [`Partition::remove_old_segments`].
     ///
     /// # Errors
     /// The offset is above the high watermark.
@@ -566,11 +566,12 @@ impl<D: Disk> Partition<D> {
         Ok(start)
     }
 
-    /// Whether clients may have records deleted: not of a topic that is only compacted, which has the newest
-    /// record of each key for good.
+    /// Checks that clients may delete records. They may not in a compact-only topic, which keeps the newest record of
+    /// each key forever.
     ///
     /// # Errors
-    /// They may not.
+    ///
+    /// The topic's cleanup policy lacks `delete`.
     pub fn check_deletable(&self) -> Result<(), PartitionError> {
         match self.config.borrow().cleanup_policy.delete {
             true => Ok(()),
@@ -578,19 +579,19 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Moves the log's start past what the topic need not keep, and returns what that deleted. The caller goes on as
-    /// after [`Partition::delete_records`].
+    /// Advances the log start past the records that retention has expired, and returns what was deleted. The caller
+    /// must continue as after [`Partition::delete_records`].
     pub(crate) async fn apply_retention(
         &self,
         now: TimestampMs,
     ) -> std::io::Result<Option<Expiry>> {
-        // Of a tiered partition only a commit moves the log start.
+        // In a tiered partition, only a tier commit moves the log start.
         let Some(retention) = self.retention().filter(|_| self.tier().is_none()) else {
             return Ok(None);
         };
         let visible_end = self.high_watermark();
         let expired = self.log.expiry(retention, visible_end, now).await?;
-        // A follower takes its log start from its leader. It only looked in order to roll an expired segment.
+        // A follower takes its log start from its leader. It checks retention only to roll an expired segment.
         if expired.below <= self.log_start() || !self.is_leader() || self.tier().is_some() {
             return Ok(None);
         }
@@ -599,7 +600,7 @@ impl<D: Disk> Partition<D> {
         Ok(Some(expired))
     }
 
-    /// `None` if the topic deletes nothing.
+    /// Returns `None` if retention does not apply to the topic.
     pub(super) fn retention(&self) -> Option<Retention> {
         let config = self.config.borrow();
         // A mirror's log start follows its source's.
@@ -609,10 +610,10 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// Compacts the log where the topic asks for it and it is due. At most `keys_max` keys are noted.
+    /// Compacts the log if the topic is compacted and needs cleaning. Tracks at most `keys_max` keys.
     ///
     /// # Errors
-    /// A file is damaged, or the device failed or is full.
+    /// A file is damaged, or the disk has failed or is full.
     pub async fn compact(
         &self,
         keys_max: usize,
@@ -659,35 +660,35 @@ impl<D: Disk> Partition<D> {
         compacted
     }
 
-    /// Whether segments lie whole below the log's start.
+    /// Whether any segment lies entirely below the log start.
     pub fn has_old_segments(&self) -> bool {
         self.log.has_old_segments()
     }
 
-    /// How long segments stay that nobody needs.
+    /// The delay before the files of obsolete segments are deleted.
     pub fn file_delete_delay_ms(&self) -> u64 {
         self.config.borrow().file_delete_delay_ms
     }
 
-    /// Removes segments that lie whole below the log's start and `below`.
+    /// Removes the segments that lie entirely below both the log start and `below`.
     ///
     /// # Errors
-    /// The device failed.
+    /// The disk has failed.
     pub async fn remove_old_segments(&self, below: Offset) -> std::io::Result<usize> {
         let removed = self.log.remove_old_segments(below).await?;
         self.replication.changed.mark();
-        // Not sooner: a snapshot could then lack the aborts of records that a crash brings back.
+        // Aborts are dropped no sooner, or a snapshot could lack the aborts of records that a crash brings back.
         let start = self.log.lowest_recoverable_start();
         let mut replayed = self.replayed.borrow_mut();
         replayed.producers.forget_aborted_below(start);
         Ok(removed)
     }
 
-    /// Ends, and renames the folder out of the way: its name is free when this resolves. The folder
-    /// returned is to be removed.
+    /// Closes the partition and renames its folder, so that the name is free when this resolves. The caller must remove
+    /// the returned folder.
     ///
     /// # Errors
-    /// The device failed; what is left goes at the next start.
+    /// The disk has failed. The next startup removes what is left.
     pub async fn retire(&self) -> std::io::Result<PathBuf> {
         self.notify_consumers();
         let _lock = self.lock_edits().await;
@@ -706,7 +707,7 @@ pub(super) async fn bytes_of<D: Disk>(
     Ok(bytes.into())
 }
 
-/// Makes the folder, or reads what it says of itself.
+/// Creates the folder, or checks its metadata and returns its saved leader epochs.
 async fn prepare_folder<D: Disk>(
     core: &CoreStorage<D>,
     setup: &PartitionSetup,
@@ -728,7 +729,7 @@ async fn prepare_folder<D: Disk>(
     });
     let mut next_text = || texts.next().transpose().map(Option::flatten);
     let (metadata, epochs) = (next_text()?, next_text()?);
-    // Recovery judges one that lists files.
+    // A non-empty `incomplete` file lists missing files, which recovery checks.
     if next_text()?.is_some_and(|it| it.is_empty()) {
         return Err(salvage::offline_reason(dir));
     }
@@ -760,7 +761,7 @@ async fn prepare_folder<D: Disk>(
         }
     }
     if next_text()?.is_some() {
-        // A reset replaces the epochs.
+        // A pending reset replaces the epochs, so read the files again afterwards.
         finish_pending(disk, dir)
             .await
             .map_err(|error| cannot("finish the truncation of", error))?;
@@ -769,7 +770,7 @@ async fn prepare_folder<D: Disk>(
     match epochs.map(|text| LeaderEpochs::decode(&text)) {
         Some(Ok(epochs)) => Ok(Some(epochs)),
         Some(Err(error)) => {
-            // It is rebuilt from the batches.
+            // The epochs are rebuilt from the batches.
             ringmain_base::log::warn!(dir = %dir.display(), %error, "ignoring a damaged {LEADER_EPOCH_CHECKPOINT}");
             Ok(None)
         }
@@ -781,7 +782,7 @@ fn saturated(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Where a truncation may cut at the lowest, unless an unclean election loses committed records.
+/// The lowest offset that a truncation may cut at, unless an unclean election loses committed records.
 fn lowest_cut(state: &Rc<RefCell<PartitionState>>) -> impl Fn() -> Offset + use<> {
     let state = Rc::clone(state);
     move || {
@@ -793,7 +794,7 @@ fn lowest_cut(state: &Rc<RefCell<PartitionState>>) -> impl Fn() -> Offset + use<
     }
 }
 
-/// Has the high watermark follow the log.
+/// Returns the log callbacks that advance the high watermark.
 fn log_events(
     state: &Rc<RefCell<PartitionState>>,
     replication: &Rc<Replication>,
@@ -828,7 +829,7 @@ fn first_log_config<D: Disk>(
     log_config(config, own)
 }
 
-/// A number that is the partition's own.
+/// A stable pseudo-random number for the partition.
 fn jitter(identity: &LogIdentity) -> u64 {
     let (high, low) = identity.topic_id.0.as_u64_pair();
     let partition = u64::from(identity.partition.unsigned_abs());
@@ -836,9 +837,9 @@ fn jitter(identity: &LogIdentity) -> u64 {
     mixed ^ (mixed >> 32)
 }
 
-/// `former` gives what is no topic's setting.
+/// `former` supplies the fields that are not topic settings.
 fn log_config(config: &TopicConfig, former: LogConfig) -> LogConfig {
-    // Only what is in a segment that was rolled can be compacted.
+    // Only rolled segments can be compacted.
     let segment_ms = match config.cleanup_policy.compact {
         true => config.segment_ms.min(config.max_compaction_lag_ms),
         false => config.segment_ms,

@@ -7,7 +7,7 @@
 //!      |---- Position (fetch) --------------->|  while both flush
 //!      |---- Position (progress) ------------>|  after the flush: the high watermark can move
 //! ```
-//! A follower outside the ISR begins by asking for a [`LogSummary`], and its position counts only after that.
+//! A follower outside the ISR first requests a [`LogSummary`], and its position counts only after that.
 //!
 //! Messages may be lost, late, repeated or reordered: each one names the leader epoch and the log end that it is about.
 
@@ -31,19 +31,20 @@ pub struct ReplicaId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub leader_epoch: LeaderEpoch,
-    /// An epoch and an offset name one batch, so logs of one history that agree here agree on everything before.
+    /// An epoch and an offset identify one batch, so logs of one history that agree here agree on everything before.
     pub end: LogEnd,
     pub flushed: Offset,
     /// The log start that would survive a crash.
     pub saved_log_start: Offset,
-    /// Of the last response.
+    /// The watermarks of the last response.
     pub watermarks: Option<Watermarks>,
     /// The leader's `dropped_below` when the follower began to copy from scratch, if that was in this epoch.
     pub copy_began_at: Option<Offset>,
     pub need: Need,
 }
 
-/// What a follower asks of its leader. Protocol versions 1 and 2 have a `bool` here, which encodes like the first two.
+/// What a follower requests from its leader. Protocol versions 1 and 2 have a `bool` here, which is encoded like the
+/// first two variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Need {
     Batches,
@@ -51,12 +52,13 @@ pub enum Need {
     IntactBatches,
     /// From [`SUMMARY_VERSION`] on.
     Summary,
-    /// Batches, and an upload of those that it has, since its disk fills. From [`UPLOAD_VERSION`] on.
+    /// Batches, plus an upload of the follower's records, because its disk is filling up. From [`UPLOAD_VERSION`] on.
     Upload,
 }
 
 impl Need {
-    /// A leader closes the connection over a need that its protocol version lacks.
+    /// Downgrades the need for `version`, because a leader closes the connection on a variant that its protocol version
+    /// lacks.
     pub fn in_version(self, version: u16) -> Self {
         match self {
             Self::Upload if version < UPLOAD_VERSION => Self::Batches,
@@ -71,10 +73,10 @@ const UPLOAD_VERSION: u16 = 4;
 /// The first peer protocol version with [`Need::Summary`] and [`FetchOutcome::Summary`].
 pub(crate) const SUMMARY_VERSION: u16 = 3;
 
-/// What a follower must know of its leader's log before it copies from it.
+/// What a follower needs to know about its leader's log before it copies from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSummary {
-    /// Of the last batches that the two logs share, by their leader epochs.
+    /// Samples of the last batches that the two logs share according to their leader epochs.
     pub samples: Vec<BatchSample>,
     /// Producers whose last write is below this offset have expired.
     pub producers_expired_below: Offset,
@@ -91,7 +93,7 @@ pub struct Watermarks {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchResponse {
-    /// Both as in the request.
+    /// This field and `end` echo the request.
     pub leader_epoch: LeaderEpoch,
     pub end: LogEnd,
     pub outcome: FetchOutcome,
@@ -106,19 +108,21 @@ pub enum FetchOutcome {
     },
     /// The leader's last epoch that is not above the follower's, and where it ends (KIP-101).
     Diverged(LogEnd),
-    /// The leader no longer has what the follower needs next: it must begin again, empty, at `start`.
+    /// The leader no longer has the records that the follower needs next. The follower must reset to an empty log at
+    /// `start`.
     Reset {
         start: LogEnd,
         dropped_below: Offset,
     },
-    /// One of the two has older metadata; fetch again.
+    /// The leader or the follower has stale metadata; fetch again.
     Stale,
     /// The leader cannot read its log.
     Failed(String),
-    /// The answer to [`Need::Summary`].
+    /// The response to [`Need::Summary`].
     Summary(LogSummary),
-    /// As `Reset`, but earlier records are in the object store: the follower must begin at the end of an object, at
-    /// `local_start` or later. Tiered storage needs a metadata level that only nodes of version 3 have.
+    /// Like `Reset`, but earlier records are in the object store: the follower must start at the end of an object, at
+    /// `local_start` or later. Tiered storage needs a metadata level that only nodes with peer protocol version 3
+    /// support.
     Tiered {
         local_start: Offset,
         dropped_below: Offset,
@@ -126,7 +130,7 @@ pub enum FetchOutcome {
 }
 
 impl Position {
-    /// Whether a response to the one also answers the other.
+    /// Whether a response to this position also applies to `other`.
     pub fn is_same_fetch(&self, other: &Self) -> bool {
         (self.leader_epoch, self.end) == (other.leader_epoch, other.end)
     }
@@ -155,21 +159,22 @@ pub enum MarkerOutcome {
     Retry(String),
 }
 
-/// Orders the markers that the coordinators of one `__transaction_state` partition send. A leader takes them only in
-/// rising order and only in the epoch that they were meant for, so a late copy cannot end the producer's next transaction.
+/// Orders the transaction markers that the coordinators of one `__transaction_state` partition send. A leader accepts
+/// them only in increasing order and only in the epoch that they were meant for, so a delayed duplicate cannot end the
+/// producer's next transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkerStamp {
-    /// Of the partition that is to get the marker.
+    /// The leader epoch of the marker's target partition.
     pub leader_epoch: LeaderEpoch,
     pub coordinator_partition: i32,
     pub serial: MarkerSerial,
 }
 
-/// Higher for each attempt to send a marker.
+/// Increases with each attempt to send a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MarkerSerial {
     pub coordinator_epoch: i32,
-    /// A coordinator with a single replica keeps its epoch over a restart.
+    /// Needed because a coordinator with a single replica keeps its epoch across a restart.
     pub broker_epoch: BrokerEpoch,
     pub number: u64,
 }

@@ -1,10 +1,11 @@
-//! Tells whether two replicas hold the same batch at an offset.
+//! Checks whether two replicas hold the same batch at an offset.
 //!
-//! Within one history of a cluster, a leader epoch and an offset name one batch (KIP-101). After a restore the same
-//! epoch can write other records at those offsets, so a replica from before it passes every check of epochs.
+//! Within one history of a cluster, a leader epoch and an offset identify one batch (KIP-101). After a restore, the
+//! same epoch can write different records at those offsets, so a replica from before the restore passes every epoch
+//! check.
 //!
-//! Replicas store the leader's bytes, whatever the topic's compression, but each compacts on its own. So a sample has
-//! only the header fields that compaction has left alone.
+//! Replicas store the leader's bytes, whatever the topic's compression, but each compacts independently. So a sample
+//! has only the header fields that compaction has not changed.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +13,10 @@ use ringmain_base::{LeaderEpoch, Offset, ProducerSession};
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_storage::salvage::GIVEN_UP_SEQUENCE;
 
-/// Each costs both replicas a read. Once two logs differ they differ to the end, so the last batch usually decides.
+/// Each sample costs both replicas a read. Once two logs differ they differ to the end, so the last batch usually
+/// decides.
 pub(super) const SAMPLES_MAX: usize = 4;
-/// Compaction may have removed the last batches from either log.
+/// Higher, because compaction may have removed the last batches from either log.
 pub(super) const COMPACTED_SAMPLES_MAX: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +33,8 @@ pub struct BatchSample {
 }
 
 impl BatchSample {
-    /// `None` for an empty batch, which may stand for any number of removed ones, unless a salvage has given its offsets up.
+    /// Returns `None` for an empty batch, which may replace any number of removed batches, unless it marks offsets that
+    /// a salvage discarded.
     pub fn of(header: &BatchHeader) -> Option<Self> {
         let has_own_timestamp = !header.attributes.has_delete_horizon();
         let is_whole = header.record_count.checked_sub(1) == Some(header.last_offset_delta);

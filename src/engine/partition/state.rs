@@ -1,4 +1,4 @@
-//! How far a partition's log has come on this node, and who has how much of it.
+//! A partition's offsets on this node, and the replication progress of its followers.
 //!
 //! ```text
 //! log start ≤ high watermark ≤ durable ≤ log end (LEO)
@@ -8,12 +8,11 @@
 //!        read this
 //! ```
 //!
-//! The high watermark is the smallest flushed offset of the in-sync replicas: on one node, the
-//! durable offset. It never goes back while the node leads. Nothing that this file hands out to
-//! consumers is above it.
+//! The high watermark is the smallest flushed offset of the in-sync replicas; with a single replica, the durable
+//! offset. It never decreases while the node leads. No offset that this module exposes to consumers is above it.
 //!
-//! The last stable offset (LSO) is what read_committed consumers read up to: the high watermark, or where
-//! the first transaction begins that is undecided below it.
+//! The last stable offset (LSO) is the limit for read_committed consumers: the high watermark, or the first offset of
+//! the earliest transaction that is undecided below it.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -25,7 +24,7 @@ use super::error::PartitionError;
 #[cfg(test)]
 mod tests;
 
-/// Who replicates the partition, as the metadata says.
+/// The partition's replicas and leader, from the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     pub leader: Option<NodeId>,
@@ -36,7 +35,7 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Of a replica that has no role yet.
+    /// The assignment of a replica that has no role yet.
     pub fn none() -> Self {
         Self {
             leader: None,
@@ -46,7 +45,7 @@ impl Assignment {
         }
     }
 
-    /// A partition whose one replica is here.
+    /// The assignment of a partition whose only replica is on this node.
     pub fn single(node: NodeId, leader_epoch: LeaderEpoch) -> Self {
         Self {
             leader: Some(node),
@@ -57,15 +56,15 @@ impl Assignment {
     }
 }
 
-/// What recovery found in the log.
+/// The log's offset range after recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRange {
     pub start: Offset,
-    /// Everything before it is on stable media.
+    /// Everything below this offset is durable.
     pub end: Offset,
 }
 
-/// How far another replica is.
+/// Another replica's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Follower {
     node: NodeId,
@@ -89,7 +88,7 @@ pub enum Isolation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchRange {
     pub from: Offset,
-    /// Exclusive; below `from` when the offset asked for is not visible yet.
+    /// Exclusive. Below `from` if the requested offset is not visible yet.
     pub until: Offset,
     pub log_start: Offset,
     pub high_watermark: Offset,
@@ -100,29 +99,29 @@ pub struct FetchRange {
 pub struct PartitionState {
     node: NodeId,
     assignment: Assignment,
-    /// The log end when this node took up the current epoch.
+    /// The log end when this node entered the current epoch.
     epoch_start: Offset,
     log_start: Offset,
     durable: Offset,
     log_end: Offset,
     high_watermark: Offset,
     followers: Vec<Follower>,
-    /// The high watermark stands still while the ISR is smaller.
+    /// The high watermark does not advance while the ISR is smaller than this.
     min_in_sync: usize,
     /// Followers outside the ISR that the high watermark waits for too.
     joining: Vec<NodeId>,
-    /// On a follower: what its leader has committed of a log that matches this one.
+    /// On a follower: the leader's high watermark, from a response that matched this log.
     leader_high_watermark: Offset,
-    /// By first offset; the first one is not decided below the high watermark.
+    /// Ordered by first offset. The first one is undecided below the high watermark.
     transactions: VecDeque<Transaction>,
-    /// With it, `log_start` is only where the local log begins.
+    /// If set, `log_start` is only the local log start.
     tier: Option<Box<TierState>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Transaction {
     first_offset: Offset,
-    /// Where it ends, once it does.
+    /// The offset of the transaction's marker, once it has one.
     marker_offset: Option<Offset>,
 }
 
@@ -207,11 +206,11 @@ impl PartitionState {
         self.high_watermark
     }
 
-    /// Where the first transaction begins that is undecided below the high watermark; without one, the
-    /// high watermark.
+    /// The first offset of the earliest transaction that is undecided below the high watermark, or else the high
+    /// watermark.
     pub fn last_stable_offset(&self) -> Offset {
         match self.transactions.front() {
-            // Its first records may have been deleted.
+            // The transaction's first records may have been deleted.
             Some(first) => first
                 .first_offset
                 .max(self.log_start.max(self.earliest_offset()))
@@ -229,8 +228,8 @@ impl PartitionState {
         self.assert_invariants();
     }
 
-    /// The log was truncated or reset and is flushed. Its records below `kept_below` are the former ones, and
-    /// transactions that begin at `open` have no marker in it.
+    /// The log was truncated or reset, and is flushed. Its records below `kept_below` are unchanged, and `open` has the
+    /// first offsets of the transactions without a marker in it.
     pub fn truncated(
         &mut self,
         log: LogRange,
@@ -257,7 +256,7 @@ impl PartitionState {
         self.assert_invariants();
     }
 
-    /// A transaction begins with a batch at `first_offset`, above those of all others.
+    /// Records a transaction that begins at `first_offset`, which must be above that of every other transaction.
     pub fn transaction_began(&mut self, first_offset: Offset) {
         let last = self.transactions.back();
         assert!(last.is_none_or(|last| last.first_offset < first_offset));
@@ -267,7 +266,7 @@ impl PartitionState {
         });
     }
 
-    /// The transaction that began at `first_offset` has its marker, which counts when it is committed.
+    /// Records the marker of the transaction that began at `first_offset`. It takes effect once it is committed.
     pub fn transaction_ended(&mut self, first_offset: Offset, marker_offset: Offset) {
         let found = self
             .transactions
@@ -277,15 +276,15 @@ impl PartitionState {
         }
     }
 
-    /// Everything before `durable` is on stable media, or, where the flush settings are relaxed,
-    /// written. The new high watermark, if it moved.
+    /// Records that everything below `durable` is fsynced, or only written if the flush settings are relaxed. Returns
+    /// the new high watermark, if it moved.
     pub fn flushed(&mut self, durable: Offset) -> Option<Offset> {
         assert!(durable <= self.log_end, "a flush covered what is not there");
         self.durable = self.durable.max(durable);
         self.advance_high_watermark()
     }
 
-    /// A follower fetches from `fetched` on and has flushed everything before `flushed`. The new
+    /// Records that a follower fetches from `fetched` on and has flushed everything below `flushed`. Returns the new
     /// high watermark, if it moved.
     pub fn follower_progressed(
         &mut self,
@@ -296,7 +295,7 @@ impl PartitionState {
     ) -> Option<Offset> {
         let log_end = self.log_end;
         let follower = self.followers.iter_mut().find(|one| one.node == node)?;
-        // Claims from the wire: never beyond our own log.
+        // These offsets come from the network, so clamp them to our own log.
         follower.fetched = fetched.min(log_end);
         follower.flushed = flushed.min(follower.fetched);
         if follower.fetched >= log_end {
@@ -305,8 +304,8 @@ impl PartitionState {
         self.advance_high_watermark()
     }
 
-    /// DeleteRecords or retention asks to begin the log at `offset`; `None` means at the high
-    /// watermark. The log start afterwards: an offset before it changes nothing.
+    /// Advances the log start to `offset`, or to the high watermark for `None`, for DeleteRecords or retention. Returns
+    /// the resulting log start; a lower offset changes nothing.
     ///
     /// # Errors
     /// `OffsetOutOfRange` above the high watermark or below zero.
@@ -316,7 +315,7 @@ impl PartitionState {
         Ok(self.log_start)
     }
 
-    /// The offset that [`move_log_start`](Self::move_log_start) would go by.
+    /// Validates and returns the offset that [`move_log_start`](Self::move_log_start) would use.
     pub(crate) fn check_log_start(&self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
         let asked = offset.unwrap_or(self.high_watermark);
         if asked > self.high_watermark || asked < Offset::ZERO {
@@ -329,8 +328,8 @@ impl PartitionState {
         Ok(asked)
     }
 
-    /// The metadata changed leader, epoch, replicas or ISR. An older epoch than the current one
-    /// is ignored. The new high watermark, if it moved: a smaller ISR may raise it.
+    /// Applies a change of leader, epoch, replicas or ISR. Ignores an epoch older than the current one. Returns the new
+    /// high watermark, if it moved: a smaller ISR may raise it.
     pub fn reassigned(&mut self, assignment: Assignment, now: TimestampMs) -> Option<Offset> {
         if assignment.leader_epoch < self.assignment.leader_epoch {
             return None;
@@ -351,20 +350,20 @@ impl PartitionState {
         self.min_in_sync = count;
     }
 
-    /// The new high watermark, if it moved.
+    /// Returns the new high watermark, if it moved.
     pub(crate) fn set_joining(&mut self, joining: Vec<NodeId>) -> Option<Offset> {
         self.joining = joining;
         self.advance_high_watermark()
     }
 
-    /// The leader, whose log matches this one, has committed everything below `high_watermark`. The new high
-    /// watermark, if it moved.
+    /// Records that the leader, whose log matches this one, has committed everything below `high_watermark`. Returns
+    /// the new high watermark, if it moved.
     pub(crate) fn leader_committed(&mut self, high_watermark: Offset) -> Option<Offset> {
         self.leader_high_watermark = high_watermark.min(self.log_end);
         self.advance_high_watermark()
     }
 
-    /// What is known to be committed and is flushed here.
+    /// The offset below which records are known to be committed and are flushed here.
     fn committed(&self) -> Offset {
         let in_sync = &self.assignment.in_sync;
         if !self.is_leader() {
@@ -419,9 +418,9 @@ impl PartitionState {
         assert!(self.durable <= self.log_end, "durable above LEO");
     }
 
-    // --- questions ---------------------------------------------------------------------------
+    // --- queries -----------------------------------------------------------------------------
 
-    /// Compares the leader epoch that a request claims with ours (KIP-320); -1 claims nothing.
+    /// Compares a request's leader epoch with ours (KIP-320); -1 skips the check.
     ///
     /// # Errors
     /// `FencedLeaderEpoch` for an older one, `UnknownLeaderEpoch` for a newer one.
@@ -445,7 +444,7 @@ impl PartitionState {
     /// As [`check_leader_epoch`](Self::check_leader_epoch), and this node must lead.
     ///
     /// # Errors
-    /// As there, and `NotLeader`.
+    /// Those of `check_leader_epoch`, and `NotLeader`.
     pub fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         self.check_leader_epoch(claimed)?;
         if self.is_leader() {
@@ -455,8 +454,8 @@ impl PartitionState {
         }
     }
 
-    /// What a fetch may read. An offset between the visible end and the log end is valid and
-    /// reads nothing yet; one outside of the log is an error, which clients answer by resetting.
+    /// Returns the range that a fetch may read. An offset between the visible end and the log end is valid and reads
+    /// nothing yet. An offset outside the log is an error, on which clients reset their offset.
     ///
     /// # Errors
     /// Those of [`check_leadership`](Self::check_leadership), and `OffsetOutOfRange`.
@@ -502,8 +501,8 @@ impl PartitionState {
         }
     }
 
-    /// A new leader's high watermark may lag behind what the old one had shown: until it has
-    /// reached the epoch's start, "latest" is not known (KIP-207).
+    /// A new leader's high watermark may lag behind the former leader's. Until it reaches the epoch's start, the latest
+    /// offset is unknown (KIP-207).
     ///
     /// # Errors
     /// `OffsetNotAvailable`.

@@ -1,5 +1,5 @@
-//! Where transactions lie in one partition's log: those that are open, and those that were aborted, which
-//! read_committed consumers leave out.
+//! The offsets of one partition's open transactions, and of its aborted transactions, which read_committed consumers
+//! skip.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 
@@ -19,7 +19,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// First offsets of the open ones, ascending.
+    /// The first offsets of the open transactions, ascending.
     pub fn open(&self) -> impl Iterator<Item = Offset> {
         self.open.iter().copied()
     }
@@ -32,7 +32,7 @@ impl Transactions {
         self.open.insert(first_offset);
     }
 
-    /// The one of `producer_id` that began at `first_offset` has its marker at `marker_offset`.
+    /// Records the marker, at `marker_offset`, of the transaction of `producer_id` that began at `first_offset`.
     pub fn end(
         &mut self,
         producer_id: ProducerId,
@@ -52,7 +52,7 @@ impl Transactions {
         }
     }
 
-    /// The aborted ones with records at or after `from` and before `until`, by first offset.
+    /// The aborted transactions with records in `from..until`, ordered by first offset.
     pub fn aborted_within(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let ends_before = |one: &AbortedTransaction| one.last_offset < from;
         let first = self.aborted.partition_point(ends_before);
@@ -69,14 +69,14 @@ impl Transactions {
         found
     }
 
-    /// The aborted ones whose markers are at or after `from` and before `until`, by marker.
+    /// The aborted transactions with markers in `from..until`, ordered by marker offset.
     pub fn aborted_by_marker(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|one| one.last_offset < from);
         let rest = self.aborted.range(first..).copied();
         rest.take_while(|one| one.last_offset < until).collect()
     }
 
-    /// Whether the record of `producer_id` at `offset` belongs to an aborted one.
+    /// Whether the record of `producer_id` at `offset` belongs to an aborted transaction.
     pub fn is_aborted(&self, producer_id: ProducerId, offset: Offset) -> bool {
         let is_its = |one: &AbortedTransaction| one.producer_id == producer_id;
         self.aborted_within(offset, offset.next())
@@ -84,14 +84,14 @@ impl Transactions {
             .any(is_its)
     }
 
-    /// The log begins at `log_start` now.
+    /// Drops the aborted transactions that end below the new `log_start`.
     pub fn forget_aborted_below(&mut self, log_start: Offset) {
         let ends_before = |one: &AbortedTransaction| one.last_offset < log_start;
         let gone = self.aborted.partition_point(ends_before);
         self.aborted.drain(..gone);
     }
 
-    /// The log has nothing more of the transactions that these markers end.
+    /// Drops the aborted transactions that end at these markers, because the log no longer has any of their records.
     pub fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
         if !self.aborted.is_empty() {
             self.aborted
@@ -99,7 +99,7 @@ impl Transactions {
         }
     }
 
-    /// Takes up what a snapshot has.
+    /// Restores the aborted transactions from a snapshot.
     pub fn restore_aborted(&mut self, aborted: Vec<AbortedTransaction>) {
         self.aborted = aborted.into();
     }

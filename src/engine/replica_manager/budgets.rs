@@ -1,7 +1,7 @@
-//! A core's budgets, and how [packing](ringmain_cluster::packing) lends them to a host.
+//! A core's budgets, and how [packing](ringmain_cluster::packing) lends a packed core's budgets to its host core.
 //!
-//! Caches stay full, so a guest gives up what its host gains. The other budgets refuse or delay work when they are full.
-//! A guest keeps those, because the node spreads before the host has used more than its own.
+//! Caches stay full, so a packed core gives up what its host core gains. The other budgets refuse or delay work when
+//! they are full. A packed core keeps those, because the node spreads before the host core has used more than its own.
 
 use std::rc::Rc;
 
@@ -11,22 +11,24 @@ use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_io::runtime::Runtime;
 
-/// A guest keeps this part of its caches at least, for coordinators and for partitions that have not moved yet.
+/// A packed core keeps at least its caches divided by this, for coordinators and for partitions that have not moved
+/// yet.
 const KEPT_PART: usize = 8;
 
 /// How much of the tail cache is evicted between two yields.
 const EVICTION_STEP_BYTES: usize = 8 << 20;
 
-/// A core's part in packing.
+/// A core's role in packing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Lending {
     pub is_guest: bool,
     pub guests: usize,
-    /// The part of its partitions that a guest has given up; for a host, the sum over its guests.
+    /// The percentage of its partitions that a packed core has given up; for a host core, the sum over its packed
+    /// cores.
     pub moved_percent: usize,
-    /// The guests, and former ones whose partitions have yet to leave.
+    /// The number of cores packed onto this one, including former ones whose partitions have yet to leave.
     pub with_partitions: usize,
-    /// Those, and former ones whose requests are still in progress.
+    /// `with_partitions`, plus formerly packed cores whose requests are still in progress.
     pub with_connections: usize,
 }
 
@@ -45,7 +47,7 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    /// Names every field of both, so that a new budget does not compile until it is lent.
+    /// Destructures both arguments exhaustively, so that a new budget does not compile until it is handled here.
     pub fn new(config: CoreConfig, internal: InternalBudgets, open_segment_count: usize) -> Self {
         let CoreConfig {
             poll: _,
@@ -76,7 +78,7 @@ impl Budgets {
 
     /// Only cores with equal budgets are packed together.
     fn lent(self, lending: Lending) -> Self {
-        // All written partitions move, and so take the tail cache along. Those that are only read stay.
+        // All written partitions move, and so take the tail cache along. Partitions that are only read stay.
         let of_cache = |own: usize, percent: usize| {
             let lent = (own - own / KEPT_PART).saturating_mul(percent) / 100;
             match lending.is_guest {
@@ -104,13 +106,13 @@ impl Budgets {
 }
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Without what is lent or borrowed.
+    /// Returns the budgets before lending and borrowing.
     pub(crate) fn own_budgets(&self) -> Budgets {
         let (internal, open_segment_count) = self.0.fixed_budgets.get();
         Budgets::new(self.core_config(), internal, open_segment_count)
     }
 
-    /// Those in force.
+    /// Returns the effective budgets.
     pub(crate) fn budgets(&self) -> Budgets {
         self.own_budgets().lent(self.lending())
     }
@@ -119,12 +121,12 @@ impl<R: Runtime> ReplicaManager<R> {
         self.0.lending.get()
     }
 
-    /// Whoever calls this has the shard resize its budgets, and then [follows](Self::follow_budgets) them.
+    /// The caller must then resize the shard's budgets, and call [`Self::follow_budgets`].
     pub(crate) fn set_lending(&self, lending: Lending) {
         self.0.lending.set(lending);
     }
 
-    /// Resizes what storage and the producers have, where it differs from `former`.
+    /// Resizes the storage and producer state budgets that differ from `former`.
     pub(crate) async fn follow_budgets(&self, former: Budgets) {
         let budgets = self.budgets();
         if budgets == former {
@@ -145,7 +147,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.divide_budgets(self.stores());
     }
 
-    /// Gives the stores equal parts.
+    /// Divides the budgets equally among the log stores.
     pub(super) fn divide_budgets(&self, stores: &[Rc<Store<R>>]) {
         let budgets = self.budgets();
         for storage in stores.iter().map(|it| &it.storage) {

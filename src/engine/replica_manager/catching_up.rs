@@ -1,4 +1,4 @@
-//! Applies a shard's image again when a disk that was stalled or full can do what the image asked of it.
+//! Reapplies a shard's image when a disk that was stalled or full can perform the postponed changes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::Store;
 use super::core::Core;
 use ringmain_io::runtime::{Runtime, Task};
 
-/// Nothing announces free space, nor that another core has finished with the disk.
+/// The polling interval. No event signals free space, or that another core has finished with the disk.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.

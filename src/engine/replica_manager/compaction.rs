@@ -16,18 +16,18 @@ use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_storage::{CompactionPace, KEY_BYTES};
 
-/// A compaction that waits for its share of the disk looks as often whether it is still wanted.
+/// How often a throttled compaction checks whether it has been cancelled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Each compaction rewrites all that is clean already, so with a small table it would never catch up. Where the buffer
-/// is too small for all shards, they take turns.
+/// Each compaction rewrites all the already clean data, so with a small table it would never catch up. If the buffer is
+/// too small for all shards, fewer compact at a time.
 const TABLE_BYTES_MIN: usize = 16 << 20;
 
-/// The deduplication buffer is lent in so many parts, whatever its size.
+/// The deduplication buffer is divided into this many permits, whatever its size.
 const BUFFER_PARTS: u32 = 1 << 16;
 
-/// Compacts again and again what is due, until the task is dropped: each time through all partitions,
-/// `log.cleaner.threads` of them at a time.
+/// Runs compaction periodically until the task is dropped. Each pass covers all partitions, and up to
+/// `log.cleaner.threads` passes run at a time.
 pub(crate) async fn keep_compact<R: Runtime>(
     partitions: ReplicaManager<R>,
     shard_count: usize,
@@ -59,7 +59,7 @@ pub(crate) async fn keep_compact<R: Runtime>(
     }
 }
 
-/// How many compactions of all shards run at a time.
+/// Returns the number of concurrent compactions across all shards.
 fn tables(key_bytes: usize, wanted: usize) -> u32 {
     let tables = wanted.min(key_bytes / TABLE_BYTES_MIN).max(1);
     u32::try_from(tables).map_or(BUFFER_PARTS, |it| it.min(BUFFER_PARTS))
@@ -72,13 +72,13 @@ struct Table {
     share: Arc<DiskShare>,
 }
 
-/// A task that goes through all partitions; it ends with this.
+/// A task that compacts all partitions once. Dropping this cancels it.
 struct Pass<R: Runtime> {
     has_ended: Rc<Cell<bool>>,
     _task: R::Task<()>,
 }
 
-/// What another pass is at work on is left alone.
+/// Skips partitions that another pass is compacting.
 async fn compact_all<R: Runtime>(
     partitions: ReplicaManager<R>,
     table: Table,
@@ -112,10 +112,9 @@ async fn compact_all<R: Runtime>(
     has_ended.set(true);
 }
 
-/// What the compaction of all cores together may read and write (`log.cleaner.io.max.bytes.per.second`), and
-/// the memory that it shares.
+/// The I/O throttle (`log.cleaner.io.max.bytes.per.second`) and the memory that the compactions of all cores share.
 pub struct DiskShare {
-    /// With its rate in bytes per second.
+    /// The token bucket and its rate in bytes per second.
     throttle: Mutex<(TokenBucket, f64)>,
     buffer: Semaphore,
 }
@@ -130,7 +129,7 @@ impl Default for DiskShare {
 }
 
 impl DiskShare {
-    /// Holds at once, also for who waits already.
+    /// Takes effect immediately, including for compactions that are already waiting.
     pub fn set_rate(&self, bytes_per_second: f64) {
         self.set_rate_at(bytes_per_second, RealRuntime::now());
     }
@@ -146,7 +145,7 @@ impl DiskShare {
         bucket.charge(bytes, Some(*rate), now)
     }
 
-    /// What the logs of a core ask.
+    /// Returns the throttle callback for a core's logs.
     pub fn pace(self: &Arc<Self>) -> CompactionPace {
         self.pace_on::<RealRuntime>()
     }
@@ -156,7 +155,7 @@ impl DiskShare {
         Rc::new(move |bytes| {
             let wait = share.charge(bytes, R::now());
             Box::pin(async move {
-                // Less than a timer is worth waiting for stays a debt.
+                // A wait too short for a timer is carried over as debt.
                 if wait >= Duration::from_millis(1) {
                     R::sleep(wait.min(PAUSE_MAX)).await;
                 }

@@ -1,4 +1,4 @@
-//! What a [`ReplicaManager`] needs of the core that runs it, and the steps that involve the node's other cores.
+//! The interface from a [`ReplicaManager`] to the core that runs it, and the steps that involve the node's other cores.
 
 use std::any::Any;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use ringmain_cluster::MetadataImage;
 use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::Runtime;
 
-/// How long a core waits for the others to open their replicas, before it tells clients of them.
+/// How long a core waits for the other cores to open their replicas, before it exposes the replicas to clients.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A shard, or a simulated one.
@@ -24,19 +24,19 @@ pub trait Core: Sized + 'static {
     fn replicas(&self) -> &ReplicaManager<Self::Runtime>;
     /// `None` on a node without an object store.
     fn tier(&self) -> Option<&Tiering<Self::TierHost>>;
-    /// Whether its followers here may serve consumers.
+    /// Whether this node is in contact with `leader`, so that its followers here may serve consumers.
     fn hears_leader(&self, leader: NodeId) -> bool;
-    /// The one that requests see.
+    /// Returns the image that requests see.
     fn image(&self) -> Arc<MetadataImage>;
-    /// [`ReplicaManager::apply`], and whatever else follows the settings.
+    /// Runs [`ReplicaManager::apply`], and updates everything else that depends on the settings.
     async fn open_partitions(&self, image: &Arc<MetadataImage>);
-    /// Has requests see the image.
+    /// Publishes the image to requests.
     fn show_image(&self, image: &Arc<MetadataImage>);
-    /// Starts and ends coordinators, as the partitions that this core can write to have changed.
+    /// Loads and unloads coordinators after a change of the partitions that this core can write to.
     fn host_coordinators(&self);
-    /// Queues a job on any core, behind the calls in its mailbox. One that is stopping drops it.
+    /// Queues a job on any core, behind the calls in its mailbox. A stopping core drops the job.
     fn send_job(&self, to: ShardId, job: impl FnOnce(&Rc<Self>) + Send + 'static);
-    /// Has the followers that have come to this core fetch now.
+    /// Makes the followers that have moved to this core fetch immediately.
     fn wake_followers(&self);
     /// Resolves when no batch for the partition waits for its transaction coordinator.
     async fn verifications_ended(&self, key: PartitionKey);
@@ -44,14 +44,14 @@ pub trait Core: Sized + 'static {
     async fn validations_ended(&self, key: PartitionKey);
     /// Sends a departing partition's share-partitions ahead of it.
     async fn pass_on_shares(&self, key: PartitionKey, to: ShardId);
-    /// Asks another node's replica. `None` if it gives no response in time.
+    /// Queries another node's replica about a gap. Returns `None` on a timeout.
     async fn ask_about_gap(
         self: &Rc<Self>,
         peer: NodeId,
         request: GapRequest,
     ) -> Option<GapResponse>;
 
-    /// `None` if that core is stopping.
+    /// Runs a function on another core. Returns `None` if that core is stopping.
     async fn call<T: Send + 'static>(
         &self,
         to: ShardId,
@@ -63,7 +63,7 @@ pub trait Core: Sized + 'static {
         Some(*output.downcast().expect("the output of this call"))
     }
 
-    /// Drops `opened` when this core has its replicas. `others` ends when all cores have theirs.
+    /// Drops `opened` when this core has opened its replicas. `others` disconnects when all cores have opened theirs.
     async fn follow_image(
         &self,
         image: Arc<MetadataImage>,

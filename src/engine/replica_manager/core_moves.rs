@@ -1,5 +1,5 @@
-//! A set of partitions leaves a core while it is written and read, with one hold, concurrent flushes, one adoption for
-//! each new owner and one release.
+//! Moves a set of partitions off a core while they are written and read. A move has one hold, concurrent flushes, one
+//! adoption for each new owner and one release.
 //!
 //! ```text
 //!   old owner             new owner              other shards
@@ -11,15 +11,15 @@
 //!      |---- adopt ----------->|  opened from memory
 //!      |<------------------- release ---------------->|  calls go to the new owner
 //! ```
-//! So no call is forwarded, none is refused, and each connection's batches keep their order. Reads that
-//! were under way are asked again where they came too late; parked fetches are woken
-//! and look again. What cannot be done in time is given up, and that partition stays.
+//! So no call is forwarded or refused, and each connection's batches keep their order. Reads in flight that arrive too
+//! late are retried; parked fetches are woken and read again. If a step times out for a partition, that partition
+//! stays.
 //!
-//! A coordinator ends when the calls of its partition are held, and is loaded again by whoever owns the partition
-//! afterwards. Its clients retry, as after an election.
+//! A coordinator is unloaded when its partition's calls are held, and is loaded again by the partition's next owner.
+//! Its clients retry, as after an election.
 //!
-//! Several cores may give up sets at the same time. An old owner applies no image meanwhile, so a deletion finds each
-//! partition on one of the two. Whoever stops the shards lets the moves end first.
+//! Several cores may move sets at the same time. An old owner applies no image meanwhile, so a deletion finds each
+//! partition on one of the two cores. Shutdown must let the moves finish before it stops the shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -41,29 +41,29 @@ use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::moves_of;
 
-/// What a client's request waits at most for a step of a move.
+/// The longest that a client's request waits for one step of a move.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// How long compaction or retention may keep a partition before a move of it is put off.
+/// How long a move waits for a partition's compaction or retention before it is postponed.
 pub const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// The same for a batch whose transaction its coordinator has to confirm: it may itself wait for a marker in this
-/// partition.
+/// How long a move waits for a batch's transaction verification, which may itself be waiting for a transaction marker
+/// in this partition.
 const OPENING_PATIENCE: Duration = Duration::from_millis(20);
-/// How long the partitions of a set that are ready wait for the maintenance of the others.
+/// How long the ready partitions of a set wait for the maintenance of the others.
 const SET_PATIENCE: Duration = Duration::from_millis(20);
 
-/// A partition between two shards.
+/// A partition in transit between two shards.
 #[derive(Debug)]
 pub struct Departed {
     pub key: PartitionKey,
     pub topic: Arc<TopicImage>,
-    /// How often it moved in this run, this time included.
+    /// The number of its moves since startup, including this one.
     pub moves: u16,
     pub parts: PartitionParts,
 }
 
-/// Why a replica stays where it is, for now.
+/// Why a replica cannot move at present.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MoveRefusal {
     #[error(transparent)]
@@ -112,20 +112,19 @@ pub enum MoveRefusal {
     AwaitsRetry,
 }
 
-/// Partitions, each with a shard.
 pub type Owners = BTreeMap<PartitionKey, ShardId>;
 type Refusals = BTreeMap<PartitionKey, MoveRefusal>;
 
-/// What became of a set. The partitions that are not `refused` have moved.
+/// The outcome of moving a set. The partitions that are not `refused` have moved.
 #[derive(Debug, Default)]
 pub struct Handover {
-    /// For how long its clients waited at most.
+    /// The longest time that its clients waited.
     pub pause: Duration,
     pub refused: Refusals,
 }
 
 impl Handover {
-    /// Takes partitions out of `moves`.
+    /// Removes the refused partitions from `moves`.
     fn refuse(
         &mut self,
         moves: &mut Owners,
@@ -139,9 +138,9 @@ impl Handover {
     }
 }
 
-/// What the old owner asks of a core. The diagram above has their order.
+/// A step that the old owner requests from a core. The diagram above shows the order.
 pub(crate) enum MoveStep {
-    /// With the shards on which the partitions started.
+    /// Carries the partitions' home shards.
     Expect(Vec<ShardId>),
     Hold(Arc<[PartitionKey]>),
     Adopt(Vec<Departed>),
@@ -149,7 +148,7 @@ pub(crate) enum MoveStep {
 }
 
 impl MoveStep {
-    /// Begins at once. `done` hears when the step has succeeded.
+    /// Starts the step immediately. Sends to `done` when it has succeeded.
     pub fn run<C: Core>(self, core: &Rc<C>, done: flume::Sender<ShardId>) {
         let core = Rc::clone(core);
         let step = async move {
@@ -187,8 +186,8 @@ impl MoveStep {
     }
 }
 
-/// Moves partitions of this core. When it resolves, all cores know their owners. The caller holds the image lock, also
-/// for up to `patience` while compaction or retention keep all of them.
+/// Moves partitions off this core. When it resolves, all cores know the new owners. The caller must hold the image
+/// lock, which includes a wait of up to `patience` if compaction or retention is using all of the partitions.
 pub async fn move_to_cores<R: Runtime>(
     core: &impl Core<Runtime = R>,
     mut moves: Owners,
@@ -260,18 +259,18 @@ fn check_movable<R: Runtime>(
     if !replicas.log_dirs().homes().shards_of(key).contains(&to) {
         return Err(MoveRefusal::OtherDisk);
     }
-    // The last move is kept for the way back.
+    // The last move is reserved for returning to the home shard.
     if moves_of(log) >= u16::MAX - 1 && to != replicas.routes().home_of(key) {
         return Err(MoveRefusal::TooManyMoves);
     }
-    // It would be refused under the hold too, at the cost of a pause.
+    // The move would also be refused under the hold, at the cost of a pause.
     if replicas.admission().awaits_retry(key) {
         return Err(MoveRefusal::AwaitsRetry);
     }
     Ok(())
 }
 
-/// Resolves when a startup would look for those of `moves` that go to `to` in its commit log.
+/// Resolves when crash recovery would search the commit log of `to` for the partitions that move there.
 async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result<(), MoveRefusal> {
     check_image(core, to).await?;
     let (replicas, routes) = (core.replicas(), core.replicas().routes());
@@ -292,7 +291,7 @@ async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result
     Ok(())
 }
 
-/// Keeps compaction and retention from as many of the partitions as it can in time.
+/// Locks out compaction and retention for as many of the partitions as possible within the timeout.
 async fn keep_segments<R: Runtime>(
     replicas: &ReplicaManager<R>,
     moves: &Owners,
@@ -319,7 +318,7 @@ async fn keep_segments<R: Runtime>(
         .collect()
 }
 
-/// A core that has yet to hear of a replica would take it for a deleted one.
+/// A core whose image lacks the replica would treat it as deleted.
 pub(super) async fn check_image(core: &impl Core, to: ShardId) -> Result<(), MoveRefusal> {
     let own = core.replicas().image().version();
     let other = core.call(to, |it| it.replicas().image().version()).await;
@@ -337,7 +336,8 @@ pub(super) async fn send_departed(core: &impl Core, mut departed: Vec<Departed>,
         .iter()
         .any(|it| &*it.topic.name == TRANSACTIONS_TOPIC)
     {
-        // The coordinator keeps its epoch, so only their numbers tell its new markers from those still on their way.
+        // The coordinator keeps its epoch, so only serial numbers distinguish its new markers from those still in
+        // flight.
         let used = core.replicas().0.marker_count.get();
         core.call(to, move |it| {
             it.replicas().0.marker_count.update(|own| own.max(used))
@@ -348,12 +348,13 @@ pub(super) async fn send_departed(core: &impl Core, mut departed: Vec<Departed>,
     ask(core, [(to, MoveStep::Adopt(departed))]).await;
 }
 
-/// Resolves when nobody appends to the partitions, apart from those that it returns. All must be released.
+/// Resolves when appends to the partitions have stopped, except for the returned partitions. The caller must release
+/// all.
 pub(super) async fn hold_calls<R: Runtime>(
     core: &impl Core<Runtime = R>,
     keys: Arc<[PartitionKey]>,
 ) -> Refusals {
-    // The own one comes last: its message is behind all calls of the others.
+    // This shard comes last, so that its hold message is queued behind all calls from the other shards.
     for is_own in [false, true] {
         let shards = all_shards(core).filter(|it| (*it == core.replicas().shard()) == is_own);
         let held = ask(
@@ -401,7 +402,7 @@ pub(super) async fn release_calls(core: &impl Core, owners: impl Into<Owners>) {
     .await;
 }
 
-/// Ends or loads the partitions' coordinators, if they have any, after their calls were held or released.
+/// Unloads or loads the partitions' coordinators, if any, after their calls were held or released.
 fn rehost_coordinators<'a>(core: &impl Core, keys: impl Iterator<Item = &'a PartitionKey>) {
     let image = core.image();
     let mut topics = keys.filter_map(|key| image.topic_by_id(key.topic_id));
@@ -414,7 +415,7 @@ pub(super) fn all_shards(core: &impl Core) -> impl Iterator<Item = ShardId> {
     (0..core.replicas().log_dirs().shard_count()).map(ShardId)
 }
 
-/// True if each step has succeeded.
+/// Runs the steps, and returns true if all succeeded.
 async fn ask(core: &impl Core, steps: impl IntoIterator<Item = (ShardId, MoveStep)>) -> bool {
     let ((done, replies), mut missing) = (flume::unbounded(), 0);
     for (to, step) in steps {

@@ -27,7 +27,8 @@ impl<R: Runtime> ReplicaManager<R> {
         .await;
     }
 
-    /// Their routes stay, because a replica that returns must be opened by the core that dropped it.
+    /// The routes of these replicas are kept, because a replica that returns must be opened by the core that dropped
+    /// it.
     pub(super) fn unassigned_since(
         &self,
         former: &MetadataImage,
@@ -61,7 +62,7 @@ impl<R: Runtime> ReplicaManager<R> {
         join_all(changes).await;
     }
 
-    /// Takes out those that the store has, and returns what is left to do on its disk.
+    /// Removes the given replicas from the log store, and returns the remaining disk work.
     pub(super) fn drop_from(
         &self,
         store: &Rc<Store<R>>,
@@ -113,7 +114,8 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Frees the folder name of a partition that was offline. Its files stay: somebody may want to mend them.
+    /// Frees the folder name of a partition that was offline. Its files are kept, because an operator may want to
+    /// repair them.
     async fn put_aside(&self, store: &Store<R>, folder: &str, topic_id: TopicId) {
         let data_dir = &store.path;
         let (dir, aside) = (data_dir.join(folder), data_dir.join(stray_name(folder)));
@@ -142,7 +144,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Frees the partition's folder name, and has the files removed later.
+    /// Frees the partition's folder name, and schedules its files for deletion.
     async fn retire(&self, store: &Store<R>, partition: &Partition<R::Disk>, key: PartitionKey) {
         match store.using_ballast(|| partition.retire()).await {
             Ok(dir) => store

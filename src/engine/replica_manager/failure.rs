@@ -1,7 +1,7 @@
-//! A shard's stores on disks that stall or fail, while the node has others.
+//! Handles a shard's log stores on disks that stall or fail, while the node has other disks.
 //!
-//! A failed store gives up its partitions. From then on the map of replicas says which are offline, as it does for a
-//! directory that had failed at startup.
+//! A failed log store drops its partitions. From then on, the replica-to-directory map determines which are offline, as
+//! it does for a directory that had failed at startup.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,25 +17,25 @@ use ringmain_cluster::log_dirs::assignment::Assignment;
 use ringmain_cluster::log_dirs::failure::{name_of, or_disk_change};
 use ringmain_io::runtime::Runtime;
 
-/// The replicas in failed directories for which a shard responds, with their names.
+/// The replicas in failed directories that a shard is responsible for, with their names.
 pub(super) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
 
-/// What the [`FailedReplicas`] were derived from.
+/// The inputs that the [`FailedReplicas`] were derived from.
 pub(super) struct FailureScan {
-    /// Of the failed directories.
+    /// The failure reason of each failed directory.
     reasons: BTreeMap<DirIndex, String>,
     rebuild_count: u64,
     assignment: Assignment,
 }
 
 impl<R: Runtime> Store<R> {
-    /// Also true before the shard has acted on it.
+    /// True even before the shard has handled the failure.
     pub fn has_failed(&self) -> bool {
         let device = self.device.as_ref();
         device.is_some_and(|it| it.failure().is_some())
     }
 
-    /// The result of a step of startup. An error fails one of several directories instead.
+    /// Passes on the result of a startup step. With several directories, an error fails this directory instead.
     pub(super) fn or_fail<E: ToString>(&self, result: Result<(), E>) -> Result<(), E> {
         match (result, self.device.as_ref()) {
             (Err(error), Some(device)) => {
@@ -46,7 +46,7 @@ impl<R: Runtime> Store<R> {
         }
     }
 
-    /// What a log calls when a write or a flush has failed.
+    /// Returns the callback that a log invokes when a write or a flush has failed.
     pub(super) fn on_failed(&self) -> Box<dyn Fn(&str)> {
         match self.device.clone() {
             None => Box::new(end_process::<R>),
@@ -81,14 +81,14 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Due when a log store has got a replica, since its disk may have failed meanwhile.
+    /// Must be called when a log store has gained a replica, because its disk may have failed meanwhile.
     pub(super) fn recheck_failure(&self, store: &Store<R>) {
         if store.has_failed() {
             self.0.stores_changed.notify_all();
         }
     }
 
-    /// True if there was anything to give up.
+    /// Drops the partitions of failed log stores. Returns true if there was anything to drop.
     pub(super) fn give_up_failed_stores(&self) -> bool {
         let mut is_news = false;
         for store in self.stores() {
@@ -107,7 +107,8 @@ impl<R: Runtime> ReplicaManager<R> {
         is_news
     }
 
-    /// Due after each image and each failure. While the same directories have failed, it reads only changed topics.
+    /// Must be called after each image and each failure. While the set of failed directories is unchanged, it reads
+    /// only changed topics.
     pub(super) fn find_failed_replicas(&self) {
         let (dirs, metrics) = (&self.0.dirs, &self.0.metrics);
         let reasons: BTreeMap<DirIndex, String> = dirs
@@ -168,7 +169,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }));
     }
 
-    /// Gives up on `work` for a partition whose disk is stalled, because other partitions share the request or the
+    /// Abandons `work` if the partition's disk is stalled, because other partitions share the request or the
     /// connection.
     pub(crate) async fn unless_stalled<T>(
         &self,
@@ -186,7 +187,7 @@ impl<R: Runtime> ReplicaManager<R> {
         or(stalled, async { Ok(work.await) }).await
     }
 
-    /// For the shutdown. A disk that stays stalled meanwhile fails before its timeout.
+    /// Runs shutdown work. A disk that stays stalled meanwhile is marked failed without waiting for its usual timeout.
     pub(crate) async fn failing_stalled_disks<T>(&self, work: impl Future<Output = T>) -> T {
         let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
         let devices: Vec<_> = devices.collect();
@@ -207,7 +208,7 @@ impl<R: Runtime> ReplicaManager<R> {
         or(work, failing).await
     }
 
-    /// Runs `work` for each store until that fails, also for one that is added later. Never resolves.
+    /// Runs `work` for each log store, including those added later, until that log store fails. Never resolves.
     pub(crate) async fn keep_each_store<F>(&self, work: impl Fn(Self, Rc<Store<R>>) -> F)
     where
         F: Future<Output = ()> + 'static,
@@ -228,8 +229,8 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 }
 
-/// Ends the process at once after a failed write or flush: what the device holds is unknown, so
-/// nothing may be acknowledged any more, and recovery at the next start decides.
+/// Exits the process immediately after a failed write or flush. The device's contents are unknown, so nothing more may
+/// be acknowledged, and recovery at the next startup decides.
 fn end_process<R: Runtime>(reason: &str) {
     ringmain_base::log::error!(target: "ringmain::shard",
         reason,

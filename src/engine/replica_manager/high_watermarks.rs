@@ -8,7 +8,7 @@ use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::Slot;
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// For startup, when the partitions are open and have no roles yet.
+    /// Called at startup, when the partitions are open and have no roles yet.
     pub(super) async fn restore_high_watermarks(&self, store: &Store<R>) {
         for (key, saved) in store.high_watermarks.read(store).await {
             if let Some(Slot::Online(partition)) = store.logs.get(key) {

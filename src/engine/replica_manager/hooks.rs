@@ -1,4 +1,5 @@
-//! What the cluster simulation shrinks and watches in a manager. The broker takes the defaults.
+//! Hooks through which the cluster simulation lowers limits and observes a replica manager. The broker uses the
+//! defaults.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub trait Hooks {
         config
     }
 
-    /// For a coordinator's records.
+    /// The commit timeout for a coordinator's records.
     fn commit_timeout(&self) -> Duration {
         COMMIT_WAIT_MAX
     }
@@ -35,8 +36,8 @@ pub trait Hooks {
         OFFSETS_LOG_BYTES_MIN
     }
 
-    /// So many replicas of a log store are marked as changed in turn. That corrects gauges which a race has left behind,
-    /// such as traffic that was reported to a replica's former core.
+    /// This many replicas of a log store are marked as changed each second, round-robin. That corrects gauges that a
+    /// race has left stale, such as traffic that was reported to a replica's former core.
     fn refreshes_per_second(&self) -> usize {
         256
     }
@@ -50,14 +51,14 @@ impl Hooks for DefaultHooks {}
 
 /// Only the simulation reads the fields.
 pub enum ReplicaEvent<'a> {
-    /// Its role or its offsets may change before the task waits again.
+    /// The replica's role or offsets may change before the task next yields.
     Changing,
-    /// Why it could not be opened.
+    /// The replica could not be opened, for this reason.
     Offline(&'a str),
     Unassigned,
     Rebuilding,
     SetAside,
-    /// By retention.
+    /// Retention has deleted records.
     Expired {
         below: Offset,
         is_leader: bool,
@@ -65,7 +66,7 @@ pub enum ReplicaEvent<'a> {
     Compacted,
     MovedToDisk,
     HandoverFailed,
-    /// By its coordinator, as are the next two.
+    /// This and the next two events come from the partition's coordinator.
     Appended(Offset, &'a Bytes),
     MarkerAppended(&'a EndMarker),
     Rewritten,

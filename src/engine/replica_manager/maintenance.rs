@@ -20,11 +20,11 @@ use ringmain_io::local::Permit;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::CommitLogUsage;
 
-/// While a stop waits for a change of the image, what keeps that from going on is tried again.
+/// The interval at which shutdown retries the commit log while it waits for an image update to finish.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Due when the commit logs have started. `config` is that of the startup.
+    /// Must be called once the commit logs have started. `config` is the startup config.
     pub fn start_maintenance(
         &self,
         core: &Rc<impl Core<Runtime = R>>,
@@ -52,7 +52,7 @@ impl<R: Runtime> ReplicaManager<R> {
         tasks
     }
 
-    /// Keeps the background work going until the task is dropped.
+    /// Runs the background work until the task is dropped.
     pub async fn keep_up(self, config: Arc<BrokerConfig>) {
         let expiry_interval_ms = config.producer_id_expiration_check_interval_ms;
         let interval_ms = config.checkpoint_interval_ms;
@@ -105,7 +105,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Has the commit log try again what a full device kept it from; so does the upkeep each second.
+    /// Retries commit log work that failed on a full device. The maintenance task also does this each second.
     pub fn retry_commit_log(&self) {
         for commit_log in self
             .stores()
@@ -116,9 +116,9 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Waits for the changes of replicas that are in progress. No other begins while the result is held.
+    /// Waits for the replica changes in progress. No other change begins while the returned permit is held.
     pub async fn settle(&self) -> Permit {
-        // A deletion may wait for the commit log, and that for space.
+        // A deletion may be waiting for the commit log, which may be waiting for disk space.
         let retries = async {
             loop {
                 self.retry_commit_log();

@@ -1,4 +1,4 @@
-//! What the metrics read of a shard's partitions and storage.
+//! Metrics of a shard's partitions and storage.
 
 use std::sync::MutexGuard;
 
@@ -14,7 +14,7 @@ use ringmain_observability::snapshot::{
 use ringmain_observability::traffic::{Traffic, TrafficTotals};
 use ringmain_storage::changed::Reader;
 
-/// Partitions that are handled under one lock, and between two chances to yield.
+/// The number of partitions handled under one lock, and between two yield points.
 const PARTITIONS_PER_STEP: usize = 256;
 
 impl<R: Runtime> ReplicaManager<R> {
@@ -25,7 +25,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Adds this core's counts to the node's totals, and returns their sum.
     pub(crate) async fn report_traffic(&self, topics_max: usize) -> Traffic {
-        // Deleted topics go even if there is no traffic.
+        // Removes deleted topics even if there is no traffic.
         drop(self.current_totals());
         let mut sum = Traffic::default();
         for step in self.0.traffic.take().chunks(PARTITIONS_PER_STEP) {
@@ -56,7 +56,7 @@ impl<R: Runtime> ReplicaManager<R> {
         is_current.then_some(totals)
     }
 
-    /// Renews those of the replicas that have changed.
+    /// Refreshes the snapshots of the replicas that have changed.
     pub async fn snapshots(&self) -> PartitionSnapshots {
         let risen = self.0.metrics.node().traffic().take_risen(self.0.shard);
         for key in risen {
@@ -80,7 +80,7 @@ impl<R: Runtime> ReplicaManager<R> {
                     continue;
                 };
                 if snapshot.tier.is_some() {
-                    // Its ages grow without a change.
+                    // A tiered replica's age gauges grow even if the replica does not change.
                     self.keep_changed(Reader::Snapshots, key);
                 }
                 all.put(snapshot);
@@ -177,7 +177,7 @@ impl<R: Runtime> ReplicaManager<R> {
         parts.collect()
     }
 
-    /// Since the start, of all stores.
+    /// Totals of all log stores since startup.
     pub(crate) fn disk_use(&self) -> DiskUse {
         let mut all = DiskUse::default();
         for storage in self.stores().iter().map(|it| &it.storage) {
@@ -197,7 +197,7 @@ impl<R: Runtime> ReplicaManager<R> {
         all
     }
 
-    /// The caches have the limits in force, and producer state that of one core.
+    /// The caches report their effective limits; producer state reports the limit of a single core.
     pub fn memory(&self) -> [MemoryUse; 4] {
         let budgets = self.budgets();
         let sum =

@@ -3,7 +3,7 @@
 //!
 //! | files | what |
 //! |---|---|
-//! | [`core`], [`hooks`] | what it needs of whoever runs it |
+//! | [`core`], [`hooks`] | the interfaces to the shard or the simulation |
 //! | [`sweep`], [`unfinished_moves`], [`startup`], [`store`] | from the folders on disk to open logs |
 //! | `budgets` | the core's memory and descriptors, which packing lends |
 //! | `opening`, `roles`, `dropping`, `settings`, `postponed`, `catching_up` | following the metadata |
@@ -92,7 +92,7 @@ impl<D: Disk> LogOwner<D> for Partition<D> {
 
 pub type Replica<R> = Rc<Partition<<R as Runtime>::Disk>>;
 
-/// Cheap to clone; clones are the same.
+/// Cheap to clone; clones share their state.
 pub struct ReplicaManager<R: Runtime>(Rc<Inner<R>>);
 
 impl<R: Runtime> Clone for ReplicaManager<R> {
@@ -101,7 +101,7 @@ impl<R: Runtime> Clone for ReplicaManager<R> {
     }
 }
 
-/// What ties a manager to its core and its node.
+/// A manager's dependencies on its core and its node.
 pub struct ManagerParts {
     pub shard: ShardId,
     pub dirs: Arc<LogDirs>,
@@ -114,26 +114,27 @@ pub struct ManagerParts {
 
 struct Inner<R: Runtime> {
     core_config: Cell<CoreConfig>,
-    /// Those that are no settings, and the count of open segments.
+    /// The budgets that have no setting, and the limit on open segments.
     fixed_budgets: Cell<(InternalBudgets, usize)>,
     lending: Cell<budgets::Lending>,
     commit_log_bytes: usize,
     dirs: Arc<LogDirs>,
     stores: StoreList<R>,
-    /// A log store was added, or a failed one has opened a replica.
+    /// Notified when a log store was added, or a failed log store has opened a replica.
     stores_changed: Notify,
-    /// A disk move may have become due on this core.
+    /// Notified when a disk move may be ready to run on this core.
     disk_moves_changed: Notify,
-    /// For the store on a disk that replaces a failed one.
+    /// Kept to create the log store on a replacement disk.
     store_setup: OnceCell<StoreSetup>,
     failed: RefCell<FailedReplicas>,
     /// `None` while no directory has failed.
     failure_scan: RefCell<Option<FailureScan>>,
     /// [`LogDirs::rebuild_count`] as of the last image.
     rebuild_count: Cell<u64>,
-    /// The next image does what was [`postponed`].
+    /// If set, the next image update also does the [`postponed`] work.
     is_catching_up: Cell<bool>,
-    /// In force by the newest image. This core's own copy, so that requests share no reference count with other cores.
+    /// The effective settings as of the newest image. This core's own copy, so that requests share no reference count
+    /// with other cores.
     config: RefCell<Arc<BrokerConfig>>,
     /// The image whose topics the slots follow.
     image: RefCell<MetadataImage>,
@@ -149,7 +150,7 @@ struct Inner<R: Runtime> {
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
     tiered: TieredKeys,
-    /// The transaction markers that this core has numbered.
+    /// The number of transaction marker serials that this core has assigned.
     marker_count: Cell<u64>,
     saving_log_starts: Semaphore,
     last_round: RefCell<replication::LastRound>,
@@ -157,7 +158,7 @@ struct Inner<R: Runtime> {
     snapshots: RefCell<PartitionSnapshots>,
 }
 
-/// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
+/// The bytes that appends must leave free in addition to the size of the commit logs, for checkpoints, metadata,
 /// indexes and folders.
 pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
 
@@ -210,7 +211,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }))
     }
 
-    /// The broker's settings in force.
+    /// Returns the broker's effective settings.
     pub fn config(&self) -> Arc<BrokerConfig> {
         Arc::clone(&self.0.config.borrow())
     }
@@ -246,7 +247,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.stores().iter().find_map(|store| store.logs.get(key))
     }
 
-    /// Why the directory of a replica of this node has failed, if it has.
+    /// Returns the failure reason if the directory of this node's replica has failed.
     fn failure_of(&self, key: PartitionKey) -> Option<String> {
         let dir = self.0.dirs.get(self.0.routes.dir_of(key)?);
         dir.offline_reason()
@@ -281,22 +282,23 @@ impl<R: Runtime> ReplicaManager<R> {
         online
     }
 
-    /// The replicas that have changed, come or gone since the reader's last call. One that has changed its disk may be
-    /// there twice.
+    /// Returns the replicas that have changed, arrived or left since the reader's last call. A replica that has moved
+    /// to another disk may appear twice.
     fn take_changed(&self, reader: Reader) -> Vec<PartitionKey> {
         let stores = self.stores().iter();
         stores.flat_map(|it| it.logs.take_changed(reader)).collect()
     }
 
-    /// Has the reader see the replica again, changed or not.
+    /// Marks the replica as changed for the reader's next call.
     fn keep_changed(&self, reader: Reader, key: PartitionKey) {
         if let Some(store) = self.store_with(key) {
             store.storage.changed.keep(reader, [key]);
         }
     }
 
-    /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
-    /// beyond that, producers are faster than the device. Only the stores for which `is_used` holds are waited for.
+    /// Applies back-pressure: resolves when the logs have memory for more data. Data that the commit log holds may wait
+    /// for write-back to its segments; any more means that producers are faster than the device. Waits only for the log
+    /// stores for which `is_used` holds.
     pub(crate) async fn wait_for_room(&self, is_used: impl Fn(&Store<R>) -> bool) {
         let bytes_max = || self.budgets().requests + self.0.commit_log_bytes;
         let is_behind = |store: &Rc<Store<R>>| {

@@ -1,4 +1,4 @@
-//! Partitions that come from other shards and go there.
+//! Detaches partitions that move to other shards, and adopts those that arrive.
 
 use std::rc::Rc;
 
@@ -13,8 +13,8 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::{FormerLog, Slot, moves_of};
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Has the checkpoint say that the commit log may hold partitions that started on those shards. Resolves
-    /// when a start would find them.
+    /// Records in the checkpoint that the commit log may hold partitions whose home is one of the `from` shards.
+    /// Resolves when crash recovery would find them.
     ///
     /// # Errors
     /// The checkpoint could not be written.
@@ -29,11 +29,11 @@ impl<R: Runtime> ReplicaManager<R> {
         Ok(())
     }
 
-    /// Takes a partition out, with all its records in flushed segments. Nobody appends to it any more, and its
-    /// segments are kept.
+    /// Removes a partition from this shard, with all its records in flushed segments. The caller must have stopped its
+    /// appends and locked its segments.
     ///
     /// # Errors
-    /// Why it stays; so it does where the future is dropped.
+    /// The reason why the partition stays. It also stays if the future is dropped.
     pub async fn detach(&self, key: PartitionKey) -> Result<Departed, MoveRefusal> {
         let partition = self.get(key)?;
         let topic = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
@@ -55,14 +55,14 @@ impl<R: Runtime> ReplicaManager<R> {
         })
     }
 
-    /// Takes out a partition that has moved to another disk.
+    /// Removes a partition that has moved to another disk.
     pub(crate) fn vacate(&self, store: &Store<R>, key: PartitionKey) {
         self.notify_consumers(key);
         store.logs.remove(key);
     }
 
-    /// `former` is the log that has moved, if it has. Its old disk still has its entries. Should its new disk fail, the
-    /// replica that is created in its place may be put on the old one, or move there.
+    /// `former` is the moved log, if the move succeeded. It is remembered because the old disk still has its entries:
+    /// if the new disk fails, the replacement replica may be created on the old disk, or move there.
     pub(crate) fn end_disk_move(&self, key: PartitionKey, former: Option<FormerLog>) {
         if let Some(former) = former.filter(|_| self.exists(key)) {
             (self.stores().iter()).for_each(|store| store.logs.remember_former(key, former));
@@ -70,8 +70,8 @@ impl<R: Runtime> ReplicaManager<R> {
         self.find_failed_replicas();
     }
 
-    /// Opens partitions that another shard has taken out; calls of this shard go to them from now on. One that
-    /// was deleted or reassigned meanwhile is dropped.
+    /// Opens partitions that another shard has detached, and routes this shard's calls to them. A partition that was
+    /// deleted or reassigned meanwhile is dropped.
     pub async fn adopt(&self, departed: Vec<Departed>) {
         self.0.routes.follow_dirs(&self.0.dirs);
         let (mut adopted, mut gone) = (Vec::new(), Vec::new());
@@ -100,7 +100,7 @@ impl<R: Runtime> ReplicaManager<R> {
             self.recheck_failure(store);
             adopted.push(key);
         }
-        // This shard may have a newer image than the one that they came from.
+        // This shard may have a newer image than the source shard.
         zip(self.assign_roles(adopted), join_all(gone.into_iter())).await;
     }
 

@@ -1,4 +1,4 @@
-//! A store's [file of offsets](ringmain_storage::high_watermarks), written only when they have changed.
+//! A log store's [file of offsets](ringmain_storage::high_watermarks), written only when they have changed.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -33,7 +33,7 @@ impl OffsetsFile {
         }
     }
 
-    /// What all cores of the last run have saved.
+    /// Reads the offsets that all cores saved in the last run.
     pub async fn read<R: Runtime>(&self, store: &Store<R>) -> SavedOffsets {
         let saved = high_watermarks::read_all(store.disk(), &store.path, self.name).await;
         if !saved.is_empty() {

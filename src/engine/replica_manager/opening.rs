@@ -19,16 +19,17 @@ use ringmain_storage::log_manager::{Found, Slot};
 type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Opens what the image adds here, drops what it lacks, and passes settings on. `found` is what a startup found for
-    /// each log store; the replicas that are opened here are taken out of it. Files of dropped replicas are removed in the
-    /// background.
+    /// Opens the replicas that the image adds to this core, drops those that it lacks, and applies settings. `found` is
+    /// the startup scan of each log store; replicas that are opened here are removed from it. Files of dropped replicas
+    /// are removed in the background.
     ///
-    /// Only partitions that changed are looked at: with thousands of them, each new one would hold up the core's clients.
+    /// Visits only changed partitions. Otherwise, with thousands of partitions, each new one would delay the core's
+    /// clients.
     pub async fn apply(&self, image: &MetadataImage, found: &mut [Found]) {
         let rebuild_count = self.0.dirs.rebuild_count();
         let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
         self.0.routes.follow_dirs(&self.0.dirs);
-        // A replica of a forgotten directory is opened anew only once its old slot is gone.
+        // A replica of a forgotten directory is reopened only once its old slot is gone.
         self.give_up_failed_stores();
         let former_id = self.own_id();
         let mut former = self.0.image.replace(image.clone());
@@ -62,7 +63,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 match self.slot(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
                     Some(Slot::Offline(_)) => {}
-                    // It is on its way from another disk.
+                    // The replica is arriving from another disk.
                     None if self.is_moving(key) => {}
                     None => missing.push((key, Arc::clone(topic), config.clone())),
                 }
@@ -75,14 +76,14 @@ impl<R: Runtime> ReplicaManager<R> {
         }
         self.drop_all(unassigned).await;
         let new: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
-        // Before any is opened, which may fail and be listed under the same name.
+        // Runs before any replica is opened, because an open may fail and be listed under the same name.
         self.find_failed_replicas();
         self.open_all(missing, found).await;
         self.assign_roles(new).await;
         self.0.disk_moves_changed.notify_all();
     }
 
-    /// Opens each in the store of its directory. One whose directory has failed stays closed.
+    /// Opens each replica in the log store of its directory. A replica whose directory has failed stays closed.
     pub(crate) async fn open_all(&self, mut missing: Vec<Missing>, found: &mut [Found]) {
         if missing.is_empty() {
             return;
@@ -116,7 +117,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let (this, own) = (self.clone(), Rc::clone(store));
         let opening = local_task(async move {
             this.open_in(&own, missing, &mut Found::default()).await;
-            // During a stall, later images may have taken some away.
+            // During a stall, later images may have removed some of these replicas.
             keys.retain(|key| !this.exists(*key) || this.is_assigned_elsewhere(*key));
             if let Some(dropping) = this.drop_from(&own, &keys) {
                 dropping.await;
@@ -170,7 +171,7 @@ impl<R: Runtime> ReplicaManager<R> {
                     this.open(&store, key, setup).await
                 };
                 let opened = opened.await;
-                // The space may have gone since the check.
+                // The disk may have filled up since the check.
                 if opened.is_err()
                     && store.has_started()
                     && store.storage.check_space(&store.path, 0).await
@@ -191,7 +192,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.recheck_failure(store);
     }
 
-    /// What a partition is opened with that has moved so often in this run.
+    /// Returns the setup for opening a partition, given the number of its moves since startup.
     pub(crate) fn setup(
         &self,
         store: &Store<R>,

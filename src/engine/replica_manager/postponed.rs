@@ -1,7 +1,9 @@
-//! What a metadata image asks of a disk that is stalled or full. The image does not wait for it, since the other disks
-//! need their elections, and a full one its deletions. The shard applies its image again once the disk is ready.
+//! Changes from a metadata image that are postponed because a disk is stalled or full. The image does not wait for
+//! them, because the other disks need their elections, and a full disk needs its deletions. The shard reapplies its
+//! image once the disk is ready.
 //!
-//! **Invariant:** no replica is opened in a directory while a core has a late change there, which may use the same folder.
+//! **Invariant:** no replica is opened in a directory while any core has a late folder change there, which may use the
+//! same folder.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -16,17 +18,17 @@ use ringmain_base::{PartitionKey, ShardId};
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
 
-/// Of one log store.
+/// The postponed work of one log store.
 pub(super) struct Postponed<R: Runtime> {
     /// Replicas may be unopened, or lack their roles.
     pub is_behind: Cell<bool>,
-    /// Replicas whose opening has had to wait. Some may be open or deleted by now.
+    /// Replicas whose opening was postponed. Some may be open or deleted by now.
     pub unopened: RefCell<BTreeSet<PartitionKey>>,
     /// New replicas that are offline for lack of space.
     pub uncreated: RefCell<BTreeSet<PartitionKey>>,
-    /// Changes of folders that have outlasted their image.
+    /// Folder changes that are still running after their image was applied.
     late: RefCell<Vec<R::Task<()>>>,
-    /// How many of those run on all cores of the directory.
+    /// The number of late changes on all cores of the directory.
     late_count: Arc<AtomicUsize>,
 }
 
@@ -57,7 +59,8 @@ impl<R: Runtime> Store<R> {
         or(async { Some(work.await) }, stalled).await
     }
 
-    /// Resolves when `change` has ended or the disk is stalled. It then goes on in the background.
+    /// Resolves when `change` has finished or the disk is stalled. In the latter case, `change` continues in the
+    /// background.
     pub(super) async fn change_folders(&self, change: impl Future<Output = ()> + 'static) {
         let mut task = R::spawn(change);
         if self.until_stalled(&mut task).await.is_some() {
@@ -81,7 +84,8 @@ impl<R: Runtime> Store<R> {
 }
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// The replicas that wait for a stalled disk or for a place in the map of directories. Other nodes are to lead them.
+    /// Returns the replicas that wait for a stalled disk or for an entry in the directory map. Other nodes should lead
+    /// them.
     pub(super) fn unopened(&self) -> Vec<PartitionKey> {
         let mut keys: Vec<PartitionKey> = Vec::new();
         for store in self.stores().iter().filter(|it| !it.has_failed()) {
@@ -98,7 +102,7 @@ impl<R: Runtime> ReplicaManager<R> {
         keys
     }
 
-    /// Whether the image is to be applied again now, for this store's sake.
+    /// Whether the image should be reapplied now for this log store.
     pub(crate) async fn can_catch_up(&self, store: &Store<R>) -> bool {
         let count = {
             let mut uncreated = store.postponed.uncreated.borrow_mut();
@@ -111,7 +115,8 @@ impl<R: Runtime> ReplicaManager<R> {
                 || (count > 0 && store.has_room_for_replicas(count, cores).await))
     }
 
-    /// Has the next image look at all topics. The caller keeps other images out, and applies one at once.
+    /// Makes the next image update visit all topics. The caller must hold the image lock, and apply an image
+    /// immediately.
     pub(crate) async fn begin_catching_up(&self, store: &Rc<Store<R>>) {
         if !store.is_ready() {
             return;
@@ -128,7 +133,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.0.is_catching_up.set(true);
     }
 
-    /// Due before the logs are closed.
+    /// Must be called before the logs are closed.
     pub(crate) async fn finish_late_changes(&self) {
         for store in self.stores() {
             store.finish_late_changes().await;

@@ -1,5 +1,5 @@
-//! Keeps the producer state of a shard's partitions within `ringmain.producer.state.bytes`, and expired producers
-//! expired.
+//! Keeps the producer state of a shard's partitions within `ringmain.producer.state.bytes`, and prevents expired
+//! producers from reappearing.
 
 use std::cell::{RefCell, RefMut};
 use std::cmp::Reverse;
@@ -17,12 +17,12 @@ use ringmain_base::{PartitionKey, TimestampMs};
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::changed::Reader;
 
-/// Evicting recovered producers frees the budget divided by this, so that not every newcomer has to.
+/// Evicting recovered producers frees the budget divided by this, so that not every new producer triggers an eviction.
 const HEADROOM_DIVISOR: usize = 8;
 
 #[derive(Default)]
 pub(super) struct ProducerCounts {
-    /// Of the replicas that have any.
+    /// Only replicas that have producers.
     by_replica: IdMap<PartitionKey, usize>,
     total: usize,
 }
@@ -46,7 +46,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Counts the producers that a replay, a copy or a migration has added to a partition.
+    /// Counts the producers that a replay, a copy or a move has added to a partition.
     pub(crate) fn producers_added(&self, partition: &Partition<R::Disk>, count: usize) {
         if count == 0 {
             return;
@@ -75,7 +75,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if online.is_empty() {
                 break;
             }
-            // Half of a partition's at a time, so that the newest of each go last.
+            // Evict half of a partition's producers at a time, so that the newest of each partition are evicted last.
             online.sort_by_cached_key(|(_, it)| Reverse(it.producer_count()));
             for (_, partition) in &online {
                 let share = partition.producer_count().div_ceil(2).min(count - target);
@@ -99,7 +99,8 @@ impl<R: Runtime> ReplicaManager<R> {
         counts.total
     }
 
-    /// Recounts the producers, evicts long-idle ones if there are too many or newcomers were refused, and reports both.
+    /// Recounts the producers, evicts long-idle ones if there are too many or new producers were refused, and reports
+    /// both.
     pub(super) fn check_producer_budget(&self, now: TimestampMs) {
         let budget_bytes = self.budgets().producer_state;
         self.admission()
@@ -135,7 +136,7 @@ impl<R: Runtime> ReplicaManager<R> {
             .report_producer_state(used_bytes, refused, evicted);
     }
 
-    /// For a partition whose log was just replayed.
+    /// Called for a partition whose log was just replayed.
     pub(super) fn producers_recovered(&self, store: &Store<R>, partition: &Partition<R::Disk>) {
         if let Some(saved) = store.saved_expiry.borrow_mut().remove(&partition.key()) {
             partition.restore_producer_expiry(saved);

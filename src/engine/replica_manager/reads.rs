@@ -16,7 +16,7 @@ pub struct ReadItem {
     pub key: PartitionKey,
     pub offset: Offset,
     pub bytes_max: usize,
-    /// The leader epoch that the client claims; -1 claims none.
+    /// The client's current leader epoch, or -1 for none.
     pub leader_epoch: LeaderEpoch,
     pub isolation: Isolation,
 }
@@ -57,7 +57,8 @@ pub trait ReadReplicas: Core {
         partition.read_with(self.tier(), request, read_local).await
     }
 
-    /// What a read returns instead of records if the reader's log, which ends with `last_fetched`, is no prefix of this one.
+    /// If the reader's log, which ends with `last_fetched`, is not a prefix of this log, returns the result that
+    /// replaces the records.
     fn find_divergence(
         &self,
         partition: &Replica<Self::Runtime>,
@@ -73,8 +74,8 @@ pub trait ReadReplicas: Core {
         partition.find_divergence(self.tier(), served_as, current, last_fetched, offset)
     }
 
-    /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
-    /// are remote, or the read has an error to report.
+    /// Returns the bytes that a read would find, or `None` if there is no reason to wait for more: they exceed the
+    /// item's limit, are remote, or the read has an error to report.
     async fn measure_replica(&self, item: &ReadItem, is_debugging: bool) -> Option<u64> {
         let partition = self.replicas().get(item.key).ok()?;
         if partition.is_remote(item.offset) {

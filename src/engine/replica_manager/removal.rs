@@ -1,5 +1,4 @@
-//! What topics need not keep any more, and the files of it: they go `file.delete.delay.ms` later, or at once
-//! where the disk fills up.
+//! Applies retention and deletes files: after `file.delete.delay.ms`, or immediately if the disk is filling up.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -17,20 +16,20 @@ use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
 
-/// Kafka looks so long after the start, whatever the interval.
+/// Kafka runs the first retention check this long after startup, whatever the interval.
 const FIRST_LOOK_MS: u64 = 30_000;
 
-/// What is due or urgent is noticed within this.
+/// The polling interval for scheduled or urgent work.
 const STEP_MS: u64 = 1_000;
-/// Between two listings of all folders on a disk that is short of space.
+/// The interval between listings of all folders on a disk that is short of space.
 const URGENT_FILE_CHECK_MS: u64 = 10_000;
 
-/// Files that are to be removed. A start removes what a stop left of them.
+/// Files pending deletion. Startup removes any that a shutdown left behind.
 #[derive(Default)]
 pub(super) struct Doomed(RefCell<Vec<(Duration, Remains)>>);
 
 enum Remains {
-    /// Segments of a partition below its log's start, which a checkpoint has.
+    /// A partition's segments below its checkpointed log start.
     Segments { key: PartitionKey, below: Offset },
     /// The folder of a partition whose topic was deleted.
     Folder(PathBuf),
@@ -46,7 +45,7 @@ impl Doomed {
         self.add::<R>(Remains::Folder(dir), delay_ms);
     }
 
-    /// Below which offset segments of each partition wait to be removed.
+    /// Returns, for each partition, the offset below which segments are pending deletion.
     fn segments(&self) -> HashMap<PartitionKey, Offset> {
         let mut segments = HashMap::new();
         for (_, remains) in &*self.0.borrow() {
@@ -65,8 +64,8 @@ impl Doomed {
     }
 }
 
-/// Removes again and again what the topics need not keep, until the task is dropped. It may wait for
-/// writes, which [`ReplicaManager::keep_up`] keeps going.
+/// Applies retention periodically until the task is dropped. It may wait for writes, which [`ReplicaManager::keep_up`]
+/// drives.
 pub(crate) async fn keep_short<R: Runtime>(partitions: ReplicaManager<R>) {
     partitions.keep_each_store(keep_store_short).await;
 }
@@ -85,7 +84,7 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
             wait_ms = interval_ms;
             files_due_ms = 0;
         }
-        // Whoever frees a full disk by hand gets the space only when the files are closed.
+        // If an operator deletes files from a full disk, the space is freed only when the files are closed.
         files_due_ms = files_due_ms.saturating_sub(step_ms);
         if is_due && files_due_ms == 0 {
             files_due_ms = URGENT_FILE_CHECK_MS;
@@ -110,7 +109,7 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
 
 impl<R: Runtime> ReplicaManager<R> {
     /// # Errors
-    /// No checkpoint could be written: nothing is to be removed.
+    /// The checkpoint could not be written, so no file may be deleted.
     async fn apply_retention(&self, store: &Store<R>, now: TimestampMs) -> io::Result<()> {
         let known = store.doomed.segments();
         let (mut due, access) = (Vec::new(), self.0.tiered.access());
@@ -141,11 +140,11 @@ impl<R: Runtime> ReplicaManager<R> {
         store.give_up_segments(&due).await
     }
 
-    /// Has the segments removed that lie whole below the partitions' starts. When it resolves, a checkpoint
-    /// has these starts.
+    /// Schedules the deletion of segments that are entirely below the partitions' log starts. When it resolves, those
+    /// log starts are checkpointed.
     ///
     /// # Errors
-    /// The checkpoint could not be written: nothing is to be removed.
+    /// The checkpoint could not be written, so no file may be deleted.
     pub async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let given_up = self.for_each_store(|_, store, _| {
             let keys = keys.to_vec();
@@ -154,7 +153,7 @@ impl<R: Runtime> ReplicaManager<R> {
         given_up.await.into_iter().collect()
     }
 
-    /// Removes the files that are due at `now`, by the monotonic clock.
+    /// Deletes the files whose delay has expired at `now`, by the monotonic clock.
     async fn remove_doomed(&self, store: &Store<R>, now: Duration) {
         for remains in store.doomed.take_due(now) {
             match remains {
@@ -171,7 +170,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     async fn remove_segments(&self, key: PartitionKey, below: Offset) {
-        // Of a deleted partition the folder goes.
+        // A deleted partition's whole folder is removed instead.
         let Ok(partition) = self.get(key) else { return };
         match partition.remove_old_segments(below).await {
             Ok(0) => {}
@@ -190,12 +189,12 @@ impl<R: Runtime> ReplicaManager<R> {
 }
 
 impl<R: Runtime> Store<R> {
-    /// [`ReplicaManager::give_up_segments`] for those that are here.
+    /// [`ReplicaManager::give_up_segments`] for the partitions in this log store.
     async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let (mut is_any_here, mut starts) = (false, Vec::new());
         let mut stuck_bytes = None;
         for key in keys {
-            // Its entry has the new start too.
+            // A departed partition's checkpoint entry also has the new log start.
             is_any_here |= self.logs.has_departed(*key);
             if let Some(Slot::Online(partition)) = self.logs.get(*key) {
                 is_any_here = true;

@@ -21,13 +21,13 @@ use ringmain_storage::log_manager::Slot;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const SINGLE_NODE_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two passes, the scrubber looks so often for replicas that have come from another core.
+/// Between passes, the scrubber checks at this interval for replicas that have moved from another core.
 const ARRIVALS_INTERVAL: Duration = Duration::from_secs(60);
 /// The rate at which a core verifies suspect segments.
 const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
-/// After asking the peers about all gaps, a log store pauses for as long as that took, up to this.
+/// After querying the peers about all gaps, a log store pauses for as long as that took, up to this limit.
 const FILL_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// After reading where a segment ends.
+/// The pause after reading a segment's end offset.
 const SEGMENT_END_PAUSE: Duration = Duration::from_millis(10);
 
 impl<R: Runtime> ReplicaManager<R> {
@@ -63,13 +63,14 @@ impl<R: Runtime> ReplicaManager<R> {
             epoch.0 >= 0 || image.partition(*key).is_some_and(is_ahead)
         });
         (self.0.metrics).set_repair_state(unrepaired as u64, report.is_disk_full);
-        // To the controller it means that the node has no room for any replica.
+        // The controller takes this flag to mean that the node has no space for any replica.
         let is_full = |dir: &LogDir| dir.space().is_some_and(|it| it.is_full);
         report.is_disk_full &= !dirs.has_map() || dirs.online().all(|(_, dir)| is_full(dir));
         report
     }
 
-    /// Looks once for the gaps that a startup does not see, when retention is first due. Runs until it is dropped.
+    /// Checks once, after the first retention interval, for gaps that startup does not detect. Runs until it is
+    /// dropped.
     pub(crate) async fn find_gaps(&self) {
         R::sleep(Duration::from_millis(
             self.config().retention_check_interval_ms,
@@ -88,14 +89,14 @@ impl<R: Runtime> ReplicaManager<R> {
         .await;
     }
 
-    /// For a single node, which can only find damage and keep it from readers. Runs until it is dropped.
+    /// Runs on a standalone node, which can only detect damage and hide it from readers. Runs until it is dropped.
     pub(crate) async fn keep_verifying(&self) {
         self.keep_each_store(async |this: Self, store: Rc<Store<R>>| {
             let verifying = async {
                 loop {
                     let pace = paced::<R>(SUSPECT_BYTES_PER_SECOND);
                     store.repairs.verify_suspects(pace).await;
-                    // It has no heartbeats to update the metrics.
+                    // A standalone node has no heartbeats that would update the metrics.
                     this.report();
                     R::tick(SINGLE_NODE_INTERVAL).await;
                 }
@@ -163,7 +164,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// A few at a time, because elections wait meanwhile. False if none is due.
+    /// Starts only a few rebuilds at a time, because elections wait meanwhile. Returns false if no rebuild is needed.
     async fn start_rebuilds(&self, store: &Rc<Store<R>>) -> bool {
         let lock = Rc::new(self.0.image_lock.acquire(1).await);
         if !store.is_ready() || store.postponed.is_behind.get() {

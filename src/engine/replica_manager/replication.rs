@@ -1,5 +1,5 @@
-//! The regular round over a core's replicas: ISR changes for leaders, fetchers and log starts for followers.
-//! It leaves out those that are idle, until they change.
+//! The periodic round over a core's replicas: ISR changes for leaders, fetchers and log starts for followers. It skips
+//! idle replicas until they change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct LastRound {
     image: Option<MetadataImage>,
-    /// Of the replicas that follow.
+    /// The leader of each follower replica.
     leaders: IdMap<PartitionKey, NodeId>,
     follower_counts: BTreeMap<NodeId, usize>,
 }
@@ -43,8 +43,8 @@ impl LastRound {
 }
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Returns the changes that the leaders propose. `visit` gets each replicated partition of the round first, with the
-    /// node that it is to fetch from. After a change of the brokers, that is all of them.
+    /// Returns the changes that the leaders propose. First calls `visit` with each replicated partition of the round,
+    /// and the node that it should fetch from. After a change of the brokers, the round covers all partitions.
     pub async fn tick_replication(
         &self,
         image: &MetadataImage,
@@ -84,7 +84,7 @@ impl<R: Runtime> ReplicaManager<R> {
         isr_changes
     }
 
-    /// Has the next round visit the idle replicas too.
+    /// Makes the next round visit the idle replicas too.
     pub fn tick_all_next(&self) {
         for store in self.stores() {
             store

@@ -37,7 +37,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// The image that the replicas follow. Requests see it a moment later.
+    /// Returns the image that the replicas follow. It is published to requests shortly afterwards.
     pub fn image(&self) -> MetadataImage {
         self.0.image.borrow().clone()
     }
@@ -46,7 +46,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.0.lost.borrow().clone()
     }
 
-    /// Whether the cluster has the partition, on whichever nodes.
+    /// Whether the partition exists on any node of the cluster.
     pub(super) fn exists(&self, key: PartitionKey) -> bool {
         self.0
             .image
@@ -83,7 +83,7 @@ impl<R: Runtime> ReplicaManager<R> {
             }
         }
         let mut budget = self.producer_budget();
-        // One too many shows that the replay has exceeded the budget.
+        // One producer over the limit shows that the replay has exceeded the budget.
         budget.count_max += 1;
         let was_mirror = self.0.image.borrow().links().was_mirror(key);
         let bound = ReplayBound::Budget(budget);
@@ -91,7 +91,7 @@ impl<R: Runtime> ReplicaManager<R> {
         Box::pin(Partition::open(&store.storage, setup, bound, was_mirror)).await
     }
 
-    /// The registration has told the controller.
+    /// Clears the lost replicas once the registration has reported them to the controller.
     async fn forget_lost(&self) {
         for key in self.0.lost.take() {
             if let Ok(partition) = self.get(key)

@@ -1,4 +1,4 @@
-//! Where each partition is, as this shard knows it, and how its calls wait while it moves.
+//! This shard's map from partitions to owner shards, and the holding of calls while a partition moves.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -11,22 +11,22 @@ use ringmain_cluster::log_dirs::{DirIndex, Homes, LogDirs};
 use ringmain_cluster::{MetadataImage, placement};
 use ringmain_io::local::{Gate, Notify, Semaphore};
 
-/// Partitions are where [`placement`] puts them among the cores of their disk, but for those that moved.
+/// A partition is where [`placement`] puts it among the cores of its disk, unless it has moved.
 pub struct Routes {
     shard_count: u16,
     /// `None` with one data directory.
     homes: RefCell<Option<Homes>>,
     moved: RefCell<IdMap<PartitionKey, ShardId>>,
-    /// The partitions that move now.
+    /// The partitions that are moving.
     held: RefCell<BTreeSet<PartitionKey>>,
     holds: Cell<u64>,
     released: Notify,
     sending: RefCell<Rc<Sending>>,
-    /// One hold at a time waits for those who are sending.
+    /// Only one hold at a time waits for the active senders.
     turn: Semaphore,
 }
 
-/// Whoever has looked up owners and has not called all of them yet keeps a clone.
+/// A caller holds a clone from looking up the owners until it has sent all its calls.
 pub struct Sending(Gate);
 
 impl Sending {
@@ -55,7 +55,7 @@ impl Routes {
         }
     }
 
-    /// Where the partition was at the start.
+    /// Returns the partition's initial owner.
     pub fn home_of(&self, key: PartitionKey) -> ShardId {
         match &*self.homes.borrow() {
             None => placement::shard_of(key.topic_id, key.partition, self.shard_count),
@@ -70,7 +70,8 @@ impl Routes {
         }
     }
 
-    /// Takes the node's present map of replicas. A partition with another directory is on its home shard there.
+    /// Applies the node's current replica-to-directory map. A partition whose directory changed is on its home shard
+    /// there.
     pub(crate) fn follow_dirs(&self, dirs: &Arc<LogDirs>) {
         if !dirs.has_map() {
             return;
@@ -96,8 +97,8 @@ impl Routes {
         owner.unwrap_or_else(|| self.home_of(key))
     }
 
-    /// Resolves when none of the partitions that `names` says yes to is moving. Their owners stay the same
-    /// until the answer is dropped, which is to be when all of them are called.
+    /// Resolves when none of the partitions that `names` matches is moving. Their owners do not change until the
+    /// returned guard is dropped, which the caller must do once it has sent all its calls.
     pub async fn send(&self, names: impl Fn(PartitionKey) -> bool) -> Rc<Sending> {
         while self.held.borrow().iter().any(|key| names(*key)) {
             self.released.notified().await;
@@ -105,8 +106,7 @@ impl Routes {
         Rc::clone(&self.sending.borrow())
     }
 
-    /// Lets no calls for the partition out from now on. The future resolves when all that were let out before
-    /// are in their mailboxes.
+    /// Holds back new calls for the partition. The future resolves when all earlier calls are in their mailboxes.
     pub fn hold(self: &Rc<Self>, key: PartitionKey) -> impl Future<Output = ()> + use<> {
         self.hold_all(&[key])
     }
@@ -131,12 +131,12 @@ impl Routes {
         self.held.borrow().contains(&key)
     }
 
-    /// How often calls were held. A call that failed while that grew may have come too late.
+    /// Returns the number of holds so far. A call that failed while this count grew may have reached a former owner.
     pub fn holds(&self) -> u64 {
         self.holds.get()
     }
 
-    /// The partition has moved, or stays: calls go to `owner`.
+    /// Ends the hold, whether or not the partition moved. Calls go to `owner` from now on.
     pub fn release(&self, key: PartitionKey, owner: ShardId) {
         if owner == self.home_of(key) {
             self.moved.borrow_mut().remove(&key);
@@ -148,15 +148,15 @@ impl Routes {
         }
     }
 
-    /// Due when all cores know of the deletions. Any earlier, a call could go to a core that has neither the partition nor
-    /// the news of its deletion.
+    /// Must be called only when all cores know of the deletions. Any earlier, a call could go to a core that neither
+    /// has the partition nor knows that it was deleted.
     pub fn forget_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         for key in former.topics_gone_in(image).flat_map(|topic| topic.keys()) {
             self.forget(key);
         }
     }
 
-    /// The partition is gone.
+    /// Removes the route of a deleted partition.
     pub fn forget(&self, key: PartitionKey) {
         self.moved.borrow_mut().remove(&key);
     }
@@ -209,7 +209,7 @@ mod tests {
             assert!(poll_once(&mut first).await.is_none());
             routes.release(key(0), ShardId(0));
 
-            // A hold that was given up does not let the next one pass too early.
+            // A cancelled hold does not let the next hold complete too early.
             let between = routes.send(|_| true).await;
             let mut second = std::pin::pin!(routes.hold(key(1)));
             assert!(poll_once(&mut second).await.is_none());

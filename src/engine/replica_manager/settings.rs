@@ -1,4 +1,4 @@
-//! Applies a core's own settings to its storage while that runs.
+//! Applies a core's settings to its running storage.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
 use ringmain_io::runtime::Runtime;
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// The settings in force on this core.
+    /// Returns this core's effective settings.
     pub(crate) fn core_config(&self) -> CoreConfig {
         self.0.core_config.get()
     }
 
-    /// Takes over what was set for the broker while it runs. True where that changed.
+    /// Applies the broker's dynamic settings. Returns true if they changed.
     pub(super) fn follow_settings(&self, image: &MetadataImage) -> bool {
         let present = self.config();
         if present.settings == broker_settings(image, &present) {
@@ -56,11 +56,10 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 }
 
-/// The broker's settings in force: those that it was started with under those that were set while
-/// it ran.
+/// Returns the broker's effective settings: the dynamic settings layered over the static ones.
 ///
 /// # Errors
-/// They do not fit each other.
+/// The settings conflict.
 pub fn broker_config(
     image: &MetadataImage,
     config: &BrokerConfig,
@@ -74,7 +73,8 @@ pub fn broker_config(
     )
 }
 
-/// The layers that `image` puts in force. In a cluster, no node has its own value of what elections depend on.
+/// Returns the settings layers according to `image`. In a cluster, settings that affect elections have no per-node
+/// value.
 fn broker_settings(image: &MetadataImage, config: &BrokerConfig) -> BrokerSettings {
     let mut settings = BrokerSettings {
         static_entries: config.settings.static_entries.clone(),

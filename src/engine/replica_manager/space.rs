@@ -1,4 +1,5 @@
-//! A log store on a disk without free blocks: its use of the [ballast](ringmain_io::ballast), and room for new replicas.
+//! A log store on a disk without free blocks: its use of the [ballast](ringmain_io::ballast), and space for new
+//! replicas.
 
 use std::io;
 use std::sync::Arc;
@@ -12,20 +13,20 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log::RESERVE_PART;
 
-/// A replica's folder and small files; also what a startup adds to those and to the checkpoints.
+/// The space for a replica's folder and small files; also what a startup adds to those and to the checkpoints.
 const REPLICA_BYTES: u64 = 16 << 10;
 
 /// The allowance for records that reach the commit log between two reports.
 const GROWTH_BYTES_MAX: u64 = 32 << 20;
 
-/// XFS creates no file unless it has room for a whole chunk of inodes.
+/// XFS creates no file unless it has space for a whole chunk of inodes.
 const SMALL_FILES_BYTES: u64 = 2 * STEP_BYTES;
 
 impl<R: Runtime> Store<R> {
-    /// Tells the ballast what this core would need if the disk were full now.
+    /// Reports to the ballast how much space this core would need if the disk were full now.
     pub(super) fn report_need(&self) {
         let (storage, backlog) = (&self.storage, &self.storage.backlog);
-        // Startup copies what only the commit log has, and that may grow until the next report.
+        // Startup copies the data that only the commit log has, which may grow until the next report.
         let logged_bytes = storage.commit_log().map_or(0, |it| it.used_bytes());
         let replayed_bytes = logged_bytes.min(storage.unwritten_bytes() as u64);
         let mut need = Need {
@@ -34,8 +35,8 @@ impl<R: Runtime> Store<R> {
                 + REPLICA_BYTES * self.logs.count() as u64,
             working_bytes: 0,
         };
-        // Deleted records leave the backlog only once the others in their file are written back. The space for that is
-        // held until there are such records.
+        // Deleted records leave the backlog only once the other records in their file are written back. The space for
+        // that stays in the startup reserve until there are deleted records.
         match backlog
             .node()
             .filter(|it| self.is_first() && it.usage().spans > 0)
@@ -59,7 +60,8 @@ impl<R: Runtime> Store<R> {
         }
     }
 
-    /// Runs a step of a deletion, and repeats it with more and more space from the ballast while it finds none.
+    /// Runs a step of a deletion. While it fails for lack of space, retries it with increasing amounts released from
+    /// the ballast.
     pub(crate) async fn using_ballast<T, F>(&self, step: impl Fn() -> F) -> io::Result<T>
     where
         F: Future<Output = io::Result<T>>,
@@ -72,14 +74,14 @@ impl<R: Runtime> Store<R> {
             }
             let ballast = Arc::clone(&self.ballast);
             if !R::resize_ballast(self.disk(), move || ballast.release(bytes)).await? {
-                // Another deletion may have freed the last of it.
+                // Another deletion may have released the rest of the ballast.
                 return Box::pin(step()).await;
             }
             bytes = bytes.saturating_mul(2);
         }
     }
 
-    /// For a log whose old segments can go only once its pending batches are written.
+    /// Frees space for a log whose old segments can be deleted only once its pending batches are written.
     pub(crate) async fn make_room_for_pending(&self, pending_bytes: u64) -> io::Result<()> {
         let ballast = Arc::clone(&self.ballast);
         let release = move || ballast.release(pending_bytes + SMALL_FILES_BYTES);
@@ -89,7 +91,7 @@ impl<R: Runtime> Store<R> {
         Ok(())
     }
 
-    /// Whether each core of the disk may create so many replicas. They get the ballast's working space, but not the
+    /// Whether each core of the disk may create `count` replicas. They may use the ballast's working space, but not the
     /// space that a startup has released for itself.
     pub(super) async fn has_room_for_replicas(&self, count: usize, cores: u16) -> bool {
         self.adjust_ballast().await;

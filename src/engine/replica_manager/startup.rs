@@ -1,4 +1,4 @@
-//! Reads what the last run left in a shard's data directories, and makes a store for each.
+//! Reads what the last run left in a shard's data directories, and creates a log store for each.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,7 +21,7 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::CoreStorage;
 use ringmain_storage::log_manager::{Found, StartupReader};
 
-/// A commit log entry has 24 bits for the generation. A clean stop writes the one after its run's.
+/// A commit log entry has 24 bits for the generation. A clean shutdown writes its run's generation plus one.
 const GENERATION_MAX: u64 = (1 << 24) - 1;
 
 /// One reader for each directory, which its shards share.
@@ -31,7 +31,7 @@ pub struct DirReaders {
     readers: Vec<Arc<StartupReader>>,
 }
 
-/// The budgets are the core's. Its stores get equal parts of them.
+/// The budgets are for the whole core, and are divided equally among its log stores.
 #[derive(Clone)]
 pub struct StoreSetup {
     pub shard: ShardId,
@@ -56,7 +56,7 @@ impl DirReaders {
         }
     }
 
-    /// The shard's stores, and what each has to recover.
+    /// Returns the shard's log stores, and what each has to recover.
     ///
     /// # Errors
     /// One line that says what is wrong and what to do.
@@ -141,7 +141,7 @@ impl StoreSetup {
 }
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Opens the replicas of the stored image. What the commit logs have of `deleted` topics is dropped.
+    /// Opens the replicas of the stored image. Commit log entries of `deleted` topics are dropped.
     ///
     /// # Errors
     /// One line that says what is wrong and what to do.
@@ -164,7 +164,8 @@ impl<R: Runtime> ReplicaManager<R> {
         Ok(this)
     }
 
-    /// Restores the high watermarks, and saves what only the old commit logs hold. `found` is by store.
+    /// Restores the high watermarks, and saves the data that only the old commit logs hold. `found` has one entry per
+    /// log store.
     async fn finish_recovery(&self, mut found: Vec<Found>) -> Result<(), String> {
         let finished = self.for_each_store(|this, store, index| {
             let mut found = std::mem::take(&mut found[index]);
@@ -185,7 +186,7 @@ impl<R: Runtime> ReplicaManager<R> {
         finished.await.into_iter().collect()
     }
 
-    /// The first error, which names its directory.
+    /// Runs `work` for each log store. Returns the first error, which names its directory.
     pub async fn try_each_store<F>(&self, work: impl Fn(Rc<Store<R>>) -> F) -> io::Result<()>
     where
         F: Future<Output = io::Result<()>> + 'static,
@@ -197,9 +198,8 @@ impl<R: Runtime> ReplicaManager<R> {
         results.await.into_iter().collect()
     }
 
-    /// Writes the first checkpoint of this run beside the one of the last. To be called when all
-    /// shards have opened their partitions: what former commit logs held is in flushed segments
-    /// then, or in spill files.
+    /// Writes this run's first checkpoint beside the last run's. Must be called once all shards have opened their
+    /// partitions, when the data of the former commit logs is in flushed segments or in spill files.
     ///
     /// # Errors
     /// The device failed or is full.
@@ -210,8 +210,8 @@ impl<R: Runtime> ReplicaManager<R> {
         .await
     }
 
-    /// Begins a commit log of this run. To be called when all shards have saved their first
-    /// checkpoint: of a partition that another core had, nothing else tells then.
+    /// Starts this run's commit log. Must be called once all shards have saved their first checkpoint, because
+    /// afterwards those checkpoints are the only record of partitions that another core owned before.
     ///
     /// # Errors
     /// The device failed or is full.
@@ -229,8 +229,8 @@ impl<R: Runtime> ReplicaManager<R> {
         Ok(())
     }
 
-    /// Starts this shard's store, if it has one, in an empty directory that replaces a forgotten one. With nothing to
-    /// recover, it need not wait for the other shards. An error fails the directory.
+    /// Starts this shard's log store, if it has one, in an empty directory that replaces a forgotten one. With nothing
+    /// to recover, it need not wait for the other shards. An error fails the directory.
     pub(crate) async fn add_store(&self, dir: DirIndex, reader: Arc<StartupReader>) {
         let dirs = self.log_dirs();
         let Some(setup) = self.0.store_setup.get() else {

@@ -1,5 +1,5 @@
-//! A store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions. A
-//! shard has one store, or one for each of its disks if there are more disks than cores.
+//! A log store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions.
+//! A shard has one log store, or one for each of its disks if there are more disks than cores.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io::{self, ErrorKind};
@@ -40,31 +40,31 @@ pub(crate) type BacklogRule = fn(u64, u64, u16, fn(&Path) -> io::Result<()>) -> 
 pub struct Store<R: Runtime> {
     pub dir: DirIndex,
     pub path: PathBuf,
-    /// The shard among those of the directory. Its files have this number.
+    /// The shard's index among the directory's shards. Its files are numbered with it.
     pub position: ShardId,
     pub storage: Rc<CoreStorage<R::Disk>>,
     pub logs: Rc<LogManager<R::Disk, Replica<R>>>,
     pub repairs: Repairs<R::Disk>,
     /// `None` with one data directory.
     pub(super) device: Option<Arc<Device>>,
-    /// Files that are to be removed.
     pub(super) doomed: Doomed,
     /// Open while the disk does not respond.
     pub(super) stalled: Gate,
-    /// Opens when the shard has given up the store's partitions.
+    /// Opens when the shard has dropped the log store's partitions.
     pub(super) failed: Gate,
     pub(super) postponed: Postponed<R>,
-    /// Before it is limited to a part of the file system.
+    /// The reserve before it is capped to a fraction of the file system.
     pub(super) reserve_bytes: u64,
     pub(super) ballast: Arc<Ballast>,
     pub(super) has_ballast_failed: Cell<bool>,
     pub(super) high_watermarks: OffsetsFile,
     pub(super) expired_producers: OffsetsFile,
-    /// What that file had, until startup has opened the partitions.
+    /// The contents of `expired_producers`, kept until startup has opened the partitions.
     pub(super) saved_expiry: RefCell<SavedOffsets>,
 }
 
-/// A shard's stores. A list is never changed but followed by the next one, so that it can be borrowed across a wait.
+/// A shard's log stores. A list is never modified, only linked to its successor, so that it can be borrowed across an
+/// await.
 pub(super) struct StoreList<R: Runtime> {
     stores: Vec<Rc<Store<R>>>,
     next: OnceCell<Box<StoreList<R>>>,
@@ -82,7 +82,7 @@ impl<R: Runtime> StoreList<R> {
 }
 
 impl<R: Runtime> Store<R> {
-    /// Nothing is open yet. `generation` is this run's in the directory, greater than any before.
+    /// Opens nothing yet. `generation` is this run's generation in the directory, greater than any before.
     pub fn new(
         dirs: &LogDirs,
         dir: DirIndex,
@@ -140,7 +140,7 @@ impl<R: Runtime> Store<R> {
         })
     }
 
-    /// For startup, before the partitions are opened.
+    /// Called at startup, before the partitions are opened.
     pub async fn read_producer_expiry(&self) {
         let saved = self.expired_producers.read(self).await;
         self.saved_expiry.replace(saved);
@@ -154,7 +154,7 @@ impl<R: Runtime> Store<R> {
         self.storage.commit_log().is_some()
     }
 
-    /// One store of each directory does what is due once for it.
+    /// Whether this log store does the work that is needed once per directory.
     pub fn is_first(&self) -> bool {
         self.position == ShardId(0)
     }
@@ -197,7 +197,7 @@ impl<R: Runtime> ReplicaManager<R> {
         &self.0.stores.latest().stores
     }
 
-    /// Takes a started store into use, in the place of a failed one of the same directory.
+    /// Adds a started log store, replacing a failed one of the same directory.
     pub(crate) fn insert_store(&self, store: Rc<Store<R>>) {
         self.give_up_failed_stores();
         let list = self.0.stores.latest();
@@ -213,7 +213,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.0.stores_changed.notify_all();
     }
 
-    /// The store that has the partition, open or offline.
+    /// Returns the log store that has the partition, open or offline.
     pub fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
         self.stores().iter().find(|it| it.logs.get(key).is_some())
     }
@@ -226,13 +226,13 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// The store of this shard in the directory that the map gives the partition.
+    /// Returns this shard's log store in the directory that the map assigns to the partition.
     pub(crate) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
         let dir = self.0.routes.dir_of(key)?;
         self.stores().iter().find(|it| it.dir == dir)
     }
 
-    /// Runs `work` for each store and its index, all at the same time, so that no disk waits for another.
+    /// Runs `work` concurrently for each log store and its index, so that no disk waits for another.
     pub(crate) async fn for_each_store<T: 'static, F>(
         &self,
         mut work: impl FnMut(Self, Rc<Store<R>>, usize) -> F,
@@ -253,7 +253,7 @@ impl<R: Runtime> ReplicaManager<R> {
         results
     }
 
-    /// A store's part of [`Self::keep_up`].
+    /// One log store's part of [`Self::keep_up`].
     pub(super) async fn keep_store_up(self, store: Rc<Store<R>>, checkpoint_interval_ms: u64) {
         let mut since_checkpoint_ms = 0;
         let mut unrefreshed = Vec::new();
@@ -262,7 +262,7 @@ impl<R: Runtime> ReplicaManager<R> {
             since_checkpoint_ms += TICK_MS;
             if unrefreshed.is_empty() {
                 unrefreshed = store.logs.keys();
-                // Neighbours share a chunk of the snapshots. In hash order, each key would copy another one.
+                // Adjacent keys share a chunk of the snapshots. In hash order, each key would copy a different chunk.
                 unrefreshed.sort_unstable();
             }
             let rest = unrefreshed
@@ -275,7 +275,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if store.is_first() {
                 store.adjust_ballast().await;
             }
-            // The disk's first core measures anyway, and each call costs two wakeups.
+            // Reuse the measurement of the disk's first core, because each call costs two wakeups.
             let measured = self.log_dirs().get(store.dir).space();
             let storage = &store.storage;
             if !measured
@@ -294,7 +294,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    /// Publishes the free space of a store's directory until the task is dropped.
+    /// Publishes the free space of a log store's directory until the task is dropped.
     pub(crate) async fn keep_measuring_space(self, store: Rc<Store<R>>) {
         let dirs = self.log_dirs();
         while store.is_first() {

@@ -1,4 +1,4 @@
-//! What a stop in the middle of a deletion leaves behind, put away before the shards start.
+//! Cleans up after deletions that a shutdown or crash interrupted, before the shards start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,13 +24,13 @@ use ringmain_storage::partition_files::{
 use ringmain_storage::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION};
 use ringmain_storage::{core_folders, lost};
 
-/// The name under which a folder is put aside whose topic does not exist.
+/// Returns the name under which the folder of a nonexistent topic is set aside.
 pub fn stray_name(folder: &str) -> String {
     folder_aside(folder, uuid::Uuid::new_v4(), "-stray")
 }
 
-/// Removes folders that were marked for deletion, and puts folders aside whose topic the metadata
-/// does not know: their name may be needed, and their records are not ours to drop.
+/// Removes folders that were marked for deletion, and sets aside folders whose topic is not in the metadata: their
+/// names may be needed, but their records must not be deleted.
 ///
 /// # Errors
 /// The data directory cannot be read.
@@ -127,7 +127,7 @@ pub fn put_unowned_aside<F: Folders>(
     Ok(())
 }
 
-/// A folder that has only foreign files is somebody else's.
+/// A folder that has only foreign files belongs to another program.
 fn is_unfinished(files: &[String]) -> bool {
     // Until a folder's first fsync, a crash may keep any of its files, also under their temporary names.
     const NAMES: [&str; 7] = [
@@ -149,7 +149,7 @@ fn is_unfinished(files: &[String]) -> bool {
         && (files.is_empty() || files.iter().any(is_ours))
 }
 
-/// The folders of the replicas that the node has by `image`.
+/// Returns the folders of the replicas that `image` assigns to the node.
 fn replica_folders<F: Folders>(
     data_dir: &Path,
     image: &MetadataImage,
@@ -182,10 +182,10 @@ fn is_profile_folder(name: &str) -> bool {
     id.is_some_and(|id| id.parse::<u32>().is_ok())
 }
 
-/// Compares the map with the folders. Returns those that are second copies.
+/// Compares the map with the folders. Returns the folders that are second copies of a replica.
 ///
-/// A replica that began anew while its former disk was away leaves such a copy. It may be the only folder, since a crash
-/// can take the new one until that has a segment. Recovery then makes it again.
+/// A replica that was recreated while its former disk was absent leaves such a copy. The copy may be the only folder,
+/// because a crash can lose the new folder until it has a segment. Recovery then recreates the new folder.
 pub(crate) fn reconcile<F: Folders>(
     dirs: &[LogDir],
     replicas: &mut ReplicaDirs,
@@ -225,8 +225,9 @@ pub(crate) fn reconcile<F: Folders>(
     Ok(strays)
 }
 
-/// Whether a folder elsewhere was moved by hand, if the replica's directory, with these [`lost::durable_folders`], lacks it.
-/// They omit recent writes with relaxed flushing, so a sole replica's only folder is never taken for an old copy.
+/// Whether the replica's folder must exist in its mapped directory, given that directory's [`lost::durable_folders`].
+/// If so and it is missing, a folder elsewhere was moved by hand. With relaxed flushing, the durable set omits recent
+/// writes, so a sole replica's only folder is never treated as an old copy.
 pub fn is_folder_required(
     image: &MetadataImage,
     key: PartitionKey,
@@ -245,7 +246,8 @@ fn durable_folders<F: Folders>(dir: &LogDir) -> Option<BTreeSet<PartitionKey>> {
     })?
 }
 
-/// Runs blocking work in one of several directories. `None` if that has failed, before or by this.
+/// Runs blocking work in one of several directories. Returns `None` if the directory has failed, earlier or during this
+/// work.
 pub fn attempt<F: Folders, T: Send + 'static>(
     dir: &LogDir,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
@@ -258,7 +260,7 @@ pub fn attempt<F: Folders, T: Send + 'static>(
     output.and_then(|it| it).inspect_err(failed).ok()
 }
 
-/// Takes the result of [`reconcile`], once the map is durable.
+/// Must be called with the result of [`reconcile`], once the map is durable.
 pub fn put_second_copies_aside<F: Folders>(dirs: &LogDirs, copies: Vec<(DirIndex, PathBuf)>) {
     for (index, folder) in copies {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();

@@ -1,4 +1,4 @@
-//! The tiered replicas of this shard. One is looked at when it has changed or its timer is due.
+//! The tiered replicas of this shard. A replica is visited when it has changed or its timer expires.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use ringmain_config::tier::is_tiered;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::rate_limit::RateLimit;
 
-/// Changes gather for so long, so that not every commit wakes the task.
+/// Changes are batched for this long, so that not every commit wakes the task.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const CACHE_TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// Settings allow intervals that no `Instant` can hold.
@@ -33,12 +33,12 @@ pub(super) struct TieredKeys {
     slots: RefCell<BTreeMap<PartitionKey, Slot>>,
     subscriptions: RefCell<Slab<(PartitionKey, Option<Subscription>)>>,
     subscriber: Subscriber,
-    /// Asks the node what it may do to the store. Set while [`ReplicaManager::run_tiering`] runs.
+    /// Returns the node's current access to the object store. Set while [`ReplicaManager::run_tiering`] runs.
     access: RefCell<Option<Box<dyn Fn() -> Access>>>,
 }
 
 impl TieredKeys {
-    /// The next round looks at the replica.
+    /// Schedules the replica for the next round.
     pub fn add(&self, key: PartitionKey) {
         self.subscribe(key).notify();
     }
@@ -64,18 +64,18 @@ impl TieredKeys {
 }
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Some may have left this shard since; [`Self::get_tiered`] tells.
+    /// Some replicas may have left this shard; [`Self::get_tiered`] returns `None` for those.
     pub(crate) fn tiered_keys(&self) -> Vec<PartitionKey> {
         self.0.tiered.slots.borrow().keys().copied().collect()
     }
 
-    /// Starts the replicas' work with the object store until the task is dropped.
+    /// Drives the replicas' object store work until the task is dropped.
     pub async fn run_tiering(&self, tiering: &Rc<Tiering<impl TierHost>>) {
         let (tiered, mut timers) = (&self.0.tiered, Timers::default());
         let host = Rc::downgrade(&tiering.host);
         let access = move || host.upgrade().map_or(Access::Read, |it| it.access());
         tiered.access.replace(Some(Box::new(access)));
-        // Those that were looked at while the node could not write to the store.
+        // Replicas that were visited while the node could not write to the object store.
         let mut blocked = BTreeSet::new();
         loop {
             let mut keys = tiered.take_changed();
@@ -128,8 +128,8 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 }
 
-/// A running node learns of the topic only once it exists. It matters without a replica too: the node may be the one
-/// to save the catalog.
+/// A running node learns of a tiered topic only after its creation. The missing object store matters even without a
+/// replica, because this node may have to save the catalog.
 pub(super) fn log_missing_store(config: &BrokerConfig, topic: &TopicImage) {
     static LIMIT: RateLimit<3, 30> = RateLimit::new();
     if is_tiered(&topic.overrides)

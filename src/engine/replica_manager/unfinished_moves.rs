@@ -38,7 +38,8 @@ pub fn recover_dirs<F: Folders>(
     Ok((dirs, copies))
 }
 
-/// Puts aside what was copied of last copies whose directory has failed. [`settle`] would delete it.
+/// Sets aside partial copies of replicas whose only complete copy is in a failed directory. [`settle`] would delete
+/// them.
 fn keep_partial_copies<F: Folders>(
     dirs: &[LogDir],
     replicas: &ReplicaDirs,
@@ -68,7 +69,7 @@ fn keep_partial_copies<F: Folders>(
     }
 }
 
-/// Returns the moves that begin again, with their targets. An error fails its directory.
+/// Returns the moves to restart, with their targets. An error fails its directory.
 pub fn settle<F: Folders>(
     dirs: &[LogDir],
     replicas: &ReplicaDirs,
@@ -125,7 +126,7 @@ fn list<F: Folders>(dir: &Path) -> io::Result<Listing> {
         }
         names.insert(name);
     }
-    // A killed process may have left a rename that is not durable, and the original is deleted on the strength of it.
+    // A killed process may have left a rename that is not durable, and deleting the original relies on that rename.
     F::sync_dir(dir)?;
     Ok(Listing {
         dir: dir.to_owned(),

@@ -1,8 +1,8 @@
-//! Produced batches on their way into the logs of this shard.
+//! Validates produced batches and appends them to this shard's logs.
 //!
-//! A batch is validated and appended when its call starts. One that would stall the core goes to a worker thread
-//! instead, as does one with a schema id that the registry must be asked about.
-//! **Invariant:** later batches of that partition queue behind it, so the partition's order is kept.
+//! A batch is validated and appended when its call starts. A batch that would stall the core goes to a worker thread
+//! instead, as does a batch with a schema id that the registry must check. **Invariant:** later batches of that
+//! partition queue behind it, so the partition's order is kept.
 
 use std::cell::{LazyCell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -29,15 +29,15 @@ use ringmain_protocol::records::schema_ids::BatchIds;
 /// After this much time on the executor, the remaining batches of a call are queued, however cheap.
 const CALL_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// A gzip batch that takes more CPU time to decode starts again in the long lane.
+/// A gzip batch that takes more CPU time than this to decode is restarted in the long lane.
 const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// What a queued batch is charged at least, for its bookkeeping.
+/// The minimum charge for a queued batch, which covers its bookkeeping.
 const QUEUED_BATCH_BYTES_MIN: usize = 512;
 
 pub(super) type Appended = Result<AppendedBatch, PartitionError>;
 
-/// Batches that are in their logs, or refused, or will be.
+/// The results of a call's appends, available now or later.
 pub(super) enum Appending {
     Now(Vec<Appended>),
     Later(OneshotReceiver<Vec<Appended>>),
@@ -53,7 +53,7 @@ impl Appending {
     }
 }
 
-/// The batches that wait, by partition. A partition has an entry as long as a task drains it.
+/// The queued batches, by partition. A partition has an entry as long as a task drains its queue.
 pub(super) struct AppendQueues {
     queues: RefCell<HashMap<PartitionKey, VecDeque<Queued>>>,
     memory: Semaphore,
@@ -152,7 +152,7 @@ impl Shard {
                     Outcome::Deferred(item) => {
                         let call = call.get_or_insert_default().clone();
                         queued.push((index, self.enqueue(item, call)?));
-                        // Stands unless the queue answers.
+                        // A placeholder, until the queue's result replaces it.
                         Err(PartitionError::Stopping.into())
                     }
                 }
@@ -174,7 +174,8 @@ impl Shard {
         Appending::Later(receiver)
     }
 
-    /// Returns `error` for a batch that does not reach its log, and tells [`admission`](crate::partition::admission).
+    /// Returns `error` for a batch that does not reach its log, and reports that to
+    /// [`admission`](crate::partition::admission).
     pub(super) fn refuse(
         &self,
         item: &ProduceItem,
@@ -199,8 +200,8 @@ impl Shard {
         admission.refuse(key, header, knows, error.into(), now)
     }
 
-    /// The result for a batch that has failed validation. A retry of a stored batch is acknowledged, although the topic's
-    /// limits or the time have changed since.
+    /// Returns the result for a batch that has failed validation. A retry of a stored batch is acknowledged, even if
+    /// the topic's limits or the time have changed since.
     fn invalid_batch(
         &self,
         key: PartitionKey,
@@ -332,7 +333,7 @@ impl Shard {
         ingest.schema_validation = validation;
         let header = BatchHeader::parse(&records).ok();
         if header.is_some_and(|header| partition.is_retry(&header)) {
-            // It is not stored again, and recompression may be what made the first attempt time out.
+            // A retry is not stored again, and recompression may be what made the first attempt time out.
             (ingest.compression, ingest.level) = (None, None);
         }
         let short = move || {
@@ -371,7 +372,7 @@ impl Shard {
         let partition = self
             .writable(key, requires_all)
             .map_err(|error| refuse(error.into()))?;
-        // Its settings may have changed, or the partition may have forgotten the batch that this one repeats.
+        // The topic's settings may have changed, or the partition may have forgotten the original of this retry.
         let demanded = partition.schema_validation_of(&ingested.records);
         if demanded.is_on() && demanded != validation {
             let reason = "what the topic demands has changed meanwhile";
@@ -386,7 +387,7 @@ impl Shard {
         requires_all: bool,
     ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         let partition = self.replicas().get(key)?;
-        // After a pause of the process, requests come before the next tick.
+        // After a process pause, requests arrive before the next tick.
         self.update_cut_off(key, &partition);
         if requires_all {
             partition.check_in_sync()?;
@@ -430,7 +431,7 @@ impl Shard {
     }
 }
 
-/// Tells whether `time` has passed since it was first asked. Most batches never ask.
+/// Returns a function that reports whether `time` has passed since its first call. Most batches never call it.
 fn deadline(time: Duration) -> impl Fn() -> bool {
     let started = LazyCell::new(Instant::now);
     move || started.elapsed() > time
@@ -456,7 +457,7 @@ async fn drain(shard: Weak<Shard>, key: PartitionKey) {
             }
             Err(error) => Err(error),
         };
-        // The connection may have gone; the batch is in the log all the same.
+        // The connection may have closed; the batch is in the log regardless.
         let _ = queued.appended.send(appended);
     }
 }

@@ -1,7 +1,7 @@
-//! Calls between shards: the type of a call fixes its reply. Calls and replies share one queue per shard.
+//! Calls between shards. A call's type determines its reply type. Calls and replies share one queue per shard.
 //!
 //! A caller holds one of [`CALLS_IN_FLIGHT_MAX`] permits of the call's [`Lane`] until the reply. That bounds the
-//! callee's queue, so a busy callee shows as waiting callers, and whoever replies never waits. Each lane has its own
+//! callee's queue, so a busy callee makes its callers wait, and sending a reply never waits. Each lane has its own
 //! permits, so calls that wait for other calls cannot starve them.
 //!
 //! Types are erased in [`Callee::call`], so that the rest is compiled once.
@@ -24,14 +24,14 @@ use ringmain_io::executor;
 use ringmain_io::local::{Acquire, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use ringmain_io::ring::across_threads;
 
-/// The rest of a call that has been started or queued.
+/// The future of a call that has been started or queued.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 pub(crate) type Replies<T> = Pending<Vec<T>>;
 
 type AnyReply = Box<dyn Any + Send>;
 type Work<T> = Box<dyn FnOnce(&Rc<Shard>) -> T + Send>;
 
-/// What the queue of a shard carries.
+/// A message in a shard's queue.
 pub(super) enum Job {
     Call {
         from: ShardId,
@@ -42,7 +42,7 @@ pub(super) enum Job {
         id: usize,
         reply: AnyReply,
     },
-    /// A call of [`Lane::Client`] and its reply, which are frequent enough for types of their own.
+    /// A call of [`Lane::Client`] and its reply, which are frequent enough to have their own variants.
     Produce(Box<Part>),
     Produced(Box<Part>),
     /// Has no reply and no permit: the sender bounds their number.
@@ -75,7 +75,7 @@ pub(crate) trait PartitionCall: Clone + Send + 'static {
 
     fn key(item: &Self::Item) -> PartitionKey;
 
-    /// Does what must happen in the order of the calls. The future yields one reply for each item.
+    /// Synchronously does the work that must happen in call order. The future yields one reply for each item.
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply>;
 
     /// The reply if the owner has stopped.
@@ -86,7 +86,7 @@ pub(crate) trait PartitionCall: Clone + Send + 'static {
 pub(super) struct Calls {
     /// By callee.
     permits: Vec<[Semaphore; LANE_COUNT]>,
-    /// The permit stays until the reply, even if the caller gives up.
+    /// The permit is held until the reply, even if the caller cancels.
     waiting: RefCell<Slab<(OneshotSender<AnyReply>, Permit)>>,
 }
 
@@ -103,17 +103,17 @@ impl Calls {
         self.permits[usize::from(to.0)][lane as usize].acquire(1)
     }
 
-    /// Returns the id of a new call, and where its reply will be.
+    /// Returns the id of a new call, and the receiver of its reply.
     pub fn begin(&self, permit: Permit) -> (usize, OneshotReceiver<AnyReply>) {
         let (sender, reply) = oneshot();
         (self.waiting.borrow_mut().insert((sender, permit)), reply)
     }
 
-    /// Ends a call. It has no reply if the callee has stopped.
+    /// Completes a call. `reply` is `None` if the callee has stopped.
     pub fn complete(&self, id: usize, reply: Option<AnyReply>) {
         let waiting = self.waiting.borrow_mut().try_remove(id);
         if let Some(((sender, _permit), reply)) = waiting.zip(reply) {
-            // The connection may have gone.
+            // The connection may have closed.
             let _ = sender.send(reply);
         }
     }
@@ -127,7 +127,7 @@ pub(super) struct Callee<'a> {
 }
 
 impl Callee<'_> {
-    /// Runs `start` on the callee, in the order of the calls. `stopping` makes the reply if the callee has stopped.
+    /// Runs `start` on the callee, in call order. `stopping` creates the reply if the callee has stopped.
     pub fn call<T: Send + 'static>(
         self,
         start: impl FnOnce(&Rc<Shard>) -> Pending<T> + Send + 'static,
@@ -178,7 +178,7 @@ impl Shard {
     }
 
     /// Sends the items to their owners. Resolves when all calls are started or queued, so that two requests keep their
-    /// order in each partition. The future returned yields the replies in the order of the items.
+    /// order in each partition. The returned future yields the replies in the order of the items.
     pub(crate) async fn fan_out<C: PartitionCall>(
         &self,
         call: C,
@@ -216,13 +216,13 @@ impl Shard {
         })
     }
 
-    /// [`Shard::fan_out`] of one item, to its reply.
+    /// [`Shard::fan_out`] for one item. Awaits the reply.
     pub(crate) async fn call_one<C: PartitionCall>(&self, call: C, item: C::Item) -> C::Reply {
         let mut replies = self.fan_out(call, vec![item]).await.await;
         replies.pop().unwrap_or_else(C::stopping)
     }
 
-    /// [`Shard::fan_out`] of items whose order does not matter, to their replies, with [`retry_after_moves`].
+    /// [`Shard::fan_out`] with [`retry_after_moves`], for items whose order does not matter. Awaits the replies.
     pub(crate) fn call_retrying<T, E, C: PartitionCall<Reply = Result<T, E>>>(
         &self,
         call: C,
@@ -233,7 +233,7 @@ impl Shard {
         })
     }
 
-    /// Joins the lists of all shards. `stopping` is the error for one that has stopped.
+    /// Concatenates the lists of all shards. `stopping` is the error if a shard has stopped.
     pub(crate) async fn list_on_all<T: Send + 'static, E: Copy + Send + 'static>(
         &self,
         list: fn(&Shard) -> Result<Vec<T>, E>,
@@ -308,7 +308,7 @@ pub fn merge<T>(
     owners.iter().map(reply_of).collect()
 }
 
-/// Asks for all items, and again for those that have failed while a partition migrated.
+/// Runs the call for all items, and retries those that failed while a partition was moving between cores.
 pub async fn retry_after_moves<Item, Answer, E>(
     shard: &Shard,
     items: impl Fn() -> Vec<Item>,

@@ -13,7 +13,7 @@ use ringmain_base::limits::COMMIT_WAIT_MAX;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, Offset};
 
-/// When a request with this timeout stops waiting for followers.
+/// Returns the time at which a request with this timeout stops waiting for followers.
 pub(crate) fn deadline_after(timeout_ms: i32) -> Duration {
     monotonic_now()
         + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(COMMIT_WAIT_MAX)
@@ -24,7 +24,7 @@ pub(super) struct AppendedBatch {
     pub partition: Rc<Partition<ShardDisk>>,
     pub produced: Produced,
     pub leader_epoch: LeaderEpoch,
-    /// Only where followers have to get it too.
+    /// Set only if the batch also has to reach followers.
     pub flushed_ns: Option<FlushTime>,
 }
 

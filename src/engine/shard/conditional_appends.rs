@@ -1,7 +1,8 @@
-//! Appends for a writer on another thread that has decided by the log's content, and so needs that log unchanged.
+//! Conditional appends, for a writer on another thread whose decision depends on the log's content and so needs the log
+//! unchanged.
 //!
 //! A batch is validated before it goes to its owner, which then compares and appends in one synchronous step. Produced
-//! batches that are still queued (`appends`) have no offsets yet, and so come after it.
+//! batches that are still queued (`appends`) have no offsets yet, and so are ordered after it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub enum AppendIfError {
     Unknown(String),
 }
 
-/// The log that a writer has seen.
+/// The log state that the writer expects.
 #[derive(Clone, Copy)]
 struct Expected {
     key: PartitionKey,
@@ -172,7 +173,7 @@ fn stopping() -> Result<(), AppendIfError> {
     Err(AppendIfError::Unknown(PartitionError::Stopping.to_string()))
 }
 
-/// For an error that came before the append.
+/// Converts an error that occurred before the append.
 fn refusal(error: impl Into<PartitionError>) -> AppendIfError {
     match error.into() {
         PartitionError::NotLeader | PartitionError::NotHere => AppendIfError::Conflict,

@@ -37,7 +37,7 @@ pub(super) use moving::Acceptors;
 pub use sasl::{Handled, SaslSession, Verdict};
 pub(super) use session::Established;
 
-/// The connections that the process may have, on all shards together. Clones are the same.
+/// The limit on the process's connections, across all shards. Clones share their state.
 #[derive(Clone)]
 pub struct Places {
     taken: Arc<AtomicUsize>,
@@ -47,7 +47,7 @@ pub struct Places {
 }
 
 impl Places {
-    /// Enforces the configured limits beside `count`. Blocks to resolve host names.
+    /// Enforces the configured limits in addition to `count`. Blocks to resolve host names.
     pub(super) fn with_settings(count: usize, settings: &BrokerSettings) -> Self {
         let limits = ConnectionLimits::from_settings(settings);
         for (key, reason) in &limits.ignored {
@@ -73,7 +73,7 @@ impl Places {
     }
 }
 
-/// One connection's; dropping it gives it back.
+/// One connection's permit, released on drop.
 struct Place(Arc<AtomicUsize>);
 
 impl Drop for Place {
@@ -88,10 +88,10 @@ struct Connection {
     slot: Slot,
 }
 
-/// A connection's share of the node's limits.
+/// A connection's permits from the node's limits.
 struct Slot {
     _place: Place,
-    /// A console's connection has none.
+    /// `None` for a console's connection.
     _permit: Option<ConnectionPermit>,
 }
 
@@ -102,9 +102,9 @@ pub struct Connections<S> {
     may_move: bool,
     budget: RequestBudget,
     places: Places,
-    /// Without those that were told to go.
+    /// Excludes connections that have been told to close.
     open: RefCell<BTreeMap<u64, Connection>>,
-    /// By the ids of `open`. Empty on a node without a secret for delegation tokens.
+    /// Keyed by the ids of `open`. Empty on a node without a secret for delegation tokens.
     sasl_sessions: RefCell<Vec<(u64, Weak<session::Session<S>>)>>,
     next_id: Cell<u64>,
     open_files_warnings: RateLimit<1, 10>,
@@ -125,7 +125,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         })
     }
 
-    /// How many connections of one listener may be before their log-in on this core. They take at most half of the
+    /// Returns the limit on one listener's unauthenticated connections on this core. They take at most half of the
     /// descriptors, and their buffers are in proportion to the memory for requests.
     fn pending_connections_max(&self) -> usize {
         const BYTES_PER_CONNECTION: usize = 32 << 10;
@@ -134,7 +134,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         by_memory.min(by_files.max(32))
     }
 
-    /// Makes room for a new connection where there is none, and notes it.
+    /// Registers a new connection. If the limit is reached, first closes other connections.
     fn admit(
         &self,
         socket: &Rc<Socket>,
@@ -174,8 +174,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         }
     }
 
-    /// Closes the connections on which nothing moved for the longest time: clients connect again when
-    /// they have something to say. Several at a time, since all have to be looked at.
+    /// Closes the connections that have been idle longest; clients reconnect when they need to. Closes several at a
+    /// time, because finding them requires a full scan.
     fn close_most_silent(&self) {
         const SHARE_DIVISOR: usize = 64;
         let mut open = self.open.borrow_mut();
@@ -194,7 +194,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         }
     }
 
-    /// Closes those on which nothing moved for so long.
+    /// Closes connections that have been idle for `idle_max`.
     pub async fn close_idle(self: Rc<Self>, idle_max: Duration) {
         const LOOKS: u32 = 10;
         const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -209,11 +209,11 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         }
     }
 
-    /// Closes those that have sent a part of a large request and send no more of it, where others wait for the
-    /// memory that it takes.
+    /// Closes connections that have stalled partway through a large request, while other connections wait for its
+    /// memory.
     pub async fn free_requests(self: Rc<Self>) {
         const LOOK_EVERY: Duration = Duration::from_secs(1);
-        /// Whoever waits is to get the memory before its own time is over.
+        /// Short enough that waiting connections get the memory before they time out.
         const SILENCE_MAX: Duration = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX / 2);
         let budget = self.budget.clone();
         loop {
@@ -243,8 +243,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     }
 }
 
-/// Resolves when this process has registered. If that takes long, connections are closed meanwhile, so that clients
-/// try another node instead of waiting, or believing outdated metadata.
+/// Resolves when this process has registered. If that takes long, connections are closed meanwhile, so that clients try
+/// another node instead of waiting or using stale metadata.
 pub(super) async fn refuse_until_registered(listener: &Listener, shard: &Shard) {
     const BACKLOG_WAIT: Duration = Duration::from_secs(1);
     let refuse = async {

@@ -1,4 +1,5 @@
-//! Whom this node has heard from lately, and which of its leaders are therefore [cut off](crate::partition::cut_off).
+//! Tracks this node's recent contact with its peers, and which of its leaders are therefore [cut
+//! off](crate::partition::cut_off).
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,11 +17,11 @@ use ringmain_cluster::reports::QuorumContact;
 /// How often a core adds a peer to the node's contacts.
 pub(super) const SHARING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The peers that any core has heard: a connection need not be on the core that owns its partitions.
+/// The peer contacts of all cores, because a connection need not be on the core that owns its partitions.
 pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
 
-/// Written by the quorum's thread. It holds a time and no verdict, so it also lapses while that thread or the whole
-/// process does not run.
+/// Written by the quorum thread. It holds a timestamp and not a status, so it also expires while that thread or the
+/// whole process is paused.
 #[derive(Default)]
 pub struct SharedQuorumContact {
     at_ms: AtomicU64,
@@ -68,7 +69,7 @@ impl Shard {
         }
     }
 
-    /// Takes no lock if this core has heard the follower itself.
+    /// Takes no lock if this core itself has had contact with the follower.
     pub(super) fn hears_follower(&self, node: NodeId, age: Duration) -> bool {
         self.peers().follower_contacts.is_within(node, age)
             || self.node_contacts().is_within(node, age, monotonic_now())
@@ -76,12 +77,12 @@ impl Shard {
 
     fn node_contacts(&self) -> MutexGuard<'_, cut_off::Contacts> {
         let peers = self.peers();
-        // A shard without a node around it.
+        // The fallback for a shard that runs without a node.
         let own = || Arc::new(Mutex::new(peers.follower_contacts.0.borrow().clone()));
         lock(peers.node_contacts.get_or_init(own))
     }
 
-    /// Never on a single node.
+    /// Always false on a standalone node.
     pub fn has_lost_quorum(&self) -> bool {
         self.lapsed_quorum_contact().is_some()
     }
@@ -95,14 +96,14 @@ impl Shard {
         })
     }
 
-    /// Tells a replica whether it is cut off. The next round of upkeep then starts or ends its coordinator.
+    /// Updates a replica's cut-off state. The next maintenance round then loads or unloads its coordinator.
     pub(super) fn update_cut_off(&self, key: PartitionKey, partition: &Partition<ShardDisk>) {
         if partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key)) {
             self.peers().has_cut_off_changed.set(true);
         }
     }
 
-    /// Whether the node has stopped fetching from this one.
+    /// Whether `node` has stopped fetching from this node.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.node_contacts().is_silent(node, monotonic_now())
     }

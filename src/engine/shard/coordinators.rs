@@ -1,6 +1,6 @@
 //! The coordinators of this shard: `replica_manager::coordinators` on its executor and its partitions. `subscriptions`
-//! matches the patterns of consumer groups, `lag` measures the groups' lag, and `rewinds` takes their offsets
-//! back after a loss of records.
+//! matches the patterns of consumer groups, `lag` measures the groups' lag, and `rewinds` lowers their committed
+//! offsets after a loss of records.
 
 mod lag;
 mod rewinds;

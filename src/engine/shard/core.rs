@@ -40,7 +40,7 @@ use ringmain_security::image::SecurityImage;
 use ringmain_security::node::NodeSecurity;
 use ringmain_storage::log_manager::Found;
 
-/// Hands a request to its coordinator, on the core of that.
+/// Passes a request to its coordinator, on the coordinator's core.
 pub(super) type TakeRequest = fn(&GroupCoordinators, PartitionKey, Caller, Request);
 
 /// Everything that one core owns. Lives on its executor, behind an `Rc`.
@@ -71,7 +71,7 @@ pub struct Shard {
     coordinator_budget: Rc<MemoryBudget>,
     unsent: Rc<CoreUnsent>,
     offsets_commit_timeout: Duration,
-    /// Since when it keeps the budgets for connections of former guests.
+    /// Since when this core has retained the connection budgets of formerly packed cores.
     pub(super) overdue_since: Cell<Option<Instant>>,
 }
 
@@ -137,7 +137,7 @@ impl Shard {
         shard
     }
 
-    /// For tasks that need not keep it alive.
+    /// For tasks that need not keep the shard alive.
     pub(super) fn weak(&self) -> Weak<Self> {
         self.this.clone()
     }
@@ -246,17 +246,17 @@ impl Shard {
         &self.transactions
     }
 
-    /// What replies of this core keep in memory until they are sent.
+    /// Returns the memory accounting for this core's unsent replies.
     pub fn unsent(&self) -> &Rc<CoreUnsent> {
         &self.unsent
     }
 
-    /// Bytes of requests that this core may hold at a time.
+    /// Returns the budget for the request bytes that this core holds.
     pub fn request_budget(&self) -> &RequestBudget {
         &self.request_budget
     }
 
-    /// Must not be held across a wait.
+    /// The guard must not be held across an await.
     pub(crate) fn security_image(&self) -> Ref<'_, SecurityImage> {
         Ref::map(self.image.borrow(), |image| image.security())
     }
@@ -265,7 +265,7 @@ impl Shard {
         Arc::clone(&self.image.borrow())
     }
 
-    /// Up to [`Self::image`]. Must not be held across a wait.
+    /// Returns the changes up to [`Self::image`]. The guard must not be held across an await.
     pub(crate) fn recent_changes(&self) -> Ref<'_, RecentChanges> {
         self.recent_changes.borrow()
     }
@@ -274,7 +274,7 @@ impl Shard {
         self.router.routes().owner_of(key)
     }
 
-    /// Opens and closes partitions as a new picture of the cluster says it.
+    /// Opens and closes partitions according to a new metadata image.
     pub async fn open_partitions(&self, image: &Arc<MetadataImage>) {
         let former = self.replicas().core_config();
         self.replicas.apply(image, &mut [Found::default()]).await;
@@ -287,7 +287,7 @@ impl Shard {
         }
     }
 
-    /// Follows the [budgets in force](crate::replica_manager::budgets).
+    /// Applies the [effective budgets](crate::replica_manager::budgets).
     pub(super) fn resize_budgets(&self) {
         let budgets = self.replicas().budgets();
         self.request_budget.resize(budgets.requests);
@@ -297,13 +297,13 @@ impl Shard {
         self.peers.set_hosted_cores(self.connection_cores());
     }
 
-    /// Its own, and those whose limits for connections it has.
+    /// Returns the number of cores whose connection limits this core has, including itself.
     pub(crate) fn connection_cores(&self) -> usize {
         1 + self.replicas().lending().with_connections
     }
 
-    /// Has requests see the new picture. **Invariant:** all shards have opened their partitions: a producer that
-    /// hears of one too early would send several batches, of which the first could be refused alone.
+    /// Publishes the new image to requests. **Invariant:** all shards have opened their partitions. A producer that
+    /// learned of a partition too early would send several batches, of which only the first might be refused.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
         let former = self.image.replace(own_copy(image));
         self.recent_changes.borrow_mut().follow(&former, image);
@@ -317,15 +317,15 @@ impl Shard {
         }
     }
 
-    /// Starts and ends coordinators, as the partitions that this core can write to have changed.
+    /// Loads and unloads coordinators after a change of the partitions that this core can write to.
     pub(super) fn host_coordinators(&self, image: &Arc<MetadataImage>) {
         self.coordinators.follow(image);
         self.coordinators.withdraw_lag(&self.metrics);
         self.transactions.follow(image);
     }
 
-    /// Asks the coordinator of the group that the request names. Resolves when it is asked, in the
-    /// order of the requests; the future returned with its reply, which may take a whole rebalance.
+    /// Sends the request to its group's coordinator. Resolves when it has been sent, in request order. The returned
+    /// future resolves with the reply, which may take a whole rebalance.
     pub async fn coordinate(&self, request: Request) -> impl Future<Output = Reply> + use<> {
         self.coordinate_by(GroupCoordinators::take, request).await
     }
@@ -350,7 +350,7 @@ impl Shard {
             let Some((is_taken, reply)) = expected else {
                 return refusal;
             };
-            // Who is gone answers nothing more.
+            // If the coordinator's shard has stopped, return NOT_COORDINATOR.
             match is_taken.await {
                 true => reply.await.unwrap_or(refusal),
                 false => refusal,
@@ -401,12 +401,13 @@ impl Shard {
             .unwrap_or(timed_out)
     }
 
-    /// Asks the coordinator of the transactional id that the request names.
+    /// Sends the request to the coordinator of its transactional id.
     pub async fn transact(&self, request: transaction::Request) -> transaction::Reply {
         self.transact_knowing(request, Vec::new()).await
     }
 
-    /// The same, but a coordinator that does not know all `topic_ids` adds and verifies no partitions.
+    /// Like [`Self::transact`], but a coordinator that does not know all `topic_ids` neither adds nor verifies
+    /// partitions.
     pub(super) async fn transact_knowing(
         &self,
         request: transaction::Request,

@@ -1,7 +1,7 @@
 //! The shards' part of reading from followers (KIP-392).
 //!
-//! The ISR does not tell whether a follower is cut off: its own image is stale then, and an idle partition keeps it in
-//! sync. So both ends also require that they have heard from each other lately.
+//! The ISR does not show whether a follower is cut off: the follower's own image is then stale, and an idle partition
+//! keeps it in sync. So both the leader and the follower also require recent contact with each other.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use ringmain_base::NodeId;
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 
-/// Three pings of a replication connection.
+/// Three ping intervals of a replication connection.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 impl Shard {
     pub(super) fn hears_leader(&self, leader: NodeId) -> bool {
-        // A follower that has just come to this core has no connection yet.
+        // A follower that has just moved to this core has no connection yet.
         let of_node = |it: &NodeContacts| lock(it).is_within(leader, SILENCE_MAX, monotonic_now());
         self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
             || self.peers().node_leader_contacts.get().is_some_and(of_node)

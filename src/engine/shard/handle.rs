@@ -1,4 +1,4 @@
-//! Requests of other threads to the shards.
+//! Requests from other threads to the shards.
 //!
 //! An `async fn` is compiled in its caller's crate, with all that it reaches. So jobs that run the engine's tasks are
 //! sent by plain functions.
@@ -31,7 +31,7 @@ impl ShardsHandle {
         self.0.len() as u16
     }
 
-    /// Gives all shards a new image; resolves when all of them act on it.
+    /// Sends a new image to all shards. Resolves when all have applied it.
     pub async fn publish(&self, image: Arc<MetadataImage>) {
         let (applied, heard) = flume::bounded(self.0.len());
         let (opened, opening) = flume::bounded(1);
@@ -43,7 +43,7 @@ impl ShardsHandle {
                 others: others.clone(),
                 applied: applied.clone(),
             };
-            // A shard that is gone has nothing to act on.
+            // A stopped shard needs no image.
             let _ = address.send_control(request).await;
         }
         drop((opened, applied));
@@ -52,14 +52,13 @@ impl ShardsHandle {
         while heard.recv_async().await.is_ok() {}
     }
 
-    /// Has all shards accept connections; resolves when they do, or with false when one of them
-    /// ended.
+    /// Makes all shards accept connections. Resolves when they do, or with false if a shard has stopped.
     pub async fn start(&self) -> bool {
         self.ask_all(|saved| Request::Save { saved }).await
             && self.ask_all(|started| Request::Start { started }).await
     }
 
-    /// True where all shards answered.
+    /// Sends a request to all shards. Returns true if all responded.
     async fn ask_all(&self, request: impl Fn(flume::Sender<ShardId>) -> Request) -> bool {
         let (answers, heard) = flume::bounded(self.0.len());
         for address in &self.0 {
@@ -73,7 +72,7 @@ impl ShardsHandle {
         count == self.0.len()
     }
 
-    /// Moves a set of one shard's partitions. None may be under way when the shards are stopped.
+    /// Moves a set of one shard's partitions. No move may be in progress when the shards are stopped.
     pub async fn move_partitions(
         &self,
         from: ShardId,
@@ -104,7 +103,7 @@ impl ShardsHandle {
         })
     }
 
-    /// What the partitions cost since this was asked last, by shard.
+    /// Returns the partitions' costs since the last call, by shard.
     pub async fn take_costs(&self) -> Vec<ShardCosts> {
         let (costs, answers) = flume::bounded(self.0.len());
         for address in &self.0 {
@@ -117,7 +116,8 @@ impl ShardsHandle {
         found
     }
 
-    /// Resolves when every core has answered, which shows that none is stuck. `None` if the shards are stopping.
+    /// Resolves when every core has responded, which shows that none is stuck. Returns `None` if the shards are
+    /// stopping.
     pub async fn replica_status(&self) -> Option<ReplicaStatus> {
         let (sender, answers) = flume::bounded(self.0.len());
         for address in &self.0 {
@@ -133,7 +133,7 @@ impl ShardsHandle {
         Some(status)
     }
 
-    /// Resolves when the shards of a directory that replaces a forgotten one have started their stores in it.
+    /// Resolves when the shards of a directory that replaces a forgotten one have started their log stores in it.
     pub async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
         let _ = self.start_stores(&dirs, dir).recv_async().await;
     }
@@ -147,7 +147,8 @@ impl ShardsHandle {
         for address in &self.0 {
             let (dirs, reader, running) = (Arc::clone(dirs), Arc::clone(&reader), running.clone());
             let add = move |shard: &Rc<Shard>| {
-                // The map is without the directory's replicas now, so this ends the routes of those that had migrated.
+                // The map no longer has the directory's replicas, so this removes the routes of those that had moved
+                // between cores.
                 shard.router().routes().follow_dirs(&dirs);
                 let partitions = shard.replicas().clone();
                 executor::spawn_local(async move {
@@ -185,7 +186,7 @@ impl ShardsHandle {
         result
     }
 
-    /// Asks all shards to flush and end.
+    /// Asks all shards to flush and stop.
     pub async fn stop(&self) {
         for address in &self.0 {
             let _ = address.send_control(Request::Stop).await;

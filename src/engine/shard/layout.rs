@@ -1,4 +1,4 @@
-//! This shard's copy of the node's core pools and hosts, by which its connections are placed.
+//! This shard's copy of the node's core pools and host cores, which determine where its connections run.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(super) struct Layout {
 }
 
 impl Shard {
-    /// Follows the settings in force.
+    /// Applies the effective settings.
     pub(super) fn update_layout(&self) {
         let (state, config) = (self.layout_state(), self.replicas().config());
         let made_from = Arc::downgrade(&config);

@@ -1,8 +1,8 @@
 //! The channels to a shard: the queue of its [calls](super::calls), control messages ([`Request`]), and
 //! notifications ([`CoordinatorReply`]).
 //!
-//! A coordinator may keep a member waiting for minutes. So its calls end at
-//! once and hold no permit, and a notification follows. Notifications need no bound: each has one who waits for it.
+//! A coordinator may keep a member waiting for minutes. So calls to it complete immediately and hold no permit, and the
+//! reply follows as a notification. Notifications need no bound, because each has one waiting caller.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -18,7 +18,7 @@ use ringmain_base::ShardId;
 use ringmain_coordinator::{Caller, Reply};
 use ringmain_io::local::{OneshotReceiver, OneshotSender, oneshot};
 
-/// The shard called is gone: the process is stopping.
+/// The callee has stopped, because the process is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the broker is stopping")]
 pub struct Stopping;
@@ -29,15 +29,15 @@ pub struct Address {
     pub(super) requests: flume::Sender<Request>,
     answers: flume::Sender<CoordinatorReply>,
     jobs: flume::Sender<Job>,
-    /// Until the shard takes it.
+    /// Held here until the shard takes it.
     job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
     busy_percent: Arc<AtomicU8>,
-    /// Of the last second, while the shard is dormant.
+    /// The load of the last second, while the shard is dormant.
     pub(super) dormant_load: Arc<Mutex<Option<Reading>>>,
 }
 
 impl Address {
-    /// Control messages (images, stop) come from outside of the shards and have room of their own.
+    /// Control messages (images, stop) come from outside the shards and have their own capacity.
     pub async fn send_control(&self, request: Request) -> Result<(), Stopping> {
         self.requests
             .send_async(request)
@@ -46,7 +46,7 @@ impl Address {
     }
 
     pub fn answer(&self, answer: CoordinatorReply) {
-        // A caller that is gone needs no answer.
+        // A stopped caller needs no reply.
         let _ = self.answers.send(answer);
     }
 
@@ -61,7 +61,7 @@ impl Address {
             .take()
     }
 
-    /// The share of its recent time in which the shard had work.
+    /// Returns the percentage of recent time in which the shard had work.
     pub(super) fn busy_percent(&self) -> u8 {
         self.busy_percent.load(Ordering::Relaxed)
     }
@@ -70,7 +70,7 @@ impl Address {
         self.busy_percent.store(percent, Ordering::Relaxed);
     }
 
-    /// Messages that wait, for the metrics.
+    /// Returns the number of queued messages, for the metrics.
     pub fn depth(&self) -> usize {
         self.requests.len() + self.answers.len() + self.jobs.len()
     }
@@ -106,7 +106,7 @@ pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
         .unzip()
 }
 
-/// One shard's way to the others.
+/// One shard's access to the other shards.
 pub struct Router {
     shard: ShardId,
     addresses: Vec<Address>,
@@ -114,7 +114,8 @@ pub struct Router {
     pub(super) calls: Calls,
     /// Each fetch that waits for a change has a clone.
     waiting_fetches: Rc<()>,
-    /// Who waits for a coordinator. It may take a whole rebalance, which no call may last.
+    /// The callers that wait for a coordinator's reply. A reply may take a whole rebalance, which is too long for a
+    /// call.
     expecting: RefCell<HashMap<u64, OneshotSender<Reply>>>,
     next_caller: Cell<u64>,
 }
@@ -137,7 +138,6 @@ impl Router {
         self.shard
     }
 
-    /// Where the partitions are.
     pub fn routes(&self) -> &Rc<Routes> {
         &self.routes
     }
@@ -150,7 +150,7 @@ impl Router {
         &self.addresses[usize::from(shard.0)]
     }
 
-    /// Makes somebody known who waits for a coordinator's reply.
+    /// Registers a caller, and returns its id and reply receiver.
     pub fn expect_reply(&self) -> (Caller, OneshotReceiver<Reply>) {
         let (sender, receiver) = oneshot();
         let id = self.next_caller.get();
@@ -160,7 +160,7 @@ impl Router {
         (Caller { shard, id }, receiver)
     }
 
-    /// Gives a coordinator's reply to whoever waits for it. Each caller gets one.
+    /// Delivers a coordinator's reply to its caller. Each caller gets one reply.
     pub fn deliver(&self, to: Caller, reply: Reply) {
         if to.shard == self.shard {
             self.fulfil(to.id, reply);
@@ -176,7 +176,7 @@ impl Router {
     pub(super) fn fulfil(&self, id: u64, reply: Reply) {
         let sender = self.expecting.borrow_mut().remove(&id);
         if let Some(sender) = sender {
-            // The connection may have gone meanwhile.
+            // The connection may have closed meanwhile.
             let _ = sender.send(reply);
         }
     }

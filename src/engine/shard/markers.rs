@@ -1,4 +1,4 @@
-//! Carries the markers of this shard's transaction coordinators to the partitions' leaders, and appends them there.
+//! Sends the markers of this shard's transaction coordinators to the partitions' leaders, and appends them there.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -134,14 +134,15 @@ impl PartitionCall for EndTransactions {
 type MarkerCommit = Pin<Box<dyn Future<Output = Result<(), PartitionError>>>>;
 
 impl Shard {
-    /// Appends a marker at once. The future is that of [`confirm_marker`].
+    /// Appends a marker immediately. Returns the future of [`confirm_marker`].
     pub(super) fn append_marker(
         self: &Rc<Self>,
         key: PartitionKey,
         marker: &EndMarker,
     ) -> Result<MarkerCommit, PartitionError> {
         let partition = self.writable(key, true)?;
-        // Offsets in a transaction are its group's.
+        // On an offsets partition, the marker goes through the group coordinator, which holds the transaction's
+        // offsets.
         let appended: MarkerCommit = match self.group_coordinators().end_transaction(key, marker) {
             Some(committed) => Box::pin(committed),
             None => {

@@ -1,4 +1,4 @@
-//! What shards say to each other. All owned, all `Send`.
+//! Messages between shards. All own their data and are `Send`.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub use ringmain_storage::log_manager::PartitionKey;
 
 /// The disk that shards run on.
 pub type ShardDisk = RealDisk;
-/// A segment file as it crosses cores.
+/// A segment file handle that can be sent between cores.
 pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
 pub type SharedExtent = Extent<SharedFile>;
 pub type Replicas = ReplicaManager<RealRuntime>;
@@ -30,7 +30,7 @@ pub struct ProduceItem {
     pub key: PartitionKey,
     pub records: BytesMut,
     pub produce_version: i16,
-    /// Whether all replicas in sync must have the records, and be enough (acks=all).
+    /// Whether all in-sync replicas must have the records, and `min.insync.replicas` applies (acks=all).
     pub requires_all: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct CoordinatorReply {
     pub reply: Reply,
 }
 
-/// What the partitions of a shard cost since they were asked last; those that did nothing are left out.
+/// The costs of a shard's partitions since the last query. Idle partitions are omitted.
 #[derive(Debug, Clone)]
 pub struct ShardCosts {
     pub shard: ShardId,
@@ -70,22 +70,21 @@ pub struct ShardCosts {
 /// Control messages for a shard.
 #[derive(Debug)]
 pub enum Request {
-    /// A new picture of the cluster. `opened` is dropped when the shard has its partitions, and `others` ends when
-    /// all shards have theirs: only then clients are told of them. `applied` hears when they are.
+    /// A new metadata image. `opened` is dropped when the shard has opened its partitions, and `others` disconnects
+    /// when all shards have. Only then is the image published to clients, and `applied` notified.
     Image {
         image: Arc<MetadataImage>,
         opened: flume::Sender<()>,
         others: flume::Receiver<()>,
         applied: flume::Sender<ShardId>,
     },
-    /// All shards have opened their partitions: write a first checkpoint. `saved` hears when it is
-    /// durable.
+    /// All shards have opened their partitions: write a first checkpoint. `saved` is notified when it is durable.
     Save { saved: flume::Sender<ShardId> },
-    /// All shards have saved: begin a commit log, accept connections, write checkpoints. `started`
-    /// hears when the shard does.
+    /// All shards have saved: start a commit log, accept connections, write checkpoints. `started` is notified when the
+    /// shard is running.
     Start { started: flume::Sender<ShardId> },
-    /// What the partitions cost since the last time.
+    /// Report the partitions' costs since the last query.
     Costs { costs: flume::Sender<ShardCosts> },
-    /// Flush, write a checkpoint and end.
+    /// Flush, write a checkpoint and stop.
     Stop,
 }

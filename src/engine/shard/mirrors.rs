@@ -1,4 +1,4 @@
-//! What a link's threads ask of the shards: appends to mirror partitions, and the offsets of groups.
+//! Requests from a cluster link's threads to the shards: appends to mirror partitions, and group offsets.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,7 +29,7 @@ use ringmain_coordinator::records::LinkedKey;
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
 use ringmain_io::executor;
 
-/// For all partitions of a call. Followers that take longer leave the ISR.
+/// The timeout for all partitions of a call. Followers that take longer leave the ISR.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) type Outcomes<T, E = PartitionError> = Vec<Result<T, E>>;
@@ -39,7 +39,7 @@ pub type PendingAppends = flume::Receiver<Vec<Result<Offset, MirrorError>>>;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LinkedOffsets {
     pub group: String,
-    /// [`Offset::UNKNOWN`] deletes one that a link has copied.
+    /// [`Offset::UNKNOWN`] deletes an offset that a link has copied.
     pub offsets: Vec<(PartitionKey, Offset, String)>,
 }
 
@@ -77,7 +77,7 @@ impl MirrorPort {
         self.start(ReadPositions, keys).recv().unwrap_or_default()
     }
 
-    /// Does not block. The reply has the log starts, and comes when what the partitions had before is committed.
+    /// Does not block. The reply has the log starts, and arrives when the partitions' earlier records are committed.
     pub fn append(&self, appends: Vec<(PartitionKey, MirrorAppend)>) -> PendingAppends {
         self.start(AppendMirrored, appends)
     }
@@ -92,7 +92,7 @@ impl MirrorPort {
         self.start(call, keys).recv().unwrap_or_default()
     }
 
-    /// Committed batches from the offset on.
+    /// Reads committed batches from the offset on.
     pub fn read(
         &self,
         key: PartitionKey,
@@ -106,7 +106,7 @@ impl MirrorPort {
         read.pop().unwrap_or(Err(PartitionError::Stopping.into()))
     }
 
-    /// By the leaders, on any node. Those that do not answer are left out.
+    /// Queries the leaders, on any node. Partitions whose leader does not respond are omitted.
     pub fn high_watermarks(&self, keys: Vec<PartitionKey>) -> BTreeMap<PartitionKey, Offset> {
         self.run(|shard| {
             Box::pin(async move {
@@ -124,7 +124,7 @@ impl MirrorPort {
         })
     }
 
-    /// Where groups have offsets that links have copied, on any node. `None` if a coordinator does not answer.
+    /// Lists the group offsets that links have copied, on any node. Returns `None` if a coordinator does not respond.
     pub fn linked_offsets(&self) -> Option<Vec<LinkedKey>> {
         self.run(|shard| {
             Box::pin(async move {
@@ -200,7 +200,7 @@ async fn commit_anywhere(shard: Rc<Shard>, linked: LinkedOffsets) -> LinkedOutco
 }
 
 impl Shard {
-    /// For a group that this node coordinates.
+    /// Commits copied offsets for a group that this node coordinates.
     pub(super) async fn commit_linked(&self, linked: LinkedOffsets) -> LinkedOutcome {
         let image = self.image();
         let (group, mut wanted) = (Text::from(linked.group), Vec::new());
@@ -211,7 +211,7 @@ impl Shard {
                     "its coordinator does not know all topics yet".to_owned(),
                 );
             };
-            // A request that was held up must not undo the last one before the seal.
+            // A delayed request must not overwrite the last commit before the seal.
             if image
                 .links()
                 .mirror(topic.id)
@@ -260,7 +260,7 @@ impl Shard {
         }
     }
 
-    /// A group that is in use may have the source's offsets all the same.
+    /// A group that is in use may nevertheless have the source's offsets.
     async fn compare_linked(
         &self,
         group: Text,
@@ -293,7 +293,7 @@ impl Shard {
         }
     }
 
-    /// Nobody appends to a partition that moves.
+    /// Returns the partition unless it is moving, because a moving partition accepts no appends.
     fn resting(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         match self.replicas().is_moving(key) {
             true => Err(PartitionError::NotLeader),
@@ -301,7 +301,8 @@ impl Shard {
         }
     }
 
-    /// A skip may wait for this. If the checkpoint fails, the skip is refused again and so repeats it.
+    /// Checkpoints the log start, which a skip may be waiting for. If the checkpoint fails, the skip is refused again,
+    /// which retries it.
     async fn save_log_start(&self, key: PartitionKey) {
         if let Ok(partition) = self.resting(key)
             && let Some(start) = partition.unsaved_log_start()
@@ -435,7 +436,7 @@ impl PartitionCall for AppendMirrored {
                 }
                 executor::yield_if_needed().await;
             }
-            // So the link stays one append ahead of the disk and the followers, and no more.
+            // Keeps the link at most one append ahead of the disk and the followers.
             let committed = async {
                 for (wait, partition) in waits {
                     let _ = partition.wait_for(wait).await;
@@ -477,7 +478,7 @@ impl PartitionCall for SealMirrors {
         let sealed: Outcomes<_> = keys.iter().copied().map(seal).collect();
         let partitions = shard.replicas().clone();
         Box::pin(async move {
-            // After the promotion, nobody would move a log start again that a crash has undone.
+            // After the promotion, nothing would restore a log start that a crash has undone.
             let saved = partitions.give_up_segments(&keys).await;
             let saved = saved.map_err(|error| StorageError::Checkpoint(error.to_string()));
             let mut replies = Vec::with_capacity(sealed.len());

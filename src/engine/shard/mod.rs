@@ -1,17 +1,16 @@
 //! A shard is one executor on one core with everything that it owns. Shards share nothing: they
 //! call each other with typed, owned messages.
 //!
-//! Reading order: `calls` (how shards call each other), [`messages`] (what else they say), [`mailbox`] (the channels),
-//! [`coordinators`] (the groups and transactions of this shard), [`core`] (the shard itself, which runs a replica manager),
-//! `appends` (produced batches), [`openings`] (batches of transactions), `offsets` (lookups and DeleteRecords),
-//! [`markers`] (how partitions hear of the ends of transactions), `layout` (core pools), [`connections`], [`runtime`] (all
-//! shards of the process). In a cluster also: `commits` (requests that wait for the ISR),
-//! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
-//! Consumers are served by `reads` and share groups by `share`; `snapshots` and `watermarks` feed the metrics. Links use `mirrors`.
-//! The schema registry uses [`registry_link`] and `conditional_appends`; `schema_checks` asks it about produced ids.
+//! Reading order: `calls` (how shards call each other), [`messages`] (their other messages), [`mailbox`] (the
+//! channels), [`coordinators`] (the groups and transactions of this shard), [`core`] (the shard itself, which runs a
+//! replica manager), `appends` (produced batches), [`openings`] (transactional batches), `offsets` (lookups and
+//! DeleteRecords), [`markers`] (transaction markers), `layout` (core pools), [`connections`], [`runtime`] (all shards
+//! of the process). In a cluster also: `commits` (requests that wait for the ISR), `replication` (connections between
+//! brokers), `contacts` (peer liveness), `verification` (of transactions). Consumers are served by `reads` and share
+//! groups by `share`; `snapshots` and `watermarks` feed the metrics. Cluster links use `mirrors`. The schema registry
+//! uses [`registry_link`] and `conditional_appends`; `schema_checks` queries it about produced ids.
 //!
-//! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
-//! record.
+//! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the data path.
 
 mod appends;
 pub mod calls;

@@ -1,4 +1,4 @@
-//! The calls that look up offsets and other state of partitions, and the one that moves log starts.
+//! Calls that look up offsets and other partition state, and the call that advances log starts.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl PartitionCall for ListOffsets {
     }
 }
 
-/// [`ListOffsets`] where it needs the object store. The reply to a search is `None` if that takes longer than this.
+/// [`ListOffsets`] for searches that need the object store. The reply is `None` if a search exceeds this timeout.
 #[derive(Clone)]
 pub(crate) struct SearchTiers(pub Duration);
 
@@ -149,7 +149,7 @@ impl PartitionCall for EndOfRemoteEpochs {
                     let partition = shard.replicas().get(it.key)?;
                     partition.wait_for_epochs(&tiering.cache, deadline).await;
                 }
-                // It may have moved to another core meanwhile.
+                // The partition may have moved to another core meanwhile.
                 let partition = shard.replicas().get(it.key)?;
                 partition.end_of_epoch(it.current_epoch, it.asked_epoch)
             })
@@ -185,7 +185,7 @@ impl<T: Clone + Send + 'static> PartitionCall for Inspect<T> {
     }
 }
 
-/// Moves log starts up; `None` means up to the high watermark. Replies when that survives a crash.
+/// Advances log starts; `None` means up to the high watermark. Replies when the change is durable.
 #[derive(Clone)]
 pub struct DeleteRecords;
 
@@ -211,7 +211,7 @@ async fn delete_records(
     shard: Rc<Shard>,
     questions: Vec<(PartitionKey, Option<Offset>)>,
 ) -> Vec<Result<Offset, PartitionError>> {
-    // All at once, so that tiered partitions share a commit.
+    // Concurrently, so that tiered partitions share a commit.
     let mut deletions = Vec::with_capacity(questions.len());
     for &(key, before) in &questions {
         let shard = Rc::clone(&shard);

@@ -1,8 +1,8 @@
-//! Produced batches with a transactional id: into the log at once where their transaction is open in the
-//! partition, else when the coordinator has said that the partition is in it (KIP-890).
+//! Transaction verification for produced batches (KIP-890). A batch is appended immediately if its transaction is open
+//! in the partition, and otherwise once the coordinator has confirmed that the partition is in the transaction.
 //!
-//! What comes of the same transactional id meanwhile waits behind them, so that each partition sees the
-//! producer's batches in order.
+//! Later batches with the same transactional id queue behind it, so that each partition sees the producer's batches in
+//! order.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -22,11 +22,10 @@ use ringmain_io::executor;
 use ringmain_io::local::{Notify, OneshotSender, oneshot};
 use ringmain_protocol::batch::BatchHeader;
 
-/// From this version of Produce on, each transaction has an epoch of its own, and the broker takes the
-/// partitions into it by itself.
+/// From this version of Produce, each transaction has its own epoch, and the broker adds the partitions to it.
 const OWN_EPOCHS_FROM: i16 = 12;
 
-/// So often a coordinator is asked about one batch at most.
+/// The maximum number of verification attempts for one batch.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The batches of one call.
@@ -35,11 +34,11 @@ struct Waiting {
     appended: OneshotSender<Vec<Appended>>,
 }
 
-/// What waits for coordinators, by transactional id. An id stands here as long as a task works on it.
+/// The batches that wait for verification, by transactional id. An id has an entry as long as a task drains its queue.
 #[derive(Default)]
 pub struct Openings {
     queues: RefCell<HashMap<Text, VecDeque<Waiting>>>,
-    /// How many batches will be appended to each partition when a coordinator has answered.
+    /// For each partition, the number of batches that will be appended once a coordinator has responded.
     expected: RefCell<HashMap<PartitionKey, usize>>,
     pub(super) settled: Notify,
 }
@@ -72,7 +71,7 @@ impl Openings {
 }
 
 impl Shard {
-    /// Appends the batches now, or has them appended in their turn.
+    /// Appends the batches now, or queues them to be appended in order.
     pub(super) fn place_transactional(
         &self,
         transactional_id: Text,
@@ -103,8 +102,8 @@ impl Shard {
         Appending::Later(receiver)
     }
 
-    /// What has to be confirmed before the batch may be appended. One that is malformed needs nothing: it is
-    /// refused anyway.
+    /// Returns the guard that must be confirmed before the batch may be appended. A malformed batch needs none, because
+    /// it is rejected anyway.
     fn guard(&self, item: &ProduceItem, now: TimestampMs) -> Option<(ProducerSession, Guard)> {
         let header = BatchHeader::parse(&item.records).ok()?;
         if !header.attributes.is_transactional() {
@@ -121,12 +120,12 @@ impl Shard {
         if opening.has_own_epoch || config.transaction_partition_verification_enable {
             return Some((opening.producer, guard));
         }
-        // Nobody has to be asked.
+        // The coordinator need not be called.
         partition.confirm(guard).ok()?;
         None
     }
 
-    /// Asks the coordinator where it is needed, then appends.
+    /// Verifies the batches with the coordinator if necessary, then appends them.
     async fn append_verified(
         self: &Rc<Self>,
         transactional_id: &Text,
@@ -150,7 +149,7 @@ impl Shard {
                 .zip(epochs)
                 .map(|((item, guard), epoch)| {
                     let verdict = guard.and_then(|_| verdicts.next());
-                    // Whether it needs a guard was judged in that epoch.
+                    // The need for a guard was determined in that leader epoch.
                     if epoch? != epoch_of(item)? {
                         return Err(PartitionError::NotLeader);
                     }
@@ -162,7 +161,7 @@ impl Shard {
                     partition.confirm(guard).inspect_err(|_| is_void = true)
                 });
             let outcomes: Vec<Result<(), PartitionError>> = outcomes.collect();
-            // The end of the transaction before came to the partition while the coordinator was asked.
+            // A guard is void if the previous transaction's marker reached the partition during the verification.
             if !is_void || attempts == ATTEMPTS_MAX {
                 break outcomes;
             }
@@ -174,7 +173,7 @@ impl Shard {
         }))
     }
 
-    /// The coordinator's word on each of the guards.
+    /// Returns the coordinator's verdict for each guard.
     async fn verify(
         self: &Rc<Self>,
         transactional_id: &Text,
@@ -199,7 +198,7 @@ impl Shard {
         let name_of = |(item, _): (&ProduceItem, _)| {
             let topic = image.topic_by_id(item.key.topic_id)?;
             Some(TopicPartition {
-                // A copy, because all cores share the reference count of the image's.
+                // Copied, because all cores share the reference count of the name in the image.
                 topic: (*topic.name).into(),
                 partition: item.key.partition,
             })
@@ -232,7 +231,7 @@ impl Shard {
     }
 }
 
-/// Takes what waits of one transactional id, call by call.
+/// Drains the queue of one transactional id, call by call.
 async fn work_off(shard: Weak<Shard>, transactional_id: Text) {
     while let Some(shard) = shard.upgrade() {
         let next = {
@@ -252,14 +251,14 @@ async fn work_off(shard: Weak<Shard>, transactional_id: Text) {
         let placed = shard.append_verified(&transactional_id, items).await;
         shard.openings().settle(&keys);
         if let Ok(result) = placed.appended().await {
-            // The connection may have gone; the batches are in the log all the same.
+            // The connection may have closed; the batches are in the log regardless.
             let _ = appended.send(result);
         }
     }
 }
 
-/// What a producer is told. Where the coordinator cannot be asked now, that is an error after which producers
-/// of all ages send the batch again.
+/// Returns the error for the producer. If the coordinator is unavailable, it is an error that producers of all versions
+/// retry.
 fn verification_error(error: TransactionError, producer: ProducerSession) -> PartitionError {
     use TransactionError as Error;
     match error {

@@ -1,4 +1,5 @@
-//! A shard's part in [packing](ringmain_cluster::packing): it measures its load, and gets its guests' budgets.
+//! A shard's part in [packing](ringmain_cluster::packing): it measures its load, and as a host core gets its packed
+//! cores' budgets.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -14,34 +15,35 @@ use ringmain_base::sync::lock;
 use ringmain_cluster::packing::{Load, LogLoad, Probe};
 use ringmain_io::{executor, workers};
 
-/// A former host keeps its guests' budgets for connections so long at most, which is the clients' request timeout.
+/// The longest that a former host core retains its packed cores' connection budgets. Equals the clients' request
+/// timeout.
 const OVERDUE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The cores whose partitions run on others.
+/// The cores whose partitions run on other cores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosting {
-    /// By guest: where its connections belong.
+    /// The host core of each packed core, to which its connections belong.
     pub hosts: BTreeMap<ShardId, ShardId>,
-    /// By host, including the guests whose partitions have yet to leave.
+    /// The number of packed cores of each host core, including former ones whose partitions have yet to leave.
     pub guest_counts: BTreeMap<ShardId, usize>,
-    /// By guest in `hosts`: the percentage of its partitions that have left.
+    /// For each packed core in `hosts`, the percentage of its partitions that have left.
     pub moved_percent: BTreeMap<ShardId, usize>,
 }
 
-/// A core at one moment.
+/// A sample of a core's load counters.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
     at: Instant,
-    /// Since its start, with its worker threads.
+    /// Since the core's start, including its worker threads.
     cpu_time: Duration,
-    /// How long it has waited for a CPU. A dormant core saves that system call.
+    /// How long the core has waited for a CPU. A dormant core skips that system call.
     delay: Option<Duration>,
     memory: f64,
-    /// When it was last counted, and the bytes of the writes since its start.
+    /// The time of the last count, and the bytes written since the core's start.
     written: Option<(Instant, u64)>,
     tail_cache_bytes: usize,
     disk: DiskUse,
-    /// From the executor's account: it includes blocking calls, but is up to half a second old.
+    /// From the executor's accounting, which includes blocking calls but is up to half a second old.
     runnable: f64,
     wait: Duration,
 }
@@ -66,10 +68,10 @@ impl Reading {
         let fsyncs = (disk.direct_fsync_time).saturating_sub(before.direct_fsync_time);
         let delay = (self.delay.zip(former.delay))
             .map_or(Duration::ZERO, |(new, old)| new.saturating_sub(old));
-        // A core that waits for a CPU sees its fsyncs end late, and takes that for an overload.
+        // A core that waits for a CPU sees its fsyncs complete late, and mistakes that for a disk overload.
         let is_held_back = (disk.is_overloaded && delay < elapsed / 4)
             || disk.log_full_time > before.log_full_time;
-        // Further cores would only divide a volume's limit among more groups.
+        // More cores would only divide a volume's limit among more commit groups.
         let is_held_back = is_held_back && !disk.is_limited;
         let load = Load {
             cpu: self
@@ -102,7 +104,7 @@ impl Reading {
 
 impl Shard {
     fn reading(&self, asked_at: Instant) -> Reading {
-        // These two stay full once they have filled, and refuse nothing.
+        // The two caches stay full once they have filled, and refuse nothing.
         let budgets = self
             .memory_use()
             .into_iter()
@@ -125,7 +127,7 @@ impl Shard {
         }
     }
 
-    /// Due once a second.
+    /// Must be called once a second.
     pub(super) fn publish_dormant_load(&self) {
         let reading = executor::is_dormant().then(|| self.reading(Instant::now()));
         *lock(&self.router().address(self.id()).dormant_load) = reading;
@@ -146,12 +148,12 @@ impl Shard {
         });
         self.resize_budgets();
         self.set_hosts(hosting.hosts);
-        // It runs at once, up to the evictions. A spread does not wait for those.
+        // The task runs immediately, up to the evictions. A spread does not wait for those.
         let replicas = replicas.clone();
         executor::spawn_local(async move { replicas.follow_budgets(former).await }).detach();
     }
 
-    /// Due once a second. The connections of a former guest leave only between two requests.
+    /// Must be called once a second. The connections of a formerly packed core leave only between two requests.
     pub(super) fn return_connection_budgets(&self) {
         let mut lending = self.replicas().lending();
         let since = self.overdue_since.take();
@@ -189,7 +191,7 @@ impl ShardsHandle {
         readings
     }
 
-    /// The same for all shards, without waking the dormant ones.
+    /// Reads the load of all shards, without waking the dormant ones.
     pub async fn read_all_loads(&self) -> Vec<Reading> {
         let known: Vec<_> = self.0.iter().map(|it| *lock(&it.dormant_load)).collect();
         let active = (0..).map(ShardId).zip(&known).filter(|it| it.1.is_none());
@@ -211,7 +213,7 @@ impl ShardsHandle {
             }));
         }
         for done in told {
-            // A shard that is gone has nothing to act on.
+            // A stopped shard needs no update.
             let _ = done.recv_async().await;
         }
     }

@@ -1,4 +1,4 @@
-//! Matches a client's pattern against many names without holding the core.
+//! Matches a client's pattern against many names without blocking the core.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use ringmain_io::executor;
 use ringmain_io::local::Semaphore;
 use ringmain_protocol::pattern::{Pattern, PatternError, Subject};
 
-/// How long matching runs before the core's other tasks and its I/O do.
+/// How long matching runs before it yields to the core's other tasks and I/O.
 const SLICE: Duration = Duration::from_micros(500);
 
-/// NFA states that may be visited between two looks at the clock.
+/// The number of NFA states that may be visited between two clock checks.
 const STEPS_PER_CHECK: usize = 50_000;
 
 thread_local! {

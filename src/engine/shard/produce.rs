@@ -4,7 +4,7 @@
 //!   Producing --Part--> owner: append, wait for the commit --Part--> results, and a wakeup of the connection
 //! ```
 //!
-//! A request has no task, and its memory is used again. One task of each core waits for the commits of all parts.
+//! A request has no task, and its memory is reused. One task on each core waits for the commits of all parts.
 
 use std::cell::{OnceCell, Ref, RefCell};
 use std::future::poll_fn;
@@ -34,7 +34,7 @@ use ringmain_observability::request_trace::{AppendTimes, now_ns};
 
 pub(crate) type ProduceResult = Result<Produced, AppendFailure>;
 
-/// Of a batch whose owner has stopped without a reply.
+/// Returns the result for a batch whose owner has stopped without a reply.
 fn unknown_outcome() -> ProduceResult {
     Err(AppendFailure::MayBeStored(PartitionError::Stopping.into()))
 }
@@ -48,17 +48,17 @@ pub struct Produce {
     pub refused: Vec<FirstBatch>,
 }
 
-/// One owner's batches of a request. It comes back with their results.
+/// One owner's batches of a request. It is sent back with their results.
 #[derive(Default)]
 pub(super) struct Part {
     call: Produce,
     /// The caller's core, and the key in its [`Produces::awaited`].
     caller: (u16, usize),
     items: Vec<ProduceItem>,
-    /// Of each batch, with its place in the request.
+    /// Each batch's partition, and its index in the request.
     keys: Vec<(PartitionKey, usize)>,
     results: Vec<ProduceResult>,
-    /// If a batch has reached its log.
+    /// Set if a batch has reached its log.
     times: Option<AppendTimes>,
 }
 
@@ -77,12 +77,13 @@ pub(crate) struct RequestState {
     /// By owner, until they are sent.
     parts: Vec<(ShardId, Box<Part>)>,
     awaited_parts: usize,
-    /// Of the frame. Kept until all batches are committed, acks=0 or not, and even if the connection has gone.
+    /// The frame's memory permits. Held until all batches are committed, even with acks=0 or after the connection has
+    /// closed.
     memory: Vec<Permit>,
     waker: Option<Waker>,
     /// In the order of the batches.
     pub results: Vec<ProduceResult>,
-    /// Of the core that finished last.
+    /// From the core that finished last.
     pub times: Option<AppendTimes>,
 }
 
@@ -93,7 +94,7 @@ type Request = Rc<RefCell<RequestState>>;
 pub(super) struct Produces {
     /// One for each part, with the permit of its call.
     awaited: RefCell<Slab<(Request, Option<Permit>)>>,
-    /// On their way to [`await_commits`], with its waker.
+    /// The parts queued for [`await_commits`], and that task's waker.
     started: RefCell<(Vec<Started>, Option<Waker>)>,
     task: OnceCell<executor::Task<()>>,
     spare_requests: Spares<Request>,
@@ -181,10 +182,10 @@ impl Producing {
             let part = &mut request.parts[at].1;
             part.keys.push((item.key, place));
             part.items.push(item);
-            // Stands unless the owner replies.
+            // A placeholder, until the owner's reply replaces it.
             request.results.push(unknown_outcome());
         }
-        // The own part is taken last, so that the other cores work meanwhile.
+        // This core's part is processed last, so that the other cores work meanwhile.
         if let Some(own) = request.parts.iter().position(|it| it.0 == shard.id()) {
             request.parts.swap(0, own);
         }
@@ -344,8 +345,8 @@ impl Started {
         shard.produces().spare_batches.put(batches, bytes);
         let replication_ns =
             (self.requires_all && flushed_ns > 0).then(|| now_ns().saturating_sub(flushed_ns));
-        // A producer that hears nothing sends no more than fits its share of the memory for requests. With several disks, a
-        // slow one delays only the requests that write to it.
+        // Delaying the response applies back-pressure: the producer can send no more than its part of the request
+        // budget. With several disks, a slow disk delays only the requests that write to it.
         let is_used =
             |store: &Store<RealRuntime>| part.keys.iter().any(|it| store.logs.get(it.0).is_some());
         shard.replicas().wait_for_room(is_used).await;

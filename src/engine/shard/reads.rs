@@ -23,15 +23,15 @@ use ringmain_storage::log::FirstBatch;
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
 type ReadResult = Result<CountedRead, PartitionError>;
 
-/// Partitions of one call whose batches are looked up on the disk at the same time.
+/// The number of a call's partitions whose batches are looked up on the disk concurrently.
 const LOOKUPS_AT_A_TIME: usize = 32;
-/// After so many lookups have found only a batch above their limit, the call reads no further partition.
+/// After this many lookups have found only a batch above their limit, the call reads no further partition.
 const EMPTY_LOOKUPS_MAX: usize = 8;
 
 /// Reads partitions in order, within the sum of their grants.
 #[derive(Clone, Copy)]
 pub struct Read {
-    /// Any replica serves it, in sync or not.
+    /// If set, any replica serves the read, in sync or not.
     pub is_debugging: bool,
     pub wanted: Wanted,
     /// No partition loads more than this from the object store for one read.
@@ -40,27 +40,29 @@ pub struct Read {
 
 #[derive(Clone, Copy)]
 pub enum Wanted {
-    /// A first batch that takes a larger copy is left out. Nothing would count it on its way to the caller.
+    /// A first batch that needs a copy larger than `copied_bytes_max` is omitted, because no budget would account for
+    /// it on its way to the caller.
     Records {
         copied_bytes_max: usize,
-        /// The first partition's records then stay in their file, if it has many, and are not limited by their grant.
+        /// If set, the first partition's records stay in their file if there are many, and are not limited by their
+        /// grant.
         is_memory_short: bool,
     },
-    /// The replies tell how many bytes there are, until so many are found.
+    /// The replies report the available bytes, until `up_to` are found.
     Sizes { up_to: u64 },
-    /// No records. The replies tell which partitions still wait for the object store.
+    /// No records. The replies report which partitions still wait for the object store.
     Loads,
 }
 
 #[derive(Clone)]
 pub struct GrantedRead {
     pub item: ReadItem,
-    /// Of the record before the item's offset; negative if the client names none.
+    /// The epoch of the record before the item's offset; negative if the client sends none.
     pub last_fetched_epoch: LeaderEpoch,
     pub granted_bytes: usize,
     /// Its first batch is returned even if it exceeds the limits (KIP-74).
     pub at_least_one: bool,
-    /// For the partition's first change after the read has begun.
+    /// Notified of the partition's first change after the read has begun.
     pub notifier: Notifier,
 }
 
@@ -131,7 +133,7 @@ fn bytes_of(result: &ReadResult) -> usize {
 }
 
 impl Read {
-    /// A read that waits for the disk keeps its part of the room, and the next one starts beside it.
+    /// A read that waits for the disk reserves its part of the byte limit, and the next read starts concurrently.
     async fn read_all(self, shard: &Shard, reads: Vec<GrantedRead>) -> Vec<ReadResult> {
         let limit: usize = reads.iter().map(|it| it.granted_bytes).sum();
         let first_grant = reads
@@ -150,7 +152,8 @@ impl Read {
                 let empty_first = replies.first().filter(|it| bytes_of(it) == 0);
                 let withheld_bytes = empty_first.map_or(0, |_| first_grant);
                 let room = limit.saturating_sub(read_bytes + kept_bytes + withheld_bytes);
-                // Behind one that waits for the object store, a limit of one byte starts the others' loads too.
+                // If the first partition waits for the object store, a limit of one byte starts the other partitions'
+                // loads too.
                 let room_min = usize::from(
                     matches!(empty_first, Some(Ok(it)) if it.is_loading) && empty_lookups == 0,
                 );
@@ -282,7 +285,7 @@ impl Read {
     }
 }
 
-/// What it does not share with a cache.
+/// Returns the bytes of a read that are not shared with a cache.
 fn copied_bytes(found: &CountedRead) -> usize {
     let own = found.read.extents.iter().map(|extent| match extent {
         Extent::Memory(bytes) if bytes.is_unique() => bytes.len(),

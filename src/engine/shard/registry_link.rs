@@ -1,4 +1,4 @@
-//! What the shards and the node's schema registry say to each other. The engine knows nothing of schemas but their ids.
+//! Messages between the shards and the node's schema registry. The engine knows only the ids of schemas.
 
 use std::net::IpAddr;
 use std::sync::Mutex;
@@ -11,15 +11,15 @@ pub use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
 /// The shards' ends of their channels with the registry, and the state that they share with it.
 pub struct RegistryLink {
     pub questions: flume::Sender<IdQuestion>,
-    /// Requests that the registries of other nodes pass on to this one.
+    /// Requests that the registries of other nodes forward to this node's registry.
     pub forwarded: flume::Sender<StatsQuery>,
-    /// The registry raises it after each change that may refuse an id that it has allowed.
+    /// The registry increments this after each change that may invalidate an id that it has allowed.
     pub deletions: AtomicU64,
     /// The last client that sent this node a Produce request for the registry's topic.
     pub last_writer: Mutex<Option<TopicWriter>>,
 }
 
-/// Whether the keys or the values of a topic may have these ids.
+/// A query whether the keys or the values of a topic may have these ids.
 #[derive(Debug)]
 pub struct IdQuestion {
     pub topic: String,
@@ -32,7 +32,7 @@ pub struct IdQuestion {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IdAnswer {
     Allowed,
-    /// With the whole message for the client.
+    /// Carries the complete error message for the client.
     Refused(SchemaId, String),
     Unavailable(String),
 }

@@ -1,4 +1,4 @@
-//! All shards of the process: started, told of each new image, stopped.
+//! Starts and stops all shards of the process, and delivers each new image to them.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,15 +54,15 @@ pub struct Shards {
     addresses: Vec<Address>,
     handles: Vec<ExecutorHandle<Result<bool, String>>>,
     ready: flume::Receiver<()>,
-    /// What each shard returns, before its thread ends.
+    /// Receives each shard's result before its thread exits.
     ended: flume::Receiver<Result<bool, String>>,
     log_dirs: Arc<LogDirs>,
     connection_quotas: Arc<ConnectionQuotas>,
 }
 
 impl Shards {
-    /// Starts one executor a core. `setup.listeners` has a socket for each shard of the first listener, then of
-    /// the second, and so on; `make_services` is called on each core and returns a service for each listener.
+    /// Starts one executor per core. `setup.listeners` has a socket for each shard of the first listener, then of the
+    /// second, and so on. `make_services` is called on each core and returns a service for each listener.
     pub(crate) fn spawn<S: Service<<ShardDisk as Disk>::File>>(
         setup: ShardsSetup,
         link: ClusterLink,
@@ -145,7 +145,7 @@ impl Shards {
         ShardsHandle(self.addresses.clone())
     }
 
-    /// Blocks until every shard has opened its partitions; false if one of them ended before.
+    /// Blocks until every shard has opened its partitions. Returns false if a shard stopped first.
     pub fn wait_ready(&self) -> bool {
         (0..self.handles.len()).all(|_| self.ready.recv().is_ok())
     }
@@ -170,7 +170,7 @@ impl Shards {
     }
 }
 
-/// Tells the other shards how busy this one was since `published`, if that is long enough ago.
+/// Publishes this shard's load since `published` to the other shards, if enough time has passed.
 fn publish_load(address: &Address, published: &mut CoreTime, now: CoreTime) {
     const INTERVAL: Duration = Duration::from_millis(200);
     let busy = |time: &CoreTime| time.busy + time.delayed;
@@ -183,7 +183,7 @@ fn publish_load(address: &Address, published: &mut CoreTime, now: CoreTime) {
     }
 }
 
-/// Says which task keeps a core from all else, and where its time goes.
+/// Logs which task is blocking a core, and where the core's time goes.
 fn report_stall(metrics: &ShardMetrics, stall: &Stall) {
     let asleep = stall.lasted.saturating_sub(stall.on_core + stall.delayed);
     let what = format!(
@@ -204,7 +204,7 @@ fn report_stall(metrics: &ShardMetrics, stall: &Stall) {
     }
 }
 
-/// What one shard is made of, on its way to its executor.
+/// The parameters that are sent to a shard's executor to build the shard.
 struct ShardSeed {
     shard: ShardId,
     link: ClusterLink,
@@ -310,7 +310,7 @@ async fn close_files_on_demand(shard: Rc<Shard>) {
 
 async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorReply>) {
     while let Ok(first) = across_threads(answers.recv_async()).await {
-        // Also whatever came in the meantime, without going to sleep between.
+        // Also drain the messages that have arrived meanwhile, without sleeping in between.
         for answer in std::iter::once(first).chain(answers.try_iter()) {
             shard.metrics().count_cross_core_message();
             shard.router().fulfil(answer.caller_id, answer.reply);
@@ -319,14 +319,14 @@ async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorRepl
     }
 }
 
-/// Carries out what comes into the mailbox.
+/// Handles the shard's control messages.
 struct Host<S> {
     shard: Rc<Shard>,
     link: ClusterLink,
     config: Arc<BrokerConfig>,
     compaction_share: Arc<DiskShare>,
     connections: Rc<Connections<S>>,
-    /// Until they accept connections.
+    /// Held here until they start accepting connections.
     listeners: Vec<(BoundListener, Rc<S>)>,
     background: Vec<Task<()>>,
 }

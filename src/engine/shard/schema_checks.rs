@@ -1,6 +1,7 @@
-//! Whether a topic takes the schema ids of a produced batch. The registry decides, and each core remembers what it has allowed.
+//! Checks whether a topic accepts the schema ids of a produced batch. The registry decides, and each core caches the
+//! allowed ids.
 //!
-//! **Invariant:** an id is allowed only by an answer whose question was sent after the registry's last deletion.
+//! **Invariant:** an id is allowed only by the response to a query that was sent after the registry's last deletion.
 
 #[cfg(test)]
 mod tests;
@@ -22,10 +23,10 @@ use ringmain_io::ring::across_threads;
 use ringmain_protocol::records::schema_ids::{BatchIds, DistinctIds};
 use ringmain_protocol::records::{RecordError, RecordsError};
 
-/// After a timeout a core asks nothing for so long. Otherwise each batch of a queue would wait for its own timeout.
+/// After a timeout, a core sends no query for this long. Otherwise each queued batch would wait for its own timeout.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Of one core.
+/// One core's cache of allowed ids.
 #[derive(Default)]
 pub(super) struct AllowedIds {
     ids: RefCell<HashSet<(Scope, SchemaId)>>,
@@ -34,7 +35,8 @@ pub(super) struct AllowedIds {
     timed_out_at: Cell<Option<Instant>>,
 }
 
-/// What an answer holds for. It includes the strategy, so no answer outlives a change of that.
+/// The scope in which an id is allowed. It includes the strategy, so no cached result outlives a change of the
+/// strategy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Scope {
     topic: TopicId,
@@ -42,7 +44,7 @@ struct Scope {
     strategy: SubjectStrategy,
 }
 
-/// The ids of a batch, and what its topic demands of them.
+/// The ids of a batch, and its topic's validation rules.
 #[derive(Clone, Copy)]
 pub(super) struct IdCheck<'a> {
     pub topic: TopicId,
@@ -73,7 +75,7 @@ impl<'a> IdCheck<'a> {
 }
 
 impl Shard {
-    /// Whether [`Self::check_ids`] decides, so that the registry need not be asked.
+    /// Whether [`Self::check_ids`] is conclusive, so that the registry need not be queried.
     pub(super) fn can_judge_ids(&self, check: IdCheck<'_>) -> bool {
         let knows_all = |registry| self.allowed_ids().unknown(registry, check).is_none();
         !check.validation.is_on()
@@ -81,7 +83,7 @@ impl Shard {
             || self.registry().is_none_or(knows_all)
     }
 
-    /// What can be checked without asking the registry.
+    /// Runs the checks that need no registry query.
     pub(super) fn check_ids(&self, check: IdCheck<'_>) -> Result<(), RecordsError> {
         if !check.validation.is_on() {
             return Ok(());
@@ -147,7 +149,7 @@ impl AllowedIds {
         })
     }
 
-    /// The keys' or else the values' ids, if one of them is not known to be allowed.
+    /// Returns the keys' or else the values' ids, if one of them is not known to be allowed.
     fn unknown<'a>(
         &self,
         registry: &RegistryLink,

@@ -38,7 +38,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
 }
 
 impl Shard {
-    /// With the core's own budgets, without those of its guests.
+    /// Reports against the core's own budgets, excluding those borrowed from packed cores.
     pub(super) fn memory_use(&self) -> Vec<MemoryUse> {
         let (partitions, metrics) = (self.replicas(), self.metrics());
         let (own, cores) = (partitions.own_budgets(), self.connection_cores());

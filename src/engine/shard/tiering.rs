@@ -1,4 +1,4 @@
-//! Runs tiered storage on a shard: its replicas' work with the store, their commits, and what a restore needs of them.
+//! Runs tiered storage on a shard: its replicas' object store work, their commits, and the state that a restore needs.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ type Committed = OneshotSender<Result<(), String>>;
 pub struct ShardHost {
     link: TierLink,
     partitions: Replicas,
-    /// Those that come during one request share the next.
+    /// Commits that arrive during one request are batched into the next.
     commits: RefCell<Vec<(TierCommit, Committed)>>,
     commit_added: Notify,
 }
@@ -162,8 +162,8 @@ pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost
     zip(poll, zip(host.send_commits(), save_progress(&shard, host))).await;
 }
 
-/// Saves high watermarks and group offsets whenever they have changed. It also saves them after each sweep interval, since
-/// the store may have lost an object, or its encryption key.
+/// Saves high watermarks and group offsets whenever they have changed. Also saves them after each sweep interval,
+/// because the object store may have lost an object, or its encryption key.
 async fn save_progress(shard: &Shard, host: &ShardHost) {
     let tuning = shard.replicas().config().tier;
     let mut saved = BTreeMap::<String, (Rotation, Option<Progress>)>::new();
@@ -190,7 +190,7 @@ async fn save_progress(shard: &Shard, host: &ShardHost) {
             let entry = saved.entry(key.clone());
             let (rotation, last) = entry.or_insert_with(|| (Rotation::new(key), None));
             let saving = rotation.save(host.store(), &progress, TimestampMs::now().0);
-            // The store logs a failure. The others would fail too, and be out of date by then.
+            // The object store logs the failure. The remaining saves would fail too, and be out of date by then.
             if saving.await.is_err() {
                 break;
             }
@@ -199,7 +199,7 @@ async fn save_progress(shard: &Shard, host: &ShardHost) {
     }
 }
 
-/// By the key of its object.
+/// Returns the progress to save, with the key of each object.
 async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress)> {
     let (cluster_id, node) = (image.cluster_id(), shard.replicas().config().node_id);
     let (mut all, mut ends) = (Vec::new(), Progress::default());

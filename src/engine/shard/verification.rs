@@ -15,7 +15,7 @@ use ringmain_coordinator::transaction::messages::AddPartitions;
 use ringmain_coordinator::transaction::{Reply, Request, TransactionError};
 
 impl Shard {
-    /// The caller has taken its guards: a marker that comes from now on voids them.
+    /// The caller must have taken its guards, so that any marker that arrives from now on voids them.
     pub(crate) async fn verify_partitions(self: &Rc<Self>, request: AddPartitions) -> Verdicts {
         let image = self.image();
         let partitions = request.partitions.iter();
@@ -85,7 +85,7 @@ impl Shard {
     }
 }
 
-/// Of the producer's last marker in each partition.
+/// Reads the coordinator epoch of the producer's last marker in each partition.
 #[derive(Clone)]
 struct LastCoordinatorEpoch(ProducerId);
 

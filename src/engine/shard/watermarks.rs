@@ -13,12 +13,12 @@ use super::replication::messages::{
 use ringmain_base::NodeId;
 use ringmain_io::executor;
 
-/// How long a leader has for all of its partitions.
+/// The timeout for all partitions of one leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Partitions in one request: few enough for the owner to read them without yielding.
 const PARTITIONS_PER_REQUEST: usize = ITEMS_PER_MESSAGE_MAX / 4;
 
-/// The reply is `None` unless this node leads the partition and is sure of its high watermark.
+/// The reply is `None` unless this node leads the partition and its high watermark is reliable.
 #[derive(Clone)]
 pub(super) struct ReadWatermarks;
 
@@ -47,7 +47,7 @@ impl PartitionCall for ReadWatermarks {
     }
 }
 
-/// Asks all leaders at once. Partitions whose leader does not answer in time are left out.
+/// Queries all leaders concurrently. Partitions whose leader does not respond in time are omitted.
 pub(crate) async fn ask_leaders(
     shard: &Rc<Shard>,
     by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
@@ -89,7 +89,7 @@ async fn ask_leader(
             executor::yield_if_needed().await;
         }
     };
-    // What has come by then counts.
+    // On a timeout, keep the results received so far.
     let _ = executor::timeout(TIMEOUT, ask).await;
     found
 }

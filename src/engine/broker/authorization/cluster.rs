@@ -1,4 +1,4 @@
-//! Requests that need a right on the cluster: replicas, log directories, features, brokers and the quorum.
+//! Requests that need a cluster permission: replicas, log directories, features, brokers and the quorum.
 
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -23,7 +23,7 @@ use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{Alter, Describe};
 use ringmain_security::acl::ResourceType::Cluster;
 
-/// A response with the refusal in its top-level code and message.
+/// Builds a response with the authorization error as its top-level code and message.
 macro_rules! denied {
     ($response:ty) => {
         <$response>::default()
@@ -89,7 +89,7 @@ impl AdminRule for ElectLeadersRequest {
             }
         }
         if call.version() == 0 {
-            // The field came with version 1, and cannot be encoded before.
+            // The field was added in version 1, and cannot be encoded in version 0.
             response.error_code = 0;
         }
         response

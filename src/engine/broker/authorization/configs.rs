@@ -17,13 +17,13 @@ use ringmain_security::acl::Operation::{self, AlterConfigs, DescribeConfigs};
 use ringmain_security::acl::ResourceType::{Cluster, Group, Topic};
 use ringmain_security::audit::shorten;
 
-/// So that no key is cut off an event of the audit log.
+/// Keeps each audit event short enough that no key is truncated.
 const KEYS_PER_EVENT: usize = 16;
 
 /// A resource's type and name.
 type Resource = (i8, StrBytes);
 
-/// Takes the denied resources out of a request.
+/// Removes the denied resources from a request.
 fn take_denied<T>(
     context: &RequestContext,
     operation: Operation,
@@ -66,7 +66,7 @@ impl AdminRule for DescribeConfigsRequest {
     }
 }
 
-/// The two APIs differ in their types only. The handlers respond in the order of the request.
+/// The two APIs differ only in their types. The handlers return results in request order.
 macro_rules! alter_rule {
     ($request:ty, $handler:path, $result:ty, $verb:literal) => {
         impl AdminRule for $request {
@@ -121,7 +121,7 @@ alter_rule!(
     "altered"
 );
 
-/// Values are left out: any of them may be a secret.
+/// Omits the values, because any of them may be a secret.
 fn audit(context: &RequestContext, verb: &str, kind: i8, name: &str, keys: &[StrBytes]) {
     let resource = match kind {
         TOPIC => format!("topic {name}"),

@@ -1,4 +1,4 @@
-//! Who may create, renew, expire and see delegation tokens (KIP-48, KIP-373).
+//! Authorization for creating, renewing, expiring and describing delegation tokens (KIP-48, KIP-373).
 
 use std::collections::HashSet;
 
@@ -21,7 +21,7 @@ use ringmain_security::delegation::{RENEWERS_MAX, Token, TokenAuthority};
 
 const USER: &str = "User";
 
-/// The caller must have authenticated, and not with a token, which could otherwise prolong itself.
+/// The caller must be authenticated, and not with a token, because a token could otherwise renew itself.
 fn check_session(call: Call<'_>) -> Result<(), ResponseError> {
     match call.context.caller().principal == ANONYMOUS || call.context.is_token_session {
         true => Err(ResponseError::DelegationTokenRequestNotAllowed),
@@ -29,7 +29,7 @@ fn check_session(call: Call<'_>) -> Result<(), ResponseError> {
     }
 }
 
-/// The times in a refusal: Kafka's broker responds with -1, and its controller with 0.
+/// Returns the timestamp for an error response: Kafka's broker sends -1, and its controller 0.
 fn timestamp(error: ResponseError) -> i64 {
     match error {
         ResponseError::DelegationTokenRequestNotAllowed
@@ -39,12 +39,12 @@ fn timestamp(error: ResponseError) -> i64 {
     }
 }
 
-/// `error_code` and `expiry_timestamp_ms`.
+/// Returns `error_code` and `expiry_timestamp_ms`.
 fn expiry_fields(result: Result<i64, ResponseError>) -> (i16, i64) {
     result.map_or_else(|error| (error.code(), timestamp(error)), |it| (0, it))
 }
 
-/// The type and the name.
+/// Splits a principal into its type and name.
 fn split(principal: &str) -> (&str, &str) {
     principal.split_once(':').unwrap_or((USER, principal))
 }
@@ -81,7 +81,7 @@ impl Rule for CreateDelegationTokenRequest {
     }
 }
 
-/// The stored token and its HMAC.
+/// Returns the stored token and its HMAC.
 async fn create(
     request: &CreateDelegationTokenRequest,
     (owner_type, owner_name): (&str, &str),
@@ -106,7 +106,7 @@ async fn create(
     if owner_type != USER {
         return Err(ResponseError::InvalidPrincipalType);
     }
-    // One too many is enough for the controller to refuse.
+    // One renewer over the limit is enough for the controller to reject the request.
     let renewers = renewers.take(RENEWERS_MAX + 1);
     let renewers = renewers.map(|it| format!("{USER}:{}", it.principal_name.as_str()));
     let (renewers, lifetime_ms) = (renewers.collect(), request.max_lifetime_ms);

@@ -1,4 +1,4 @@
-//! Membership of groups, in both protocols.
+//! Group membership, in the classic and consumer protocols.
 
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse,

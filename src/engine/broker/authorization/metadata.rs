@@ -1,5 +1,5 @@
-//! Metadata, DescribeTopicPartitions and DescribeCluster. The handlers check topics as they come to them, since that
-//! decides what is created and where a page ends.
+//! Metadata, DescribeTopicPartitions and DescribeCluster. The handlers authorize each topic themselves, because the
+//! result decides which topics are auto-created and where a page ends.
 
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeTopicPartitionsRequest, MetadataRequest, TopicName,

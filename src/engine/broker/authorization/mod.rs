@@ -1,8 +1,8 @@
 //! What each API requires of its caller, and what it writes to the audit log.
 //!
-//! Dispatch reaches a handler only through the request's [`Rule`], so an API without one does not compile. A rule
-//! refuses the request as a whole, or takes out the denied items, has the handler serve the rest and adds the refusals.
-//! Denial comes before any lookup by name, so it does not reveal whether a resource exists.
+//! Dispatch reaches a handler only through the request's [`Rule`], so an API without a rule does not compile. A rule
+//! either rejects the whole request, or removes the denied items, passes the rest to the handler and adds errors for
+//! the denied items. Denial comes before any lookup by name, so it does not reveal whether a resource exists.
 //!
 //! The requests that may outlive their dispatch have functions instead: Produce and Fetch in [`records`], JoinGroup
 //! and SyncGroup in [`members`], ShareFetch and ShareAcknowledge in `broker::share::fetch`.
@@ -37,7 +37,7 @@ const TOPIC_DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 const GROUP_DENIED: ResponseError = ResponseError::GroupAuthorizationFailed;
 const CLUSTER_DENIED: ResponseError = ResponseError::ClusterAuthorizationFailed;
 
-/// All that belongs to a request beside its body.
+/// Everything that belongs to a request except its body.
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub broker: &'a Broker,
@@ -54,7 +54,7 @@ impl Call<'_> {
 }
 
 pub(super) trait Rule: Request {
-    /// Serves as much of the request as the caller is allowed.
+    /// Serves the parts of the request that the caller is authorized for.
     async fn serve(self, call: Call<'_>) -> Self::Response;
 }
 
@@ -88,7 +88,7 @@ impl<R: AdminRule> Rule for R {
     }
 }
 
-/// Kafka's text for a refusal.
+/// Returns Kafka's message for an authorization error.
 fn message(error: ResponseError) -> Option<StrBytes> {
     Some(StrBytes::from_static_str(match error {
         TOPIC_DENIED => "Topic authorization failed.",
@@ -103,7 +103,7 @@ fn message(error: ResponseError) -> Option<StrBytes> {
     }))
 }
 
-/// Each item once, and whether it came more often.
+/// Returns each distinct item, and whether it occurred more than once.
 fn distinct<T: Ord + Clone>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = (T, bool)> {
     let items: Vec<T> = items.into_iter().collect();
     let repeated = repeated(items.iter().cloned());

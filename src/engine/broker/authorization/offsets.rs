@@ -66,7 +66,7 @@ impl Rule for OffsetCommitRequest {
             Ok(()) => {
                 let unknown = ids.take_unknown(&mut self.topics, |it| &it.name);
                 let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
-                // No await since the ids were resolved: the commit is for the same metadata.
+                // There was no await since the ids were resolved, so the commit uses the same metadata.
                 let mut response =
                     committed::offset_commit(call.broker, call.version(), self).await;
                 response.topics.extend(refuse(denied, TOPIC_DENIED));
@@ -158,7 +158,7 @@ async fn fetch_of_one_group(
     let context = call.context;
     if let Err(error) = context.require(Describe, Group, &request.group_id) {
         let response = OffsetFetchResponse::default();
-        // Version 1 has errors for partitions only.
+        // Version 1 has only partition-level errors.
         return match call.version() {
             ..2 => {
                 response.with_topics(refuse(request.topics.unwrap_or_default(), error).collect())
@@ -238,7 +238,7 @@ fn refused_partition(partition: i32, error: ResponseError) -> OffsetFetchRespons
         .with_error_code(error.code())
 }
 
-/// Sets the id of a fetched topic. False for one that was not asked for and no longer exists.
+/// Sets the id of a fetched topic. Returns false if the topic was not requested and no longer exists.
 fn identify(
     topic: &mut OffsetFetchResponseTopics,
     asked: Option<Uuid>,
@@ -249,7 +249,7 @@ fn identify(
         return false;
     };
     topic.topic_id = id;
-    // The topic was deleted during the fetch: the offsets may be those of a new one with its name.
+    // The topic was deleted during the fetch, so the offsets may belong to a new topic with the same name.
     if current != Some(id) {
         for partition in &mut topic.partitions {
             *partition = refused_partition(partition.partition_index, UNKNOWN_ID);

@@ -1,4 +1,4 @@
-//! Producing, fetching and deleting records, and asking for their offsets and producers.
+//! Producing, fetching and deleting records, and querying offsets and producers.
 
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -28,7 +28,7 @@ use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
 use ringmain_security::acl::ResourceType::{Cluster, Topic, TransactionalId};
 
-/// Transactional batches need a transactional id, also without an authorizer.
+/// Transactional batches need a transactional id, even without an authorizer.
 pub fn may_produce_transaction(context: &RequestContext, request: &ProduceRequest) -> bool {
     let is_allowed = |id: &str| context.allows(Write, TransactionalId, id);
     let id = request.transactional_id.as_deref();
@@ -53,7 +53,7 @@ pub enum Fetcher {
     Consumer,
     /// May read all topics.
     Replica,
-    /// Gave a replica id without the right to it, and reads nothing.
+    /// Sent a replica id without the required permission, and may read nothing.
     Denied,
 }
 
@@ -71,11 +71,11 @@ impl Fetcher {
 
 const DECISIONS_KEPT: usize = 32;
 
-/// Checks the partitions of one fetch, those remembered by its session included: a session carries no rights.
+/// Authorizes the partitions of one fetch, including those cached in its session: a session grants no permissions.
 pub struct FetchCheck<'a> {
     context: &'a RequestContext,
     fetcher: Fetcher,
-    /// A session mixes the partitions of its topics, so the latest topic alone would not do.
+    /// A session interleaves the partitions of its topics, so caching only the latest topic is not enough.
     decisions: [Option<(&'a str, bool)>; DECISIONS_KEPT],
     decided: usize,
 }
@@ -115,7 +115,7 @@ impl<'a> FetchCheck<'a> {
     }
 }
 
-/// As in Kafka, the replica id needs no right.
+/// As in Kafka, the replica id needs no permission.
 impl Rule for ListOffsetsRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let context = call.context;
@@ -135,7 +135,7 @@ impl Rule for ListOffsetsRequest {
     }
 }
 
-/// The replica id has no effect, so it needs no right.
+/// The replica id has no effect, so it needs no permission.
 impl Rule for OffsetForLeaderEpochRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let context = call.context;
@@ -190,7 +190,7 @@ impl Rule for DeleteRecordsRequest {
 
 impl Rule for DescribeProducersRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
-        // The handler refuses a name that no topic can have.
+        // The handler rejects invalid topic names.
         let denied = self.topics.extract_if(.., |it| {
             validate_topic_name(&it.name).is_ok() && !call.context.authorize(Read, Topic, &it.name)
         });

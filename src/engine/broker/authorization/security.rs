@@ -13,7 +13,7 @@ impl Rule for SaslHandshakeRequest {
     }
 }
 
-/// Likewise.
+/// A listener with SASL handles this request before dispatch.
 impl Rule for SaslAuthenticateRequest {
     async fn serve(self, _: Call<'_>) -> Self::Response {
         let reason = "SaslAuthenticate request received after successful authentication";
@@ -23,7 +23,7 @@ impl Rule for SaslAuthenticateRequest {
     }
 }
 
-/// For handlers that authorize and audit by themselves.
+/// Defines the rule for a handler that does its own authorization and auditing.
 macro_rules! checked_by {
     ($request:ty, $handler:path) => {
         impl AdminRule for $request {

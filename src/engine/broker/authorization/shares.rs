@@ -1,4 +1,4 @@
-//! Share groups. ShareFetch and ShareAcknowledge check their own rights: Read on the group and on each topic.
+//! Share groups. ShareFetch and ShareAcknowledge do their own authorization: Read on the group and on each topic.
 
 use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
@@ -21,7 +21,7 @@ fn admit(call: Call<'_>, operation: Operation, group: &str) -> Result<(), Refusa
     allowed.map_err(|error| (error, "Group authorization failed.".to_owned()))
 }
 
-/// The struct, or an empty one of its type with the refusal.
+/// Evaluates to the struct or, on an error, to an empty struct of the same type that carries the error.
 macro_rules! or_refusal {
     ($type:ty, $served:expr) => {
         $served.await.unwrap_or_else(|(error, message): Refusal| {

@@ -1,4 +1,4 @@
-//! Client metrics. As in Kafka, every client that has logged in may push them.
+//! Client metrics. As in Kafka, every authenticated client may push them.
 
 use kafka_protocol::messages::{GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
 

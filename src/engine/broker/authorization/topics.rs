@@ -23,7 +23,7 @@ use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
 use ringmain_security::acl::ResourceType::{Cluster, Topic};
 
-/// The config source of a topic's own value.
+/// The config source of a topic-level override.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 
 fn invalid(reason: &'static str) -> (ResponseError, Option<StrBytes>) {
@@ -118,12 +118,12 @@ impl Rule for DeleteTopicsRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let (broker, context) = (call.broker, call.context);
         let mut refusals = Vec::new();
-        // Where deletion is disabled, the handler tells everybody so.
+        // If deletion is disabled, the handler returns that error to every caller.
         if broker.may_delete_topics() && !context.allows(Delete, Cluster, CLUSTER) {
             let is_unknown = |id| broker.image().topic_by_id(TopicId(id)).is_none();
             let mut by_id = self.topics.iter().filter(|it| it.name.is_none());
             if by_id.any(|it| is_unknown(it.topic_id)) {
-                // Another node may just have created it. Without a quorum it stays unknown.
+                // Another node may just have created the topic. Without a quorum, the topic stays unknown.
                 let _ = reassignments::catch_up(&broker.admin()).await;
             }
             let image = broker.image();
@@ -167,7 +167,7 @@ impl Rule for DeleteTopicsRequest {
     }
 }
 
-/// The name, id and error code to respond with, unless the topic is left to the controller.
+/// Returns the name, id and error code for the response, or `None` if the controller is to decide.
 fn refuse_deletion(
     context: &RequestContext,
     image: &MetadataImage,
@@ -193,10 +193,10 @@ fn refuse_deletion(
                 let name = may_describe.then(|| TopicName(text(&topic.name)));
                 (name, TOPIC_DENIED)
             }
-            // The controller might know the id, and would delete the topic unchecked.
+            // The controller might know the id, and would delete the topic without authorization.
             None => (None, ResponseError::UnknownTopicId),
         },
-        // The controller refuses both and neither.
+        // The controller rejects an entry with both a name and an id, or with neither.
         _ => return None,
     };
     Some((name, id, error.code()))

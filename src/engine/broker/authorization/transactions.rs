@@ -59,7 +59,7 @@ impl Rule for AddPartitionsToTxnRequest {
     }
 }
 
-/// A code for each partition, if any is denied: all are added or none.
+/// If any partition is denied, returns a code for every partition, because all are added or none.
 fn refuse_partitions(
     call: Call<'_>,
     transactional_id: &str,

@@ -1,4 +1,4 @@
-//! What is particular to subscriptions to client metrics in the config requests.
+//! Config requests for client metrics subscriptions.
 
 use super::{Refusal, Wish, invalid_request, refused};
 use crate::broker::admin::AdminAccess;
@@ -8,7 +8,7 @@ use ringmain_cluster::controller::named_configs::Named;
 use ringmain_config::client_metrics::{self, Subscription};
 use ringmain_config::{AlterError, Entries};
 
-/// The config source of a subscription's own value.
+/// The config source of a subscription's override.
 pub(super) const SOURCE: i8 = 7;
 
 const NAME_BYTES_MAX: usize = 255;
@@ -22,7 +22,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Tries the change on a worker thread first, so that neither a shard nor the quorum's thread compiles its patterns.
+/// Validates the change on a worker thread first, so that neither a shard nor the quorum thread compiles its patterns.
 pub(super) async fn edit(
     broker: &AdminAccess,
     name: &str,

@@ -1,5 +1,5 @@
-//! `ringmain.cordoned` of other brokers. Unlike other per-broker settings, any broker describes and alters it, because
-//! the one that it is about may be down.
+//! `ringmain.cordoned` of other brokers. Unlike other per-broker settings, any broker can describe and alter it,
+//! because the target broker may be down.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
@@ -13,7 +13,7 @@ use ringmain_config::alter::BrokerScope;
 use ringmain_config::cluster::CORDONED;
 use ringmain_config::describe::{DescribedSetting, describe_broker};
 
-/// `None` unless only this setting of a registered broker is asked for.
+/// Returns `None` unless the request is for only this setting of a registered broker.
 pub(super) fn describe(
     broker: &AdminAccess,
     resource: &DescribeConfigsResource,
@@ -34,7 +34,7 @@ pub(super) fn describe(
     Some(describe_broker(&settings, Some(&[CORDONED.to_owned()])))
 }
 
-/// `None` unless only this setting of one broker changes.
+/// Returns `None` unless the request changes only this setting of one broker.
 pub(super) fn alter(broker: &AdminAccess, name: &str, wish: &Wish) -> Option<ConfigChange> {
     if !matches!(wish, Wish::Change(changes) if matches!(&changes[..], [it] if it.name == CORDONED))
     {

@@ -1,4 +1,4 @@
-//! DescribeConfigs for the keys with a variable part, which are not in the table.
+//! DescribeConfigs for keys with a variable part, which are not in the settings table.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -9,7 +9,7 @@ use crate::broker::errors::text;
 use ringmain_config::alter::BrokerScope;
 use ringmain_config::describe::describe_families;
 
-/// Empty unless the resource is this broker or the cluster's default.
+/// Returns nothing unless the resource is this broker or the cluster default.
 pub(super) fn describe(
     broker: &AdminAccess,
     resource: &DescribeConfigsResource,

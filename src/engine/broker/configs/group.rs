@@ -1,4 +1,4 @@
-//! What is particular to groups in the config requests.
+//! Config requests for groups.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
 use ringmain_cluster::controller::ConfigEdit;
 use ringmain_config::{BrokerConfig, group_overrides};
 
-/// The config source of a group's own value.
+/// The config source of a group's override.
 pub(super) const SOURCE: i8 = 8;
 
 pub(super) fn check_id(id: &str) -> Result<(), Refusal> {

@@ -18,7 +18,7 @@ use ringmain_observability::logging::levels::{self, LEVELS, Loggers, ROOT};
 
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
 
-/// Changes that were found valid.
+/// Validated level changes.
 pub(super) struct LevelChanges {
     loggers: &'static Loggers,
     levels: Vec<(String, Option<LevelFilter>)>,

@@ -1,4 +1,5 @@
-//! Tries a change of certificates or users before it is stored, because a node cannot start or join with one that fails.
+//! Tests a change of certificates or users before it is stored, because a node with broken settings cannot start or
+//! join.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use ringmain_config::alter::BrokerScope;
 use ringmain_config::{BrokerSettings, Endpoint, Entries};
 use ringmain_security::trial::ListenerAddresses;
 
-/// This broker's settings after the change, if that concerns TLS or SASL and is otherwise valid.
+/// Returns this broker's settings after the change, if the change affects TLS or SASL and is otherwise valid.
 pub(super) fn proposed_settings(
     broker: &AdminAccess,
     kind: i8,
@@ -52,7 +53,7 @@ pub(super) async fn check(broker: &AdminAccess, settings: BrokerSettings) -> Res
     checked.map_err(|error| (ResponseError::InvalidRequest, error.0))
 }
 
-/// Of the controller listener and of the inter-broker listener; `None` on a single node.
+/// Returns the addresses of the controller listener and the inter-broker listener, or `None` on a single node.
 fn peer_addresses(broker: &AdminAccess) -> Option<[ListenerAddresses; 2]> {
     let (image, own) = (broker.image(), broker.node_id());
     let addresses = |select: fn(&Registration) -> Option<Endpoint>,
@@ -73,7 +74,8 @@ fn peer_addresses(broker: &AdminAccess) -> Option<[ListenerAddresses; 2]> {
     ])
 }
 
-/// Only a node itself can try its TLS and SASL settings. One that is down may lose some, since they may keep it from starting.
+/// Only a node itself can test its TLS and SASL settings. While it is down, they may be deleted, because they may be
+/// what prevents it from starting.
 pub(super) fn check_for_other_node(
     is_in_service: bool,
     present: &Entries,

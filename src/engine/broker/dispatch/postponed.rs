@@ -1,5 +1,6 @@
-//! Requests whose large response found no memory. They wait without it, and are then answered anew. So many clients that
-//! ask for all metadata over a slow link neither stop their core nor have to be disconnected.
+//! Requests whose large response did not fit the memory budget. The response is dropped, and the request waits and is
+//! then served again. So many clients that request all metadata over a slow network neither block their core nor have
+//! to be disconnected.
 
 use std::rc::Rc;
 
@@ -22,7 +23,7 @@ pub(super) struct Postponed {
     pub body: Bytes,
 }
 
-/// Whether serving it twice is the same as serving it once.
+/// Whether the API is idempotent.
 pub(super) fn is_repeatable(api: ApiKey) -> bool {
     matches!(
         api,
@@ -58,7 +59,8 @@ impl Postponed {
         mut bytes: usize,
         charge: Rc<ReplyCharge>,
     ) -> BrokerOutcome {
-        // It waits outside of the network budget, which producers need. Large ones fill the core, which then reads no more.
+        // The body waits outside the network budget, which producers need. Large bodies count as response memory; when
+        // that is full, the core stops reading large requests.
         let body_charge = charge.sibling();
         if self.body.len() > SMALL_FRAME_BYTES_MAX {
             body_charge.settle(self.body.len());

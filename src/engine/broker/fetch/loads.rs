@@ -1,5 +1,5 @@
-//! A slow consumer's fetch waits briefly for its remote partitions. Otherwise it would get only local records, and be away
-//! with those while the remote ones arrive.
+//! A slow consumer's fetch waits briefly for its remote partitions. Otherwise the consumer would get only local
+//! records, and be busy processing them when the remote records arrive.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,8 @@ use ringmain_base::LeaderEpoch;
 use ringmain_base::time::monotonic_now;
 
 impl Fetch {
-    /// Until no partition is [awaited](Part::awaited_since) any more, or `remote.fetch.max.wait.ms` after the last miss.
-    /// So an outage delays a consumer once. False if there was nothing to wait for.
+    /// Waits until no partition is [awaited](Part::awaited_since), or until `remote.fetch.max.wait.ms` after the last
+    /// cache miss, so an outage delays a consumer only once. Returns false if there was nothing to wait for.
     pub(super) async fn wait_for_loads(&mut self, parts: &[Part]) -> bool {
         let Some(missed_at) = parts.iter().filter_map(Part::awaited_since).max() else {
             return false;
@@ -27,7 +27,7 @@ impl Fetch {
             return false;
         }
         let is_recent = |since: Duration| since + wait > monotonic_now();
-        // Not the session's, whose changes are for the next pass.
+        // Separate from the session's subscriber, whose changes are needed for the next pass.
         let subscriber = Subscriber::default();
         let awaited = parts
             .iter()

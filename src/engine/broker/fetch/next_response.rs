@@ -1,4 +1,4 @@
-//! Guesses what the next response to a consumer that is behind will read from the disk, so that it can be read ahead.
+//! Predicts the disk reads of the next response to a lagging consumer, so that they can be prefetched.
 
 use super::{Fetch, Part};
 use crate::net::ReplyCharge;
@@ -8,11 +8,11 @@ use ringmain_base::Offset;
 use ringmain_base::limits::SPLICED_SCATTERED_BYTES_MIN;
 use ringmain_io::disk::Extent;
 
-/// Each may have to open a file before this response is sent.
+/// Each partition may have to open a file before the current response is sent.
 const PARTITIONS_MAX: usize = 64;
 
 impl Fetch {
-    /// Nothing, unless the connection's responses are read directly and this one has much from files.
+    /// Returns nothing unless the connection's responses use direct reads and this response has many bytes from files.
     pub(super) async fn next_extents(
         &self,
         parts: &[Part],
@@ -52,8 +52,8 @@ impl Fetch {
     }
 }
 
-/// The partitions of this fetch in the order of the next. A session moves those that had records to its end. Clients
-/// without one, such as librdkafka, begin with another partition each time.
+/// Returns this fetch's partitions in the expected order of the next fetch. A session moves partitions that returned
+/// records to its end. Sessionless clients, such as librdkafka, start with a different partition each time.
 fn next_order(served: &[bool], has_session: bool) -> impl Iterator<Item = usize> {
     let is_last = move |at: &usize| if has_session { served[*at] } else { *at == 0 };
     let first = (0..served.len()).filter(move |it| !is_last(it));

@@ -12,22 +12,22 @@ use crate::shard::messages::ReadItem;
 use crate::shard::reads::CountedRead;
 use ringmain_base::NodeId;
 
-/// What was read, or a code.
+/// The result of a read, or its error code.
 pub(super) type Found = Result<CountedRead, ResponseError>;
 
 pub(in crate::broker) struct Part {
-    /// In the session.
+    /// The partition's slot in the session.
     pub slot: Slot,
     /// `None` if the partition does not exist, or the caller may not read it.
     pub item: Option<ReadItem>,
-    /// `None` until its owner has been asked.
+    /// `None` until the result is known.
     pub found: Option<Found>,
-    /// Where the consumer is to read instead (KIP-392).
+    /// The replica that the consumer should read from instead (KIP-392).
     pub preferred_replica: Option<NodeId>,
 }
 
 impl Part {
-    /// With what the session knows without asking.
+    /// Creates the part from the session's cached state, without calling the owner.
     pub fn of(session: &Session, slot: Slot, isolation: Isolation) -> Self {
         let cached = &session.partitions[slot];
         let mut part = Self {
@@ -72,7 +72,7 @@ impl Part {
         self.read().map_or(0, |it| it.read.bytes)
     }
 
-    /// Records follow that the response does not have.
+    /// Whether the partition has more records than the response includes.
     pub fn has_more(&self) -> bool {
         self.read().is_some_and(|it| it.read.has_more)
     }
@@ -91,7 +91,8 @@ impl Part {
         self.found.is_none() || self.has_more()
     }
 
-    /// Whether the client has to act on it. A partition that is offline stays so, and its consumers ask again at once.
+    /// Whether the client has to act on the result. An offline partition does not count: it stays offline, and its
+    /// consumers would fetch again immediately.
     pub fn ends_wait(&self) -> bool {
         self.preferred_replica.is_some()
             || self.diverging_epoch().is_some()
@@ -104,7 +105,7 @@ impl Part {
         Some(std::mem::take(&mut found.needed_bytes)).filter(|it| *it > 0)
     }
 
-    /// Leaves them for a later read.
+    /// Drops the records and leaves them for a later read.
     pub fn drop_records(&mut self) {
         if let (Some(item), Some(Ok(found))) = (self.item, &mut self.found)
             && found.read.bytes > 0

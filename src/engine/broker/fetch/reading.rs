@@ -1,4 +1,4 @@
-//! One pass of a fetch over its due partitions: it takes memory, divides it, and asks the owners.
+//! One pass of a fetch over its due partitions: it reserves memory, divides it, and calls the owners.
 
 use futures_lite::future::or;
 
@@ -11,11 +11,11 @@ use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds, 
 use crate::shard::reads::{GrantedRead, Read, Wanted};
 use ringmain_io::disk::Extent;
 
-/// The call and the reply for one partition.
+/// The memory for one partition's call and reply.
 const PARTITION_OVERHEAD_BYTES: usize = 256;
 
 impl Fetch {
-    /// Reads the partitions that may have records, and returns the memory that those take.
+    /// Reads the partitions that may have records, and returns the memory reserved for the records.
     pub(super) async fn read(
         &mut self,
         parts: &mut [Part],
@@ -78,7 +78,7 @@ impl Fetch {
         }
     }
 
-    /// Whether `min_bytes` have arrived. It reads no records, and asks only for the partitions that have changed.
+    /// Whether `min_bytes` are available. Reads no records, and queries only the partitions that have changed.
     pub(super) async fn measure(&mut self, parts: &mut [Part]) -> Result<bool, SessionError> {
         let is_new = |it: &Part| it.may_have_records() && !self.measured.contains_key(&it.slot);
         let candidates = self.candidates(parts, is_new);
@@ -89,7 +89,8 @@ impl Fetch {
         Ok(self.measured.values().sum::<u64>() >= self.bytes_min)
     }
 
-    /// Drops the records, which would stay in memory for as long as the client likes to wait.
+    /// Drops the records and remembers their sizes. The records would otherwise stay in memory for as long as the
+    /// client chooses to wait.
     pub(super) fn keep_sizes(&mut self, parts: &mut [Part]) {
         for part in parts.iter_mut().filter(|it| it.bytes() > 0) {
             self.measured.insert(part.slot, part.bytes());
@@ -177,7 +178,7 @@ impl Fetch {
         }
     }
 
-    /// Calls the owners together, and returns the bytes that they have found. `first` gets at least one batch.
+    /// Calls the owners concurrently, and returns the number of bytes found. `first` gets at least one batch.
     async fn ask(
         &mut self,
         parts: &mut [Part],
@@ -219,8 +220,8 @@ impl Fetch {
         self.with_session(|session| {
             let asked = round.iter().map(|it| &parts[it.index]);
             for part in asked.clone() {
-                // A divergence is reported to each fetch, like an error. A partition that waits for its manifest at the
-                // log end must not pass for quiet, or a failed load would not be repeated.
+                // A divergence is reported to every fetch, like an error. A partition that waits for its manifest at
+                // the log end must not be marked quiet, or a failed load would not be retried.
                 if let Some((position, found)) = part.position().zip(part.read())
                     && found.diverging_epoch.is_none()
                     && !(found.is_loading && position.offset >= found.read.info.last_stable_offset)
@@ -233,7 +234,7 @@ impl Fetch {
     }
 }
 
-/// Leaves out what the first partition's large batch has displaced.
+/// Drops the records that no longer fit because of the first partition's oversized batch.
 fn trim(parts: &mut [Part], mut room: u64) {
     for (index, part) in parts.iter_mut().enumerate() {
         if index > 0 && part.bytes() > room {

@@ -1,5 +1,5 @@
-//! Finds a session's partitions in the metadata, and checks the caller's right to them. Quiet partitions are checked
-//! again only when their metadata, the ACLs or the caller have changed.
+//! Resolves a session's partitions in the metadata, and authorizes the caller for them. Quiet (unchanged) partitions
+//! are checked again only when their metadata, the ACLs or the caller have changed.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -16,10 +16,10 @@ use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::image::recent::RecentChanges;
 
-/// How old the offsets of a partition may be for which responses have had no room.
+/// The maximum age of the cached offsets of a partition that size limits have kept out of responses.
 const OFFSETS_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// What of a request decides whether and how its partitions are read.
+/// The properties of a request that decide whether and how its partitions are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::broker) struct Access {
     pub fetcher: Fetcher,
@@ -27,12 +27,12 @@ pub(in crate::broker) struct Access {
     pub is_debugging: bool,
     /// This node, if it serves only the partitions that it leads.
     pub required_leader: Option<NodeId>,
-    /// The brokers in the consumer's rack, if this node sends it there.
+    /// The brokers in the consumer's rack, if this node redirects the consumer to them.
     pub nearby: Vec<NodeId>,
     pub has_quorum: bool,
 }
 
-/// All that the [`Target`]s of a session depend on.
+/// The inputs that a session's [`Target`]s depend on.
 #[derive(Debug)]
 pub(in crate::broker) struct Resolution {
     image_version: i64,
@@ -45,7 +45,8 @@ pub(in crate::broker) struct Resolution {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::broker) struct Target {
     pub key: PartitionKey,
-    /// Each fetch asks its owner, because the consumer may have to go to another node although the log has not changed.
+    /// If set, every fetch calls the owner, because the consumer may need a redirect even though the log has not
+    /// changed.
     pub may_redirect: bool,
 }
 
@@ -61,7 +62,7 @@ impl Access {
     }
 }
 
-/// `caller` must have the ACLs of `image`, and `recent` its changes.
+/// `caller` must have the ACLs of `image`, and `recent` must have the changes up to `image`.
 pub(super) fn resolve(
     session: &mut Session,
     image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! Puts a fetch's response together from extents, and notes in the session what it tells.
+//! Assembles a fetch response from extents, and records in the session what was sent.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ impl Fetch {
         Ok(outcome_of(header, response, &hints))
     }
 
-    /// Here and not on the owners, whose reads may be left out of the response.
+    /// Counted here and not on the owners, because their reads may be left out of the response.
     fn count_traffic(&self, parts: &[Part], charge: &ReplyCharge) {
         let shard = self.broker.shard();
         let delivered = parts.iter().filter(|it| it.bytes() > 0);
@@ -99,7 +99,7 @@ impl Fetch {
     }
 }
 
-/// A full response also names the partitions that were not due.
+/// A full response also includes the partitions that were not due.
 fn with_quiet(session: &Session, due: Vec<Part>, isolation: Isolation) -> Vec<Part> {
     let mut due = due.into_iter().peekable();
     let part = |slot| {
@@ -109,7 +109,7 @@ fn with_quiet(session: &Session, due: Vec<Part>, isolation: Isolation) -> Vec<Pa
     session.in_order().into_iter().map(part).collect()
 }
 
-/// Whether the response names the partition.
+/// Returns whether the response includes the partition.
 fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
     let info = part.read().map(|it| it.read.info);
     let outcome = FetchOutcome {
@@ -127,7 +127,7 @@ fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
     session.answer(part.slot, &outcome, is_incremental)
 }
 
-/// Neighbouring partitions of a topic stand under it once.
+/// Groups adjacent partitions of the same topic under one topic entry.
 fn by_topic(session: &Session, parts: Vec<Part>, version: i16, trace: &RequestTrace) -> Topics {
     let mut topics = Topics::new();
     for part in parts {
@@ -199,7 +199,7 @@ fn partition_response(
             high_watermark: Offset::UNKNOWN,
             last_stable_offset: Offset::UNKNOWN,
             log_start_offset: Offset::UNKNOWN,
-            // Kafka's two kinds of nothing: a partition that was not read has an empty list.
+            // Kafka distinguishes null from empty: a partition that was not read has an empty list.
             aborted: is_refused_unread(code).then(Vec::new),
             record_bytes: 0,
             records: Vec::new(),
@@ -207,7 +207,7 @@ fn partition_response(
     }
 }
 
-/// Clients up to version 5 do not know the error of a storage, and would not try again.
+/// Up to version 5, clients do not know KAFKA_STORAGE_ERROR, and would not retry.
 fn code_for(version: i16, code: ResponseError) -> ResponseError {
     match code {
         ResponseError::KafkaStorageError if version <= 5 => ResponseError::NotLeaderOrFollower,

@@ -1,4 +1,4 @@
-//! One session and its partitions. A client without a session has one too, which its connection keeps.
+//! One session and its partitions. A sessionless client also has one, cached on its connection.
 
 use slab::Slab;
 
@@ -16,36 +16,36 @@ pub(in crate::broker) struct Session {
     pub(super) last_used: TimestampMs,
     /// The epoch that the next incremental request must carry.
     pub(super) epoch: i32,
-    /// The number of partitions at the last use: what evictions compare.
+    /// The number of partitions at the last use. Eviction compares this.
     pub(super) cached_size: usize,
     pub partitions: Slab<CachedPartition>,
     pub watch: WatchSet,
-    /// What the partitions' targets were derived from.
+    /// The inputs that the partitions' targets were derived from.
     pub resolution: Option<Resolution>,
     slots: HashMap<PartitionKey, Slot>,
     next_turn: u64,
 }
 
-/// A partition as the client last asked for it and last heard of it.
+/// A partition's last request parameters, and the offsets last sent to the client.
 #[derive(Debug)]
 pub(in crate::broker) struct CachedPartition {
     pub request: FetchPartition,
     pub target: Result<Target, ResponseError>,
     /// Partitions are fetched in this order.
     pub turn: u64,
-    /// As last told to the client; -1 for never, or after an error.
+    /// The last value sent to the client; -1 before the first response and after an error.
     high_watermark: Offset,
     log_start_offset: Offset,
 }
 
 impl CachedPartition {
-    /// The caller may read it, and is not sent to another node for it.
+    /// Whether the caller may read the partition, and is not redirected to another node for it.
     pub fn stays_here(&self) -> bool {
         self.target.is_ok_and(|it| !it.may_redirect)
     }
 
-    /// Records, news about the log's ends, an error, or an instruction must be told; silence may
-    /// be left out.
+    /// Whether the response must include the partition: it has records, changed offsets, an error, a preferred replica
+    /// or a diverging epoch.
     fn must_respond(&self, outcome: &FetchOutcome) -> bool {
         outcome.has_records
             || outcome.has_error
@@ -59,7 +59,7 @@ impl CachedPartition {
         self.high_watermark = outcome.high_watermark;
         self.log_start_offset = outcome.log_start_offset;
         if outcome.has_error {
-            // Whatever comes next is news: the client must hear that the error is over.
+            // Forces the next result to be sent, so that the client learns that the error has cleared.
             self.high_watermark = Offset::UNKNOWN;
         }
     }
@@ -93,14 +93,14 @@ impl Session {
         slots
     }
 
-    /// Adds the partition at the end, or takes over what is asked of it now.
+    /// Appends the partition, or updates its request parameters.
     pub(super) fn put(&mut self, request: FetchPartition) -> Slot {
         let key = PartitionKey::of(self.uses_topic_ids, &request);
         if let Some(&slot) = self.slots.get(&key) {
             if self.partitions[slot].request != request {
                 match request.last_fetched_epoch {
                     LeaderEpoch(..0) => self.watch.make_due(slot),
-                    // Only the owner can compare it with the log.
+                    // Only the owner can compare the last fetched epoch with the log.
                     _ => self.watch.reset(slot),
                 }
                 self.partitions[slot].request = request;
@@ -120,8 +120,8 @@ impl Session {
         slot
     }
 
-    /// Takes the partitions of a full request. One that is named twice stands where it stood first, with what was said
-    /// last.
+    /// Replaces the partitions with those of a full request. A duplicate keeps its first position and takes its last
+    /// parameters.
     pub(super) fn replace_all(&mut self, requests: Vec<FetchPartition>) {
         let first_turn = self.next_turn;
         (self.partitions).reserve_exact(requests.len().saturating_sub(self.len()));
@@ -141,7 +141,7 @@ impl Session {
         });
     }
 
-    /// Has the next fetch look at the partition, if the session has it.
+    /// Marks the partition for the next fetch to visit, if the session has it.
     pub fn make_due(&mut self, topic: &Arc<str>, topic_id: TopicId, partition: PartitionIndex) {
         let key = PartitionKey::new(self.uses_topic_ids, Some(topic), topic_id, partition);
         if let Some(&slot) = self.slots.get(&key) {
@@ -177,8 +177,9 @@ impl Session {
         }
     }
 
-    /// Whether the response names the partition; remembers what it tells. One that gets records in an incremental
-    /// response goes to the end of the order, so that the size limit strikes another one next time.
+    /// Returns whether the response includes the partition, and records what is sent. A partition that returns records
+    /// in an incremental response moves to the end of the order, so that the size limit affects another partition next
+    /// time.
     pub fn answer(&mut self, slot: Slot, outcome: &FetchOutcome, is_incremental: bool) -> bool {
         let cached = &mut self.partitions[slot];
         let is_included = !is_incremental || cached.must_respond(outcome);

@@ -1,4 +1,4 @@
-//! What a connection keeps of a fetch that got no session id. It is dropped when the connection moves.
+//! The state that a connection caches from a fetch that got no session id. It is dropped when the connection moves.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::Session;
 use crate::net::usage::ConnectionUsage;
 
-/// Those of one shard. Clones share the limit.
+/// Limits the sessionless fetch state of one shard. Clones share the limit.
 #[derive(Debug, Clone)]
 pub(in crate::broker) struct KeptSessions {
     partitions: Rc<Cell<usize>>,
@@ -18,7 +18,7 @@ struct Kept {
     _counted: Counted,
 }
 
-/// A part of [`KeptSessions::partitions`].
+/// One session's contribution to [`KeptSessions::partitions`].
 struct Counted(Rc<Cell<usize>>, usize);
 
 impl Drop for Counted {
@@ -35,7 +35,7 @@ impl KeptSessions {
         }
     }
 
-    /// Drops the session if there is no room for it in the shares of so many `cores`.
+    /// Caches the session on the connection, or drops it if it exceeds the combined limit of `cores` cores.
     pub fn keep(&self, usage: &ConnectionUsage, session: Box<Session>, cores: usize) {
         if self.partitions.get() + session.len() <= self.partitions_max * cores {
             self.partitions.update(|it| it + session.len());

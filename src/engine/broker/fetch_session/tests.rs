@@ -85,7 +85,7 @@ struct FetchAnswer {
     included: Vec<bool>,
 }
 
-/// A shard's cache with a counter in place of chance.
+/// A shard's cache, with a counter instead of a random source.
 struct Shard {
     cache: FetchSessionCache,
     draws: u32,
@@ -99,8 +99,7 @@ impl Shard {
         }
     }
 
-    /// The whole of a request in which every partition has the same outcome: the session id and
-    /// the partitions fetched.
+    /// Runs a request in which every partition has the same outcome. Returns the session id and the fetched partitions.
     fn fetch(
         &mut self,
         request: FetchRequestView,
@@ -149,7 +148,7 @@ impl Shard {
         })
     }
 
-    /// A new session of `count` partitions; 0 where it was refused.
+    /// Opens a session of `count` partitions. Returns its id, or 0 if it was refused.
     fn open(&mut self, count: i32, now: TimestampMs) -> i32 {
         self.open_as(count, false, now)
     }
@@ -317,7 +316,7 @@ fn an_answer_names_what_has_something_to_say() {
             answer.expect("the session lives").included == [true]
         };
         assert_eq!(next(&mut shard, outcome), included, "{name}");
-        // What was told is not told again, unless it is told every time.
+        // Unchanged offsets are not sent again; the other outcomes are sent every time.
         let every_time = outcome.has_records
             || outcome.has_error
             || outcome.has_preferred_replica
@@ -353,7 +352,7 @@ fn the_end_of_an_error_is_told_even_if_nothing_else_changed() {
 fn the_newest_request_decides_the_offset() {
     let mut shard = Shard::new(10);
     let id = shard.open(2, START);
-    // The client got records up to 50 and says so; what the answer holds does not move it.
+    // The client requests offset 50. The response's records do not advance that offset.
     shard
         .fetch(request((id, 1), vec![ask(1, 50)]), RECORDS, START)
         .expect("incremental");
@@ -603,8 +602,8 @@ struct Known {
 }
 
 proptest! {
-    /// A client that plays by the rules always learns of every record and every high watermark,
-    /// whatever it adds and forgets, and whatever answers get lost (it then starts over).
+    /// A correct client learns of every record and high watermark, whichever partitions it adds and forgets, and
+    /// whichever responses are lost (it then starts over).
     #[test]
     fn a_client_learns_all_that_happens(
         steps in prop::collection::vec((0_u8..6, 0_usize..6, 1_i64..4), 1..80),
@@ -663,7 +662,7 @@ proptest! {
                 .collect();
             let answer = shard.finish(context, &outcomes, START).expect("nobody else is here");
             if action == 5 {
-                // The answer is lost: start over, leaving the session to its fate.
+                // The response is lost: start over and abandon the session.
                 session = (NO_SESSION, INITIAL_EPOCH);
                 continue;
             }

@@ -1,4 +1,5 @@
-//! The fetching half of a ShareFetch: it asks the partitions that are due, and waits for notifications.
+//! The fetch half of a ShareFetch: it calls the owners of the partitions that may have records, and waits for
+//! notifications.
 //!
 //! A fetch that waits for `MinBytes` holds no locks: it measures until there is enough, and only then acquires.
 
@@ -25,45 +26,45 @@ use ringmain_coordinator::Text;
 use ringmain_io::local::Notified;
 use ringmain_protocol::share::{FetchLimits, Status};
 
-/// Members ask for 50 MiB and take a few hundred records. Reserving all of that would leave other fetches little.
+/// Members request 50 MiB but take a few hundred records. Reserving the full amount would starve other fetches.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const DEADLINE_STEP_MAX: Duration = Duration::from_millis(25);
 
-/// How often pending partitions are asked again. A committed write wakes only one member, and only if there are records.
+/// The polling interval for pending partitions. A committed write wakes only one member, and only if there are records.
 const PENDING_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Fetch<'a> {
     pub broker: &'a Broker,
     pub context: &'a RequestContext,
-    /// Of the image whose ACLs `context` has.
+    /// The version of the image that the ACLs in `context` come from.
     pub image_version: i64,
     pub charge: &'a ReplyCharge,
     pub limits: FetchLimits,
     pub session: &'a Session,
     pub memory_deadline: Cell<Option<Instant>>,
-    /// Once it has rung, the client may be gone, so the fetch takes no more records.
+    /// Once notified, the client may have disconnected, so the fetch acquires no more records.
     pub interrupted: Notified,
 }
 
-/// What asking the partitions once has found.
+/// The result of one pass over the partitions.
 #[derive(Default)]
 struct Pass {
-    /// There are records or an error, or the call is satisfied.
+    /// Whether to respond now: there are records or an error, or the call is satisfied.
     is_due: bool,
     is_pending: bool,
-    /// Extends [`PENDING_WAIT`]. The lease that a fetch has asked for would be too old for the next one.
+    /// Extends [`PENDING_WAIT`], because a lease that this fetch requested would be too old for the next fetch.
     lease_wait: Duration,
     /// The memory that a large first batch needs.
     needed_bytes: usize,
-    /// The partitions that had nothing to give when they were last asked.
+    /// The partitions that had no records at their last call.
     empty: BTreeSet<Slot>,
-    /// The first partition that was not empty, or the one behind it if it gave records. The next fetch begins there.
+    /// Where the next fetch starts: the first non-empty partition, or its successor if it returned records.
     next_turn: Option<Slot>,
 }
 
 impl Fetch<'_> {
-    /// Acquires until there are records or an error, or the time is over.
+    /// Acquires until there are records or an error, or the deadline passes.
     pub async fn run(&self, group: &Text, partitions: &mut Partitions) {
         let wait = wait_of(self.limits);
         self.charge.trace().allow_wait(wait + PENDING_WAIT);
@@ -148,7 +149,7 @@ impl Fetch<'_> {
                     None => return,
                 }
             };
-            // The wait for `MinBytes` ends with a pass that takes what there is.
+            // The wait for `MinBytes` ends with a pass that acquires whatever is available.
             if is_over && bytes_min.take().is_none() {
                 session
                     .rotation
@@ -156,7 +157,7 @@ impl Fetch<'_> {
                 return;
             }
             if is_over {
-                // The lease may have ended during that wait.
+                // The lease may have expired during that wait.
                 pending_until = monotonic_now() + PENDING_WAIT;
             }
             if !is_pending {
@@ -204,8 +205,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// Fills one response. Once that has records, it waits for the leases that other partitions are renewing for it:
-    /// those would end again before a slow member's next fetch.
+    /// Fills one response. Once the response has records, waits for the leases that other partitions are renewing for
+    /// it, because they would expire again before a slow member's next fetch.
     async fn acquire(
         &self,
         mut call: Acquire,
@@ -223,7 +224,7 @@ impl Fetch<'_> {
             if slots.is_empty() || !is_partial || monotonic_now() >= deadline {
                 break;
             }
-            // They are asked again either way.
+            // The partitions are called again whether or not the wait times out.
             let _ = watching.wait(PENDING_PAUSE).await;
             watching.watch().take_changes();
         }
@@ -238,8 +239,8 @@ impl Fetch<'_> {
         pass
     }
 
-    /// Asks one owner after the other, since they share the limits and nothing that is acquired may be left out.
-    /// Returns the partitions that are about to deliver.
+    /// Calls the owners sequentially, because they share the limits and no acquired record may be left out of the
+    /// response. Returns the partitions that are about to deliver.
     async fn ask_owners(
         &self,
         call: &mut Acquire,
@@ -293,10 +294,11 @@ impl Fetch<'_> {
                             imminent.push(slot);
                         }
                     }
-                    // It may have moved to another core.
+                    // The partition may have moved to another core.
                     Err(_) if shard.router().routes().holds() != holds => pass.is_pending = true,
                     Err(error) => {
-                        // A partition that is offline stays so, and its members would ask again at once.
+                        // An offline partition does not end the wait: it stays offline, and its members would fetch
+                        // again immediately.
                         pass.is_due |= share_code(&error) != ResponseError::KafkaStorageError;
                         partitions.entry(key).or_default().fetch = failure(error);
                     }
@@ -307,7 +309,8 @@ impl Fetch<'_> {
     }
 }
 
-/// At most a twentieth of `wait` early, on a grid. Idle members then time out together, in one wakeup of the core.
+/// Rounds the deadline down to a grid, by at most a twentieth of `wait`. Idle members then time out together, in one
+/// wakeup of the core.
 fn shared_deadline(began: Duration, wait: Duration) -> Duration {
     let (deadline, step) = (began + wait, (wait / 20).min(DEADLINE_STEP_MAX));
     let excess = deadline.as_nanos().checked_rem(step.as_nanos());

@@ -35,12 +35,12 @@ use ringmain_protocol::share::{
 use ringmain_security::acl::Operation::Read;
 use ringmain_security::acl::ResourceType::{Group, Topic};
 
-/// How long a fetch waits at least for records that exist, while their state is being loaded or confirmed.
+/// The minimum time that a fetch waits for existing records while their state is being loaded or confirmed.
 pub(super) const PENDING_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) type Partitions = BTreeMap<PartitionKey, PartitionResponse>;
 
-/// Resolves when the acknowledgements are on their way, so they count even if the client leaves.
+/// Resolves when the acknowledgements have been dispatched, so they take effect even if the client disconnects.
 pub(in crate::broker) async fn start(
     broker: &Rc<Broker>,
     context: RequestContext,
@@ -66,7 +66,7 @@ pub(in crate::broker) async fn start(
             if error != ResponseError::ShareSessionLimitReached {
                 return Started::Done(outcome);
             }
-            // Clients ask again at once, so Kafka too lets them wait.
+            // Clients retry immediately, so delay the response, as Kafka does.
             let wait = request
                 .limits
                 .map_or(Duration::ZERO, wait_of)
@@ -126,7 +126,7 @@ pub(in crate::broker) async fn start(
                 interrupted: charge.interrupted(),
             };
             fetch.run(&group, &mut partitions).await;
-            // The records count while they wait for the acknowledgements' commit.
+            // The records' memory stays charged while the response waits for the acknowledgements to commit.
             let records = partitions.values().flat_map(|it| &it.records);
             charge.settle(records.map(|it| it.len()).sum());
         }

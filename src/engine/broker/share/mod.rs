@@ -1,4 +1,5 @@
-//! Share groups (KIP-932): [`members`] and [`offsets`] ask the group's coordinator, and [`fetch`] the partitions' leaders.
+//! Share groups (KIP-932): [`members`] and [`offsets`] call the group's coordinator, and [`fetch`] calls the
+//! partitions' leaders.
 
 mod acquiring;
 pub(super) mod fetch;
@@ -26,8 +27,8 @@ pub(super) fn check_served(broker: &Broker) -> Result<(), Refusal> {
     }
 }
 
-/// Stores `share.version` before the first share group is, so that no earlier release can join and drop its records.
-/// That cannot be undone, so a request for an id that the coordinator will refuse does not do it.
+/// Stores `share.version` before the first share group is stored, so that no earlier release can join and drop the
+/// group's records. This is irreversible, so it is skipped for a group id that the coordinator will reject.
 async fn store_feature(broker: &Broker, group: &Text) -> Result<(), Refusal> {
     if broker.image().has_stored_feature(SHARE_VERSION.name) {
         return Ok(());

@@ -1,5 +1,5 @@
-//! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets. The caller has the right to the group;
-//! `may_use` says which topics it has the right to.
+//! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets. The caller is already authorized for
+//! the group; `may_use` says whether it is authorized for a topic.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,4 @@
-//! Lends a session's [`MemberWatch`] to one fetch, and passes its notifications on however that fetch ends.
+//! Lends a session's [`MemberWatch`] to one fetch, and forwards its notifications however the fetch ends.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ pub(super) struct Watching<'a> {
     shard: &'a Rc<Shard>,
     group: &'a Text,
     session: &'a Session,
-    /// `None` only while this is dropped.
+    /// `None` only during `drop`.
     watch: Option<MemberWatch>,
 }
 

@@ -99,7 +99,7 @@ fn data_point(message: &[u8], name: &str, kind: Kind, push: &mut Push<'_>) -> De
         match (field.number, field.wire_type) {
             (4, WireType::Fixed64) => value = Some(f64::from_bits(field.raw.bits)),
             (6, WireType::Fixed64) => value = Some(field.raw.bits.cast_signed() as f64),
-            // One too many is enough for the point to be dropped.
+            // One attribute over the limit is enough for the point to be dropped.
             (7, WireType::Bytes) if attributes.len() <= ATTRIBUTES_MAX => {
                 attributes.push(key_value(field.raw.bytes)?);
             }
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// For a client without a subscription, so that every value counts as unrequested.
+    /// Decodes for a client without a subscription, so that every value counts as unrequested.
     fn dropped(data: &[u8]) -> Decoded<Dropped> {
         let client = Client {
             instance_id: String::new(),
@@ -172,7 +172,7 @@ mod tests {
         })
     }
 
-    /// A metric with one point, whose name comes last.
+    /// Builds a metric with one point, and with its name as the last field.
     fn data(kind: i32, more_of_point: &[u8]) -> Vec<u8> {
         let point = [&[4 << 3 | 1][..], &1_f64.to_le_bytes(), more_of_point].concat();
         within(

@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 
 /// A client that has kept a full listener waiting for this long is closed first, unless one address has most slots.
 const STALL_TIME_MAX: Duration = Duration::from_secs(3);
-/// No client is closed before its grace period. A new connection may have to wait for a whole one.
+/// No connection is evicted before its grace period ends. A new connection may have to wait for a whole period.
 const GRACE_MAX: Duration = Duration::from_millis(250);
 /// The grace period during a flood, so that a listener of any size can take 5,000 connections a second from its backlog.
 const GRACE_PER_SLOT: Duration = Duration::from_micros(200);
-/// A flood begins when half of the slots were evicted without a pause of this length, and ends with such a pause.
+/// A flood begins when evictions reach half of the slot count without a pause of this length, and ends with such a
+/// pause.
 const FLOOD_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) type ConnectionId = u64;
 
-/// Since when the server has been waiting for a client.
+/// The time at which the server began to wait for a connection's client.
 type Wait = (Instant, ConnectionId);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(super) enum Decision {
     Admit,
     /// Admit after closing this connection.
     Evict(ConnectionId),
-    /// Ask again soon. New connections stay in the backlog.
+    /// Retry soon. New connections stay in the accept backlog.
     Defer,
 }
 
@@ -37,7 +38,7 @@ pub(super) struct Policy {
     waiting_by_address: HashMap<IpAddr, BTreeSet<Wait>>,
     /// For each address, how many connections are waiting and the longest wait. The largest number comes first.
     ranking: BTreeSet<(Reverse<usize>, Wait)>,
-    /// The time of the last eviction, and how many there were since a pause.
+    /// The time of the last eviction, and the number of evictions since the last pause.
     evicted: Option<(Instant, usize)>,
 }
 
@@ -61,8 +62,8 @@ impl Policy {
         self.connections.len() >= self.capacity
     }
 
-    /// What to do with a new connection. Its own address does not matter, so a probe gets in even from the address of
-    /// a flood.
+    /// Decides how to handle a new connection. Its address is ignored, so a health probe is admitted even from an
+    /// address that is flooding the listener.
     pub fn decide(&self, now: Instant) -> Decision {
         if !self.is_full() {
             return Decision::Admit;
@@ -85,7 +86,7 @@ impl Policy {
             if waited(since) >= grace {
                 return Decision::Evict(id);
             }
-            // Enough slots will soon come from these addresses, so a slow client elsewhere keeps its own.
+            // These addresses will soon yield enough slots, so do not evict a slow client at another address.
             within_grace += count;
             if within_grace >= self.capacity / 4 {
                 break;
@@ -94,7 +95,8 @@ impl Policy {
         Decision::Defer
     }
 
-    /// A burst of clients that log in is no flood, even if they fill a small listener.
+    /// The grace period, which shrinks only during a flood. A burst of logins is not a flood, even if it fills a small
+    /// listener.
     fn grace(&self, now: Instant) -> Duration {
         if self.recent_evictions(now) < self.capacity / 2 {
             return GRACE_MAX;
@@ -114,7 +116,7 @@ impl Policy {
         self.remove(id);
     }
 
-    /// A new connection waits for its client.
+    /// Adds a connection in the waiting state.
     pub fn insert(&mut self, id: ConnectionId, address: IpAddr, now: Instant) {
         self.connections.insert(id, (address, None));
         self.set_waiting(id, Some(now));
@@ -125,7 +127,7 @@ impl Policy {
         self.connections.remove(&id);
     }
 
-    /// `None` marks the connection as busy. One that was removed is ignored.
+    /// `None` marks the connection as busy. Does nothing if the connection was removed.
     pub fn set_waiting(&mut self, id: ConnectionId, since: Option<Instant>) {
         let Some((address, current)) = self.connections.get_mut(&id) else {
             return;
@@ -226,9 +228,9 @@ mod tests {
         assert_eq!(policy.decide(later + ms(249)), Decision::Defer);
     }
 
-    /// Silent sockets from `addresses` addresses, numbered from 1, reconnect as soon as they are closed. After a
-    /// second, clients connect from `from` and need `login_ms`. Returns the longest time in the backlog; none of them
-    /// may be evicted.
+    /// Simulates silent sockets from `addresses` addresses, numbered from 1, that reconnect as soon as they are closed.
+    /// After a second, clients connect from `from` and take `login_ms` to log in. Asserts that no client is evicted,
+    /// and returns their longest time in the accept backlog.
     fn flood(capacity: usize, addresses: u64, clients: u64, from: u64, login_ms: u64) -> u64 {
         const SILENT: u64 = 3000;
         let (mut policy, start) = (Policy::new(capacity), Instant::now());

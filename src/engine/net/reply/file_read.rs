@@ -1,4 +1,4 @@
-//! One direct read for a response. It is a task, so that it gives its place in the ring back even while the response waits
+//! One direct read for a response. It runs as a task, so that it releases its ring slot even while the response waits
 //! for a slow client.
 
 use std::io;
@@ -16,7 +16,7 @@ use ringmain_io::scheduler::IoClass;
 /// Dropping it cancels the read.
 pub(super) struct FileRead<F: DiskFile> {
     file: F::Shared,
-    /// Positions in the file: what is read, and what is wanted of that.
+    /// File positions: the range that is read, and the part of it that the response needs.
     read: Range<u64>,
     wanted: Range<u64>,
     task: Task<io::Result<F::Bytes>>,
@@ -39,14 +39,16 @@ pub(super) fn buffer_bytes(position: u64, len: usize) -> usize {
 }
 
 impl<F: DiskFile> FileRead<F> {
-    /// The length of the first read of a range, whose buffer has at most `bytes_max`, which are whole blocks.
+    /// Returns the length of the first read of `range`, such that its buffer is at most `bytes_max`, a multiple of the
+    /// block size.
     pub fn len_from(file: &F::Shared, range: Range<u64>, bytes_max: usize) -> usize {
         let scheduled_max = F::scheduler_of(file).read_bytes_max();
         let bytes_max = scheduled_max.map_or(bytes_max, |it| it.min(bytes_max)) as u64;
         (range.end - range.start).min(bytes_max - range.start % DISK_BLOCK_BYTES as u64) as usize
     }
 
-    /// An urgent read does not queue in the disk's scheduler. With `turns`, it first waits for one of those.
+    /// An urgent read does not queue in the disk's scheduler. If `turns` is given, the read first acquires a permit
+    /// from it.
     pub fn start(
         file: &F::Shared,
         position: u64,
@@ -78,12 +80,12 @@ impl<F: DiskFile> FileRead<F> {
         self.read.contains(&position) && F::is_same_file(&self.file, file)
     }
 
-    /// To at most `len` bytes from a position that it contains.
+    /// Narrows the wanted range to at most `len` bytes from `position`, which must be within the read.
     pub fn narrow(&mut self, position: u64, len: u64) {
         self.wanted = position..self.read.end.min(position + len);
     }
 
-    /// Of what is wanted.
+    /// The length of the wanted range.
     pub fn len(&self) -> u64 {
         self.wanted.end - self.wanted.start
     }

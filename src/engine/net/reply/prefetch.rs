@@ -1,5 +1,5 @@
-//! Reads the file ranges that a connection's next response is expected to have, while this one is sent and the client
-//! works on it. A wrong guess costs only the reads, since the bytes of a file never change.
+//! Prefetches the file ranges that a connection's next response is expected to contain, while the current response is
+//! sent and the client processes it. A misprediction costs only the reads, since the bytes of a file never change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,20 +13,20 @@ use ringmain_io::disk::{DiskFile, Extent};
 use ringmain_io::executor::{self, Task};
 use ringmain_io::local::Semaphore;
 
-/// The next fetch's lookups queue behind these.
+/// Kept low, because the next fetch's lookups queue behind these reads.
 const READS_AT_A_TIME: usize = 8;
 
 /// A client may have a second fetch in flight, for other partitions.
 const KEPT_RESPONSES: u64 = 2;
 const KEPT_TIME: Duration = Duration::from_secs(1);
 
-/// How much a connection may read ahead. It bounds the reads that are wasted on a client that cannot be predicted.
+/// The bytes that a connection may prefetch. Bounds the reads that are wasted on an unpredictable client.
 #[derive(Debug, Clone, Copy)]
 struct Credit(u64);
 
 impl Credit {
     const AT_FIRST: Self = Self(8 << 20);
-    /// Less is not worth a read.
+    /// A smaller credit is not worth a read.
     const USEFUL_BYTES_MIN: u64 = 1 << 20;
 
     fn usable_bytes(self) -> u64 {
@@ -37,7 +37,8 @@ impl Credit {
         Self(self.0.saturating_sub(bytes))
     }
 
-    /// It grows while four fifths are used, and otherwise allows a thirty-second more than is sent.
+    /// The credit grows while over four fifths of the prefetched bytes are used. Otherwise it limits wasted reads to
+    /// about 1/32 of the bytes sent.
     fn after_response(self, read_bytes: u64, prefetched_bytes: u64) -> Self {
         let bytes = self.0 + read_bytes / 32 + prefetched_bytes + prefetched_bytes / 4;
         Self(bytes.min(PREFETCH_BYTES_PER_CORE_MAX as u64))
@@ -47,7 +48,7 @@ impl Credit {
 /// Reads that no response has taken, oldest first, with the number of the response that started them.
 struct Untaken<F: DiskFile> {
     reads: RefCell<VecDeque<(u64, FileRead<F>)>>,
-    /// Of the core alone, since it must not keep the connection's next request from starting.
+    /// Counts for the core only, since it must not keep the connection's next request from starting.
     charge: ReplyCharge,
 }
 
@@ -60,10 +61,10 @@ impl<F: DiskFile> Untaken<F> {
     }
 }
 
-/// Of one connection.
+/// The prefetch state of one connection.
 pub struct Prefetch<F: DiskFile> {
     untaken: Rc<Untaken<F>>,
-    /// Named by the response that is being sent, and not started.
+    /// The ranges that the current response predicts, whose reads have not started.
     expected: RefCell<Vec<Extent<F::Shared>>>,
     response: Cell<u64>,
     taken_bytes: Cell<u64>,
@@ -92,7 +93,7 @@ impl<F: DiskFile> Prefetch<F> {
         self.expected.replace(extents);
     }
 
-    /// The read that has the byte at `position`, of which the caller needs up to `len`.
+    /// Takes the read that contains `position`, narrowed to at most `len` bytes from there.
     pub(super) fn take(&self, file: &F::Shared, position: u64, len: u64) -> Option<FileRead<F>> {
         let has = |it: &(u64, FileRead<F>)| it.1.contains(file, position);
         let at = self.untaken.reads.borrow().iter().position(has)?;
@@ -102,7 +103,7 @@ impl<F: DiskFile> Prefetch<F> {
         Some(read)
     }
 
-    /// Due when the response has started all its own reads.
+    /// Starts prefetching. Call it once the response has started all its own reads.
     pub(super) fn start(&self) {
         let (expected, charge) = (self.expected.take(), &self.untaken.charge);
         if expected.is_empty() {
@@ -154,8 +155,8 @@ impl<F: DiskFile> Prefetch<F> {
         })));
     }
 
-    /// After a response for which so many bytes were read directly. Returns how many were prefetched, and how many the
-    /// next response may name.
+    /// Ends a response that had `read_bytes` of direct reads. Returns how many of those bytes were prefetched, and the
+    /// prefetch limit for the next response.
     pub(super) fn end_response(&self, read_bytes: u64) -> (u64, u64) {
         let (response, taken_bytes) = (self.response.get(), self.taken_bytes.take());
         self.response.set(response + 1);

@@ -16,20 +16,21 @@ use ringmain_base::limits::{
 };
 use ringmain_io::disk::{DiskFile, Extent};
 
-/// Buffers are written out when they hold this much, while the rest of the window is being read.
+/// Taken buffers are written out once they hold this many bytes, while the rest of the window is being read.
 const TAKEN_BYTES_MAX: usize = FILE_READ_BYTES / 4 * 3;
 
-/// Reads the file ranges among some pieces. Dropping it cancels the reads and ends their charge.
+/// Reads the file ranges of a list of pieces. Dropping it cancels the reads and releases their charge.
 pub(super) struct ReadAhead<'a, F: DiskFile> {
     charge: &'a ReplyCharge,
-    /// The pieces from the next read on, and how many bytes of the first one are started.
+    /// The remaining pieces. Reads have started for the first `skip` bytes of the first piece.
     pieces: &'a [Extent<F::Shared>],
     skip: u64,
     unstarted_bytes: u64,
-    /// Whoever is only a little behind does not queue with those who read a lot.
+    /// Small reads are urgent, so a consumer that lags only slightly does not queue behind bulk readers.
     is_small: bool,
     started: VecDeque<FileRead<F>>,
-    /// It may have the reads of this response, and starts those of the next after the last one.
+    /// May already hold this response's reads. Prefetching for the next response begins once this response's last read
+    /// has started.
     prefetch: Option<&'a Prefetch<F>>,
     /// Buffers that are started or taken, in bytes.
     held_bytes: usize,
@@ -97,7 +98,8 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
         Ok(())
     }
 
-    /// The next bytes, all of one piece. They stay charged until [`release_taken`](Self::release_taken).
+    /// Returns the next bytes, which all belong to one piece. They stay charged until
+    /// [`release_taken`](Self::release_taken).
     pub async fn next(&mut self) -> io::Result<ReadBytes<F::Bytes>> {
         let started = self.started.pop_front();
         let read = started.expect("reads are started after each release");
@@ -113,7 +115,7 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
         self.taken_bytes >= TAKEN_BYTES_MAX || (self.started.is_empty() && self.unstarted_bytes > 0)
     }
 
-    /// The caller has dropped all that it took.
+    /// Releases the charge of the taken buffers, which the caller must have dropped.
     pub fn release_taken(&mut self) {
         if self.taken_bytes > 0 {
             self.held_bytes -= std::mem::take(&mut self.taken_bytes);

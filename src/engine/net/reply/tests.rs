@@ -208,7 +208,7 @@ fn the_next_response_takes_what_was_read_ahead_for_its_own_file_only() {
         let charge = connection.charge();
         let prefetch = Prefetch::<RealFile>::new(&charge);
         let mut expected = Vec::new();
-        // What is sent, what is named as next, and how much was read ahead.
+        // The range to send, the predicted next ranges, and the expected number of prefetched bytes.
         for (sent, next, prefetched) in [
             ((&a, 0, 9), vec![range(&a, 1_001, 50 * KIB)], 0),
             ((&b, 1_001, 9), vec![], 0),

@@ -1,11 +1,11 @@
-//! The memory for the records of fetch responses. A fetch takes it before it reads, and waits if there is none.
+//! The memory for the records of fetch responses. A fetch reserves it before reading, and waits if none is free.
 //!
 //! ```text
 //!   0            over               records end       full
 //!   | any size    | small responses  | other responses  |
 //! ```
-//! A response gets a part of what is free, so responses shrink before anybody has to wait. Small ones fit their
-//! sockets' buffers, and then hold nothing here even if their clients have stopped reading.
+//! A response gets a fraction of the free memory, so responses shrink before any fetch has to wait. Small responses fit
+//! in their socket buffers, so they hold no memory here even if their clients have stopped reading.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,13 +19,13 @@ use ringmain_base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE};
 use ringmain_io::executor;
 use ringmain_io::local::{Notify, Semaphore};
 
-/// A fetch that has got no memory by then has no records. Clients give up after 30 s by default.
+/// A fetch that gets no memory within this time returns no records. Clients time out after 30 s by default.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// While the core is over its limit, a response gets what is free divided by this.
 const SCARCE_DIVISOR: usize = 256;
 
-/// A smaller buffer is not worth the check whether other responses have it too.
+/// Smaller buffers are not worth checking for sharing with other responses.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// The address and the length of a buffer.
@@ -33,12 +33,12 @@ type BufferId = (usize, usize);
 
 #[derive(Debug)]
 pub(super) struct Records {
-    /// Also a part of [`CoreUnsent::held_bytes`].
+    /// Also included in [`CoreUnsent::held_bytes`].
     pub bytes: Cell<usize>,
     /// The part of `bytes` whose records are still being read.
     pub reserved_bytes: Cell<usize>,
     pub released: Notify,
-    /// For small and for large needs. Each is held by the first of the fetches that wait.
+    /// The wait queues for small and for large reservations. The first waiting fetch of each holds its permit.
     queues: [Semaphore; 2],
     buffers: RefCell<HashMap<BufferId, Weak<SharedBuffer>>>,
 }
@@ -55,7 +55,7 @@ impl Default for Records {
     }
 }
 
-/// One response's memory. Dropping it gives that back.
+/// One response's record memory, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct RecordMemory {
     core: Rc<CoreUnsent>,
@@ -64,7 +64,7 @@ pub(crate) struct RecordMemory {
     shared: Vec<Rc<SharedBuffer>>,
 }
 
-/// Counts once, however many responses send it.
+/// A buffer that is counted once, however many responses send it.
 #[derive(Debug)]
 struct SharedBuffer {
     core: Rc<CoreUnsent>,
@@ -76,8 +76,8 @@ fn id_of(bytes: &Bytes) -> BufferId {
 }
 
 impl CoreUnsent {
-    /// Resolves with up to `wanted` bytes and at least `needed`. Callers wait in order, but a small need may pass a
-    /// large one, and gets little then.
+    /// Reserves at least `needed` and up to `wanted` bytes. Callers wait in order, but a small reservation may overtake
+    /// a large one, and then gets only a small allowance.
     async fn reserve(self: &Rc<Self>, needed: usize, wanted: usize) -> RecordMemory {
         let [small, large] = &self.records.queues;
         let is_small = needed <= FETCH_BYTES_OVER_LIMIT;
@@ -106,8 +106,8 @@ impl CoreUnsent {
         }
     }
 
-    /// [`Self::reserve`], unless the request's waits for memory have taken [`WAIT_MAX`] since the first one began. Then
-    /// one batch at a time may exceed the limit, or small responses could keep a large one waiting for ever.
+    /// Like [`Self::reserve`], but times out [`WAIT_MAX`] after the request's first wait for memory began. At the
+    /// timeout, one large batch at a time may exceed the limit; otherwise small responses could starve a large one.
     pub(crate) async fn reserve_by(
         self: &Rc<Self>,
         deadline: &Cell<Option<Instant>>,
@@ -158,8 +158,8 @@ impl RecordMemory {
         self.own_bytes + self.shared.iter().map(|it| it.bytes.len()).sum::<usize>()
     }
 
-    /// Replaces the reservation by the buffers that were read. False if a large first batch has exceeded it, and the
-    /// core has no room for that.
+    /// Replaces the reservation with the buffers that were read. Returns false if a large first batch exceeded the
+    /// reservation and the core cannot admit the excess.
     pub fn fill<'a>(&mut self, buffers: impl Iterator<Item = &'a Bytes>) -> bool {
         self.end_reservation();
         let core = &self.core;

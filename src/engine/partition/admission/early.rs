@@ -1,7 +1,7 @@
-//! Batches for partitions that the producer heard of from another node before this one did.
+//! Remembers batches that were refused because the producer learned of their partition before this node did.
 //!
 //! A partition accepts any sequence number from a new producer. So its owner must learn that a first batch was refused,
-//! or it would take the second and lose the first.
+//! or it would accept the second and lose the first.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -16,7 +16,8 @@ use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Default)]
 pub struct EarlyBatches {
-    /// The first sequence number refused, and when, by a hash of topic, partition and producer: names may be long.
+    /// The first refused sequence number and its time. Keyed by a hash of topic, partition and producer, since names
+    /// may be long.
     refused: RefCell<HashMap<u64, (i32, TimestampMs)>>,
     hasher: RandomState,
     expired_at_ms: Cell<i64>,
@@ -49,7 +50,7 @@ impl EarlyBatches {
         self.refused.borrow().is_empty()
     }
 
-    /// The refused batch that came before this one, if any.
+    /// Removes and returns the refused batch that preceded this one, if any.
     pub fn take(
         &self,
         topic: &TopicRef,

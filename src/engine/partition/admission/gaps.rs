@@ -15,13 +15,14 @@ use ringmain_storage::log_manager::PartitionKey;
 #[derive(Debug, Default)]
 pub(crate) struct SequenceGaps {
     gaps: HashMap<(PartitionKey, ProducerSession), Gap>,
-    /// When a refusal last found no room. Any batch that is out of order may then follow a refused one.
+    /// The last time that a refusal could not be recorded because `gaps` was full. Any out-of-order batch may then
+    /// follow a refused one.
     overflowed_at: Option<TimestampMs>,
 }
 
 #[derive(Debug)]
 struct Gap {
-    /// The lowest that was refused.
+    /// The lowest refused sequence number.
     sequence: i32,
     error: PartitionError,
     at: TimestampMs,
@@ -46,7 +47,7 @@ impl SequenceGaps {
         let gap = Gap {
             sequence: (self.before(id, sequence)).map_or(sequence, |gap| gap.sequence),
             error: match error {
-                // It would not be true of the later batches.
+                // This error describes the refused batch's records, so it would be wrong for later batches.
                 PartitionError::Records(_) => Busy::EarlierBatch.into(),
                 _ => error.clone(),
             },
@@ -55,7 +56,7 @@ impl SequenceGaps {
         self.gaps.insert(id, gap);
     }
 
-    /// The error for a batch that is out of order, if that may be because an earlier one was refused.
+    /// Returns the error for an out-of-order batch, if an earlier refusal may be the cause.
     pub fn error_for(
         &self,
         id: (PartitionKey, ProducerSession),
@@ -65,7 +66,7 @@ impl SequenceGaps {
         known.or_else(|| self.overflowed_at.map(|_| Busy::EarlierBatch.into()))
     }
 
-    /// Those of a partition that moves to another core.
+    /// Removes and returns the gaps of a partition that moves to another core.
     pub fn take(&mut self, key: PartitionKey) -> Self {
         Self {
             gaps: self.gaps.extract_if(|(it, _), _| *it == key).collect(),

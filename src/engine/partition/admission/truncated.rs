@@ -1,11 +1,11 @@
-//! First batches that a replica has truncated, and with them all that it knew of their producers.
+//! Remembers producers' first batches that a replica has truncated, which erased all its state for those producers.
 //!
-//! If it leads soon after, the producer's later batches may still arrive. They must wait for the retry of the first, as
-//! if that had been refused.
+//! If the replica becomes the leader soon after, the producer's later batches may still arrive. They must wait for the
+//! retry of the first batch, as if it had been refused.
 //!
-//! A replica's high watermark can lag. So in a partition that may lose committed records, as by an unclean election, the batch
-//! may have been acknowledged, and would never come again. There later batches get a retriable error for a second, in which the
-//! producer can repeat the first, and are then accepted, as in Kafka.
+//! A replica's high watermark can lag. So in a partition that may lose committed records, as in an unclean election,
+//! the truncated batch may have been acknowledged, and would never be retried. In such a partition, later batches get a
+//! retriable error for one second, during which the producer can retry the first. They are then accepted, as in Kafka.
 
 use std::collections::HashMap;
 
@@ -14,10 +14,10 @@ use crate::partition::producers::verification::precedes;
 use crate::partition::producers::{ProducerStates, RememberedBatch};
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
 
-/// How long later batches wait for one that may have been acknowledged.
+/// How long later batches wait for a truncated batch that may have been acknowledged.
 const DELAY_MS: i64 = 1_000;
 
-/// Of one replica.
+/// The truncated first batches of one replica.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TruncatedBatches {
     batches: HashMap<ProducerSession, RememberedBatch>,
@@ -26,8 +26,8 @@ pub(crate) struct TruncatedBatches {
 }
 
 impl TruncatedBatches {
-    /// Due before a truncation. `from` is not below the high watermark: an acknowledged batch, which an unclean election
-    /// can take, is never sent again.
+    /// Must be called before a truncation. `from` must not be below the high watermark: an unclean election can
+    /// truncate an acknowledged batch, but the producer never resends it.
     pub fn note(&mut self, producers: &ProducerStates, from: Offset, now: TimestampMs) {
         self.expire(now);
         for (producer, batch) in producers.oldest_batches() {
@@ -39,8 +39,8 @@ impl TruncatedBatches {
         }
     }
 
-    /// The truncated batch of the same producer. One below `forgotten_below` does not count: another leader may have
-    /// committed it, and it has been deleted or has expired since.
+    /// Removes and returns the truncated batch of the same producer. Ignores a batch below `forgotten_below`: another
+    /// leader may have committed it, and it has since been deleted or has expired.
     pub fn take(
         &mut self,
         next: FirstBatch,
@@ -53,7 +53,8 @@ impl TruncatedBatches {
         (batch.last_offset >= forgotten_below).then_some(FirstBatch { sequence, ..next })
     }
 
-    /// Instead of [`Self::take`], where committed records may be lost: whether the batch is still to be refused.
+    /// Returns whether the batch must still be refused. Replaces [`Self::take`] in partitions that may lose committed
+    /// records.
     pub fn delays(&mut self, next: FirstBatch, now: TimestampMs) -> bool {
         self.expire(now);
         let truncated = self.batches.get(&next.producer);

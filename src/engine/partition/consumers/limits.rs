@@ -1,24 +1,27 @@
-//! Divides a response's size limit before anything is read, so that nothing is read and then left out.
+//! Divides a fetch response's size limit among its partitions before reading, so that nothing is read and then
+//! discarded.
 //!
-//! Partitions get their limits in the order of the fetch, as far as the response has room. Their owners are asked
-//! together, and each passes what one of its partitions leaves on to its next. What the owners leave goes to the other
-//! partitions in a further round. So no partition is asked twice, nor an owner by a consumer at the tail.
+//! Partitions are granted bytes in fetch order, until the response is full. Their owner shards are called in parallel,
+//! and each owner passes one partition's unused bytes on to its next partition. Bytes that the owners leave unused go
+//! to the remaining partitions in a further round. So no partition is read twice, and for a consumer at the tail no
+//! owner is called twice.
 //!
-//! The exception is a first partition without records. Its owner leaves its grant unused, and the rounds begin again with
-//! the next partition that has got nothing.
+//! The exception is a first partition without records. Its owner leaves the grant unused, and the rounds restart with
+//! the next partition that has returned nothing.
 
 use ringmain_base::ShardId;
 
-/// The first batch may exceed its partition's limit (KIP-74). This much is kept free for it: Kafka's default
-/// `max.message.bytes`. A larger one can displace what was read behind it.
+/// The bytes reserved for the first batch, which may exceed its partition's limit (KIP-74): Kafka's default
+/// `max.message.bytes`. A larger first batch can displace the records that were read after it.
 pub(crate) const FIRST_BATCH_BYTES: usize = 1 << 20;
 
-/// Room below the limit divided by this is not worth a further read. Those partitions are first in the next fetch.
+/// If less than the limit divided by this remains, another read is not worthwhile. The skipped partitions come first in
+/// the next fetch.
 const NEARLY_FULL_DIVISOR: usize = 8;
 
 const EXTRAS_FACTOR: usize = 4;
 
-/// Whether a partition with the limit `wanted` is still read when `room` is left of `limit`.
+/// Whether a partition with the limit `wanted` is still read when `room` bytes of `limit` remain.
 pub(crate) fn is_worth_reading(wanted: usize, room: usize, limit: usize) -> bool {
     room > 0 && room >= wanted.min(limit / NEARLY_FULL_DIVISOR)
 }
@@ -26,24 +29,24 @@ pub(crate) fn is_worth_reading(wanted: usize, room: usize, limit: usize) -> bool
 /// A partition that may have records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// The caller's number for it.
+    /// The caller's index for the partition.
     pub index: usize,
     pub owner: ShardId,
     pub bytes_max: usize,
-    /// Its owner is asked even if the response is full, for its offsets or its error.
+    /// If set, the owner is called even if the response is full, to get the partition's offsets or error.
     pub is_unknown: bool,
-    /// What it adds to its owner's part of the response. Set by [`Rounds::next`].
+    /// The bytes that this partition adds to its owner's part of the response. Set by [`Rounds::next`].
     pub granted_bytes: usize,
 }
 
 #[derive(Debug)]
 pub(crate) struct Rounds {
-    /// In the order of the fetch.
+    /// The partitions that have not been read yet, in fetch order.
     unasked: Vec<Candidate>,
     bytes_max: usize,
     is_first: bool,
-    /// How many partitions that are known to be behind join the next round without a grant. A consumer that is far
-    /// behind leaves them nothing, so the number starts low.
+    /// How many partitions with known unread records join the next round without a grant. A consumer that is far behind
+    /// leaves them no unused bytes, so the number starts low.
     extras_max: usize,
 }
 
@@ -57,12 +60,12 @@ impl Rounds {
         }
     }
 
-    /// With another first partition.
+    /// Restarts the rounds with a new first partition.
     pub fn restart(&mut self, candidates: Vec<Candidate>) {
         (self.unasked, self.is_first) = (candidates, true);
     }
 
-    /// The partitions to read together, after earlier rounds have brought `read_bytes`.
+    /// Returns the partitions of the next round, given that earlier rounds have read `read_bytes`.
     pub fn next(&mut self, read_bytes: usize) -> Option<Vec<Candidate>> {
         let mut room = self.bytes_max.saturating_sub(read_bytes);
         let mut count = 0;
@@ -105,7 +108,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// Returns the bytes read of each partition whose owner was asked for it, and the owners of each round.
+    /// Returns the bytes read from each requested partition, and the owners called in each round.
     fn fetch(
         available: &[usize],
         owner_count: usize,

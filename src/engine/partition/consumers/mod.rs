@@ -1,7 +1,8 @@
 //! Decides which partitions a consumer's fetch reads, and how much of each.
 //!
-//! Reading order: [`subscriptions`] (how a replica reports a change), [`watch_set`] (what a consumer knows between
-//! reads), [`limits`] (how owners share a response), [`share_member`] (whom records wake in a share group).
+//! Reading order: [`subscriptions`] (how a replica reports a change), [`watch_set`] (a consumer's state between reads),
+//! [`limits`] (how a response's size limit is divided among owners), [`share_member`] (which share group member new
+//! records wake).
 
 pub(crate) mod limits;
 pub(crate) mod share_member;

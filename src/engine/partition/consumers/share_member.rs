@@ -1,8 +1,10 @@
-//! The partitions that a share member has to ask. It stays in the queues of the others between its fetches.
+//! Tracks which partitions a share group member must read. Between fetches, the member stays in the wait queues of its
+//! other partitions.
 //!
-//! New records notify one member that is fetching. If that one does not take them, it passes the notification on.
+//! New records notify one member that is fetching. If that member does not acquire them, it passes the notification on.
 //!
-//! **Invariant:** no member sleeps beside available records, unless another member or a message is on its way to them.
+//! **Invariant:** no member sleeps while records are available, unless another member is about to read them or a
+//! notification is in flight.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,7 +20,7 @@ pub struct MemberWatch {
     partition_count: usize,
     /// The image version, principal and address for which all partitions were last authorized.
     checked_for: Option<(i64, Box<str>, IpAddr)>,
-    /// Partitions that may have notified no other member of their records.
+    /// Partitions that have notified this member, and possibly no other, of their records.
     notified: BTreeSet<Slot>,
     refused: BTreeSet<Slot>,
 }
@@ -45,8 +47,8 @@ impl MemberWatch {
         self.subscriber().set_fetching(true);
     }
 
-    /// Leaves out the partitions that `is_allowed` refuses, by the metadata of `image_version`. Quiet ones are checked
-    /// only if that or the caller has changed. False if none is left.
+    /// Excludes the partitions that `is_allowed` refuses under the metadata of `image_version`. Unchanged partitions
+    /// are rechecked only if the image version or the caller has changed. Returns false if no partition is left.
     pub fn check(
         &mut self,
         image_version: i64,
@@ -61,7 +63,8 @@ impl MemberWatch {
             self.checked_for = Some((image_version, caller.principal.into(), caller.address));
             (0..self.partition_count).filter(is_refused).collect()
         };
-        // Out of their queues, where it would keep a notification from the other members. It may just have got one.
+        // Leave the refused partitions' queues, where this member would take notifications from other members. It may
+        // have just received one.
         for slot in &self.refused {
             if self.set.is_subscribed(*slot) {
                 self.notified.insert(*slot);
@@ -71,7 +74,7 @@ impl MemberWatch {
         self.refused.len() < self.partition_count
     }
 
-    /// As [`Self::end_fetch`], for the partitions that [`Self::check`] has refused.
+    /// Like [`Self::end_fetch`], but only for the partitions that [`Self::check`] has refused.
     pub fn take_refused(&mut self) -> BTreeSet<Slot> {
         self.notified
             .extract_if(.., |it| self.refused.contains(it))
@@ -82,7 +85,7 @@ impl MemberWatch {
         self.set.make_due(slot);
     }
 
-    /// The partitions to ask, from `first` on and around.
+    /// Returns the partitions to read, starting at `first` and wrapping around.
     pub fn due(&mut self, first: Slot) -> Vec<Slot> {
         self.take_changes();
         let mut due: Vec<Slot> = self.set.due().collect();
@@ -96,7 +99,8 @@ impl MemberWatch {
         self.set.begin_read(slot)
     }
 
-    /// The owner has queued the member if `is_quiet`. Otherwise, if it has given records, it has woken the next one.
+    /// If `is_quiet`, the owner has queued this member. Otherwise, if it returned records, it has woken the next
+    /// member.
     pub fn end_call(&mut self, slot: Slot, is_quiet: bool, has_records: bool) {
         if is_quiet {
             self.set.settle(slot);
@@ -113,7 +117,8 @@ impl MemberWatch {
         std::mem::take(&mut self.notified)
     }
 
-    /// Makes the partitions due that have notified the member. The next wait is then for later notifications.
+    /// Marks the partitions that have notified the member as needing a read. The next wait then sees only later
+    /// notifications.
     pub fn take_changes(&mut self) {
         self.set.take_changes(|slot| {
             self.notified.insert(slot);

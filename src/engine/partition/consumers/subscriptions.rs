@@ -1,8 +1,8 @@
-//! How the owner of a partition tells readers on any core that it has changed.
+//! How a partition's owner notifies readers on any core of a change.
 //!
-//! A read carries a [`Notifier`], which the owner registers before it looks at the partition. The next change uses it
-//! up: it adds the partition to the [`Subscriber`]'s list of changes, and wakes the subscriber if that waits. So a
-//! partition that nobody reads costs its owner nothing, and unsubscribing needs no message.
+//! A read carries a [`Notifier`], which the owner registers before it reads the partition. The next change consumes the
+//! notifier: it adds the partition to the [`Subscriber`]'s list of changes, and wakes the subscriber if it is waiting.
+//! So a partition without readers costs its owner nothing, and unsubscribing needs no message.
 //!
 //! **Invariant:** the result of a read is current until its partition is in the list of changes.
 
@@ -14,10 +14,10 @@ use std::task::{Poll, Waker};
 
 use ringmain_base::sync::lock;
 
-/// A subscriber's number for one of its partitions.
+/// A subscriber's index for one of its partitions.
 pub(crate) type Slot = usize;
 
-/// Clones are the same subscriber. One task at a time may wait on it.
+/// Clones share the subscriber. Only one task at a time may wait on it.
 #[derive(Debug, Clone, Default)]
 pub struct Subscriber(Arc<Mutex<Changes>>);
 
@@ -25,7 +25,7 @@ pub struct Subscriber(Arc<Mutex<Changes>>);
 struct Changes {
     slots: Vec<Slot>,
     waker: Option<Waker>,
-    /// Rises with each [`Subscriber::interrupt`].
+    /// Incremented by each [`Subscriber::interrupt`].
     generation: u64,
     is_fetching: bool,
 }
@@ -83,7 +83,7 @@ impl Subscriber {
     }
 }
 
-/// Takes back the waker that a cancelled wait has left in this generation.
+/// Removes the waker that a cancelled wait left behind, if the generation is unchanged.
 struct Wait<'a>(&'a Subscriber, Option<u64>);
 
 impl Drop for Wait<'_> {
@@ -126,7 +126,7 @@ impl Subscriptions {
         let mut notifiers = self.0.borrow_mut();
         if notifiers.len() == notifiers.capacity() {
             notifiers.retain(Notifier::is_subscribed);
-            // Room for as many again, so that this costs a constant per call.
+            // Reserve as much again, so that the cleanup takes amortized constant time.
             let count = notifiers.len();
             notifiers.reserve(count);
         }
@@ -145,8 +145,8 @@ impl Subscriptions {
         }
     }
 
-    /// For records that only one reader gets: stops at the first subscriber that is fetching. That one must read the
-    /// partition, or have this called again.
+    /// Notifies subscribers up to the first one that is fetching, for records that only one reader gets. That
+    /// subscriber must either read the partition or cause another call of this function.
     pub fn notify_next(&self) {
         while self.pop().is_some_and(|it| !it.notify()) {}
     }

@@ -1,4 +1,4 @@
-//! What one consumer knows of its partitions between reads, and which of them a fetch has to look at.
+//! One consumer's cached partition state between reads, and which partitions its next fetch must read.
 //!
 //! **Invariant:** a partition that is not [due](WatchSet::due) has had no change since its last read, which found
 //! nothing more to deliver.
@@ -10,7 +10,7 @@ use crate::partition::ReadInfo;
 use crate::partition::state::Isolation;
 use ringmain_base::{LeaderEpoch, Offset};
 
-/// What a consumer asks of a partition.
+/// A consumer's fetch parameters for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     pub offset: Offset,
@@ -23,9 +23,9 @@ pub struct Position {
 pub enum Status {
     /// No records, and exactly these offsets.
     Quiet(ReadInfo),
-    /// Records, as of the last read. The offsets may have risen since.
+    /// The last read found records. The offsets may have advanced since.
     Behind(ReadInfo),
-    /// Only its owner can tell.
+    /// The partition must be read from its owner.
     Unknown,
 }
 
@@ -48,7 +48,7 @@ impl WatchSet {
         &self.subscriber
     }
 
-    /// Adds a partition, or forgets what is known of one.
+    /// Adds a partition, or clears its cached state.
     pub fn reset(&mut self, slot: Slot) {
         if self.entries.len() <= slot {
             self.entries.resize_with(slot + 1, Entry::default);
@@ -57,7 +57,7 @@ impl WatchSet {
         self.due.insert(slot);
     }
 
-    /// Forgets the last read if the partition has changed since. It may have gone, or have another leader.
+    /// Forgets the last read if the partition has changed since, because it may have been deleted or have a new leader.
     pub fn reset_if_changed(&mut self, slot: Slot) {
         if !self.is_subscribed(slot) {
             self.reset(slot);
@@ -73,12 +73,12 @@ impl WatchSet {
         self.due.remove(&slot);
     }
 
-    /// The consumer has changed its position.
+    /// Marks the partition as needing a read, because the consumer's position has changed.
     pub fn make_due(&mut self, slot: Slot) {
         self.due.insert(slot);
     }
 
-    /// Makes the partitions due that have changed, and passes them to `visit`.
+    /// Marks the changed partitions as needing a read, and passes them to `visit`.
     pub fn take_changes(&mut self, mut visit: impl FnMut(Slot)) {
         self.subscriber.take_changes(|slot| {
             if self.entries[slot].subscription.take().is_some() {
@@ -115,7 +115,7 @@ impl WatchSet {
         }
     }
 
-    /// For a partition that is due. Its owner must register the notifier before it reads.
+    /// Starts a read of a partition that needs one. Its owner must register the notifier before it reads.
     pub fn begin_read(&mut self, slot: Slot) -> Notifier {
         let (subscription, notifier) = self.subscriber.subscribe(slot);
         self.entries[slot] = Entry {
@@ -125,12 +125,13 @@ impl WatchSet {
         notifier
     }
 
-    /// Only for a read that has succeeded.
+    /// Records the result of a successful read.
     pub fn end_read(&mut self, slot: Slot, position: Position, info: ReadInfo) {
         self.entries[slot].last_read = Some((position, info));
     }
 
-    /// The last read found nothing more, and the consumer knows all that it needs of it.
+    /// Marks the partition as up to date: the last read found nothing more, and the consumer has all the information
+    /// that it needs.
     pub fn settle(&mut self, slot: Slot) {
         if self.is_subscribed(slot) {
             self.due.remove(&slot);

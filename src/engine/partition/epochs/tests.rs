@@ -169,7 +169,7 @@ fn a_damaged_checkpoint_is_refused_with_its_reason() {
 }
 
 proptest! {
-    /// The answer equals what a look at every record of the log says.
+    /// The result equals that of a scan of every record in the log.
     #[test]
     fn epoch_ends_agree_with_the_records(
         appends in prop::collection::vec((0_i32..3, 1_usize..5), 1..20),
@@ -190,7 +190,7 @@ proptest! {
             records.truncate(end);
             epochs.truncate_from_end(Offset(end as i64));
         }
-        // The record at the start stays, or its epoch has nothing left to be known by.
+        // Keep the record at the log start, or no record would identify its epoch.
         let start = cut_start.min(records.len() - 1);
         epochs.truncate_from_start(Offset(start as i64));
 

@@ -11,7 +11,7 @@ use ringmain_storage::BatchView;
 
 const CRC_AT: usize = 17;
 
-/// What identifies a batch whose CRC is right.
+/// The fields that identify a batch with a valid CRC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fingerprint {
     pub base_offset: Offset,
@@ -27,7 +27,7 @@ pub struct Fingerprint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Likeness {
     Same,
-    /// Both may be what compaction has left of one batch.
+    /// Both may be compacted forms of the same batch.
     Compacted,
     Different,
 }
@@ -50,12 +50,12 @@ impl Fingerprint {
         }
     }
 
-    /// Whether it stands for a gap.
+    /// Whether this is an empty batch that fills a gap.
     pub fn is_filler(&self) -> bool {
         self.records == 0 && self.producer.0 == ProducerId::NONE
     }
 
-    /// Whether compaction has removed records from it.
+    /// Whether compaction has removed records from the batch.
     pub fn is_thinned(&self) -> bool {
         i64::from(self.records) <= self.last_offset.0 - self.base_offset.0
     }
@@ -104,7 +104,7 @@ pub fn compare(
         batches(ours, from).map_err(|it| format!("this copy is damaged: {it}"))?;
     let (mut theirs, their_end) =
         batches(theirs, from).map_err(|it| format!("the source is damaged: {it}"))?;
-    // Beyond the shorter read, nothing is known to be missing.
+    // Beyond the end of the shorter read, a batch that only one side returned is not necessarily missing.
     let end = our_end.min(their_end).min(until);
     loop {
         let first = |side: &VecDeque<BatchView<'_>>| {
@@ -146,7 +146,7 @@ pub fn compare(
     }
 }
 
-/// Those that are no fillers, and the offset behind all of them.
+/// Returns the batches other than fillers, and the offset after the last batch of any kind.
 fn batches(mut bytes: &[u8], from: Offset) -> Result<(VecDeque<BatchView<'_>>, Offset), String> {
     let (mut batches, mut end) = (VecDeque::new(), from);
     loop {

@@ -1,10 +1,10 @@
-//! When mirrors that are to be promoted have all that their source has.
+//! Decides when mirrors that await promotion have copied everything from their source.
 
 use std::time::Duration;
 
 use ringmain_base::Offset;
 
-/// Of one partition, at about the same time.
+/// The end offsets of one partition at the source and at the mirror, sampled at about the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ends {
     pub source_high_watermark: Offset,
@@ -12,7 +12,7 @@ pub struct Ends {
     pub high_watermark: Offset,
 }
 
-/// What a drain waits for. The numbers are positions in the list of partitions.
+/// What a drain waits for. The numbers are indexes into the list of partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
     Writes(usize),
@@ -24,14 +24,15 @@ pub enum Wait {
 #[derive(Debug, Default)]
 pub struct Drain {
     source_ends: Vec<Offset>,
-    /// When they last changed, and the first one that did.
+    /// When `source_ends` last changed, and the index of the first partition that changed.
     changed: (Duration, Option<usize>),
 }
 
 impl Drain {
     /// `ends` has the same partitions in the same order each time, unless some were added.
     ///
-    /// The protocol cannot fence the source's producers, so their silence for `quiet_time` stands in for that.
+    /// The Kafka protocol cannot fence the source's producers, so the drain instead waits until they have been idle for
+    /// `quiet_time`.
     pub fn observe(
         &mut self,
         ends: &[Ends],

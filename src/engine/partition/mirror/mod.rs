@@ -20,12 +20,12 @@ use ringmain_protocol::batch::{self, Attributes, Compression, LOG_OVERHEAD_BYTES
 use ringmain_storage::BatchView;
 
 const MAGIC_AT: usize = 16;
-/// Control batches are decoded on the partition's core. A marker has 78 bytes.
+/// Limited, because control batches are decoded on the partition's core. A transaction marker has 78 bytes.
 const CONTROL_BATCH_BYTES_MAX: usize = 1024;
-/// An uninterrupted copy gets this long, however short `delete.retention.ms` is.
+/// An uninterrupted copy may lag by this long, however short `delete.retention.ms` is.
 const CATCH_UP_MS_MIN: i64 = 10_000;
 
-/// Where a leader's log ends.
+/// The end of the mirror leader's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MirrorPosition {
     pub leader_epoch: LeaderEpoch,
@@ -33,7 +33,7 @@ pub struct MirrorPosition {
     pub end: Offset,
     /// `None` if the log is empty, or ends with a filler.
     pub last: Option<Fingerprint>,
-    /// It has never had a record or, as far as this leader knows, been caught up.
+    /// Whether the log has never had a record and, as far as this leader knows, has never caught up.
     pub is_blank: bool,
 }
 
@@ -53,19 +53,20 @@ pub struct MirrorRules {
 /// The source's response to a `read_uncommitted` fetch. Nothing in it is trusted.
 #[derive(Debug)]
 pub struct SourceRead {
-    /// When the fetch was sent. After a pause of this process, the response is as old.
+    /// When the fetch was sent. The response may be that old if this process was paused.
     pub asked: TimestampMs,
     pub log_start: Offset,
     pub high_watermark: Offset,
     pub batches: BytesMut,
 }
 
-/// What the leader is to do, if it still leads in this epoch and ends at `from`.
+/// An append for the leader, valid only if it still leads in this epoch and its log ends at `from`.
 #[derive(Debug, Clone)]
 pub struct MirrorAppend {
     pub leader_epoch: LeaderEpoch,
     pub from: Offset,
-    /// Whole, checked and ascending, with `leader_epoch`. There may be gaps before and between them.
+    /// Complete, validated batches in ascending order, stamped with `leader_epoch`. There may be gaps before and
+    /// between them.
     pub batches: Bytes,
     /// The log end afterwards.
     pub end: Offset,
@@ -78,7 +79,7 @@ pub struct MirrorAppend {
 pub enum Refusal {
     #[error(transparent)]
     Stop(#[from] Stop),
-    /// The source may send something else later.
+    /// Retriable: the source may send a valid batch later.
     #[error("the source's batch for offset {0} is refused: {1}")]
     Invalid(Offset, String),
 }
@@ -87,7 +88,7 @@ pub enum Refusal {
 enum Next {
     /// Fetch the last batch again.
     Compare,
-    /// The source's high watermark is below our end. Find out whether its log is too.
+    /// The source's high watermark is below our log end. Find out whether its log end is too.
     Probe,
     Copy,
     /// Fetch from the source's log start, which is above our end.
@@ -99,9 +100,9 @@ enum Next {
 pub struct Cursor {
     position: MirrorPosition,
     next: Next,
-    /// All that the source had at this time is copied, or the copy began then.
+    /// Everything that the source had at this time has been copied, or the copy began at this time.
     caught_up_ms: i64,
-    /// The source's high watermark at a later time.
+    /// The next catch-up target: the source's high watermark at a later time, and that time.
     goal: Option<(Offset, i64)>,
     is_uninterrupted: bool,
     has_caught_up: bool,
@@ -142,8 +143,9 @@ impl Cursor {
         self.next == Next::Copy && self.is_uninterrupted
     }
 
-    /// Once a first copy has caught up: the high watermark from which no failure makes it skip again. From then on, store
-    /// its end before the next append. In that order, no crash lets a mirror skip that was seen to equal its source.
+    /// Once a first copy has caught up, returns the high watermark beyond which no failure can make the mirror skip
+    /// records again. When the mirror reaches it, the caller must persist the end of the first copy before the next
+    /// append. With that order, no crash lets a mirror skip records after it was seen to equal its source.
     pub fn first_copy_ends_at(&self, rules: &MirrorRules) -> Option<Offset> {
         (rules.first_copy == FirstCopy::Running && self.has_caught_up).then_some(self.gapless_from)
     }
@@ -160,7 +162,7 @@ impl Cursor {
         self.position.log_start = log_start;
     }
 
-    /// The fetch got OFFSET_OUT_OF_RANGE, and the source has since said where its log starts.
+    /// Handles OFFSET_OUT_OF_RANGE, given the log start that the source has reported since.
     pub fn handle_out_of_range(
         &mut self,
         source_start: Offset,
@@ -256,7 +258,8 @@ impl Cursor {
         }))
     }
 
-    /// Compares our last batch with the source's first at its offset. Returns how many bytes we have already.
+    /// Compares our last batch with the source's first batch at that offset. Returns how many of the fetched bytes we
+    /// already have.
     fn compare(&self, first: &BatchView<'_>, rules: &MirrorRules) -> Result<usize, Stop> {
         let Some(last) = self.position.last else {
             return Ok(0);
@@ -276,7 +279,8 @@ impl Cursor {
         }
     }
 
-    /// Stamps the batches that may be appended, and returns their length. A refusal waits until its batch is the first.
+    /// Stamps the batches that may be appended, and returns their total length. An invalid batch causes an error only
+    /// if it is the first.
     fn accept(
         &mut self,
         batches: &mut [u8],
@@ -347,7 +351,8 @@ impl Cursor {
     }
 }
 
-/// The checked batch at the front. `None` if it is cut off, as the last one of a response may be (KIP-74).
+/// Validates and returns the first batch, or `None` if it is truncated, as the last batch of a response may be
+/// (KIP-74).
 pub(crate) fn next_batch(bytes: &[u8], due: Offset) -> Result<Option<BatchView<'_>>, Refusal> {
     let invalid = |reason: String| Err(Refusal::Invalid(due, reason));
     let Some(&[.., a, b, c, d]) = bytes
@@ -393,7 +398,7 @@ pub(crate) fn next_batch(bytes: &[u8], due: Offset) -> Result<Option<BatchView<'
     }
 }
 
-/// `None` unless the batch at the front, which may be cut off, has a message format that no log here can hold.
+/// Returns an explanation if the first batch, which may be truncated, has an unsupported message format.
 pub fn explain_old_format(bytes: &[u8]) -> Option<String> {
     let magic = bytes.get(MAGIC_AT).filter(|it| **it < MAGIC as u8)?;
     Some(format!(

@@ -1,6 +1,6 @@
 //! The leader of a mirror partition appends its source's batches at their offsets, and is sealed for the promotion.
 //!
-//! **Invariant:** the link writes only below [`PROMOTED_EPOCH`], and clients only from there on.
+//! **Invariant:** the cluster link writes only in epochs below [`PROMOTED_EPOCH`], and clients only from that epoch on.
 
 use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
@@ -19,12 +19,12 @@ use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_protocol::records::ValidBatch;
 use ringmain_storage::{AgeCheck, BatchView};
 
-/// Of the markers that a link writes itself.
+/// The coordinator epoch of the transaction markers that a cluster link writes itself.
 pub const LINK_COORDINATOR_EPOCH: i32 = -1;
 /// The most offsets that one batch can span.
 const FILLER_OFFSETS_MAX: i64 = 1 << 31;
 
-/// Why a mirror has not taken all batches of its source.
+/// Why a mirror has not appended all the batches from its source.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
     #[error(transparent)]
@@ -39,13 +39,13 @@ pub enum MirrorError {
 }
 
 impl<D: Disk> Partition<D> {
-    /// Whether a link writes here, and no client.
+    /// Whether a cluster link writes to this partition, instead of clients.
     pub(crate) fn is_mirror(&self) -> bool {
         self.replayed.borrow().was_mirror && self.leader_epoch() < PROMOTED_EPOCH
     }
 
-    /// Refuses a batch that has the sequence numbers of `known`, but is no retry of it by its timestamp. Two producers of a
-    /// promoted topic can have the same id if both got it from clusters that counted from 0.
+    /// Refuses a batch that has the sequence numbers of `known`, but whose timestamp shows that it is not a retry. Two
+    /// producers of a promoted topic can have the same id if both got it from clusters that counted from 0.
     pub(in crate::partition) fn check_same_sender(
         &self,
         batch: &ValidBatch,
@@ -75,7 +75,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// An append checks that it still holds.
+    /// Returns the mirror's position. An append later checks that the position is still current.
     pub async fn mirror_position(&self) -> Result<MirrorPosition, PartitionError> {
         self.check_mirror_leader(false)?;
         let (leader_epoch, log_start, end) =
@@ -104,8 +104,8 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// Appends in memory, whatever the topic's limits for producers are, and returns the number of records. After an
-    /// error a prefix may be appended.
+    /// Appends in memory, ignoring the topic's limits for producers, and returns the number of records. After an error,
+    /// a prefix may have been appended.
     pub fn append_mirrored(
         &self,
         append: MirrorAppend,
@@ -122,7 +122,7 @@ impl<D: Disk> Partition<D> {
         placed
     }
 
-    /// Does nothing until the high watermark has reached it.
+    /// Advances the log start to `start`. Does nothing until the high watermark has reached `start`.
     fn follow_start(&self, start: Offset) -> Result<(), PartitionError> {
         if (self.earliest_offset().next()..=self.high_watermark()).contains(&start) {
             match self.tier() {
@@ -146,7 +146,7 @@ impl<D: Disk> Partition<D> {
             let len = header.len().min(batches.len());
             let bytes = batches.split_to(len);
             if base < self.log_end() {
-                // A filler of the source, which spans other offsets than ours.
+                // A filler batch from the source, whose offsets overlap this log.
                 self.fill_mirror(next, now)?;
             } else {
                 let end = self.log_end();
@@ -168,8 +168,8 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Ends the open transactions in the skipped offsets below `until`. Their markers may have been among those, and their
-    /// records are about to be deleted.
+    /// Ends the open transactions, writing the markers into the skipped offsets below `until`. Their real markers may
+    /// have been among the skipped records, and their records are about to be deleted.
     fn end_skipped(&self, until: Offset, now: TimestampMs) -> Result<(), MirrorError> {
         let end = self.log_end();
         if until <= end {
@@ -179,7 +179,8 @@ impl<D: Disk> Partition<D> {
         if open.len() as i64 <= until.0 - end.0 {
             return Ok(self.abort(&open, LINK_COORDINATOR_EPOCH, now)?);
         }
-        // Consumers would take their records for committed, so the marker waits until those are deleted.
+        // Consumers would treat these transactions' records as committed, so the marker must wait until the records are
+        // deleted.
         self.follow_start(end.min(self.high_watermark()))?;
         if !self.is_deleted_durably(end) {
             return Err(MirrorError::LogStartUnsaved);
@@ -192,7 +193,7 @@ impl<D: Disk> Partition<D> {
         let followers = self.commit_wait(CommitTarget::LogStart(end), None);
         let is_saved = self.unsaved_log_start().is_none()
             && (self.is_sole_replica() || matches!(self.outcome_of(followers), Some(Ok(()))));
-        // The controller has committed a tier's start.
+        // A tiered partition's log start is committed by the controller.
         self.earliest_offset() >= end && (is_saved || self.tier().is_some())
     }
 
@@ -230,7 +231,7 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Aborts the open transactions of a sealed mirror. The seal holds once the wait has succeeded.
+    /// Aborts the open transactions of a sealed mirror. The seal is valid once the returned wait has succeeded.
     pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), PartitionError> {
         self.check_mirror_leader(true)?;
         let end = self.log_end();

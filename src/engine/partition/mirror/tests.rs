@@ -20,7 +20,7 @@ const COMPACTED: MirrorRules = MirrorRules {
     ..PLAIN
 };
 
-/// Two records.
+/// A batch of two records.
 fn two(base: i64, value: &[u8]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(NOW);
     for key in [b"a", b"b"] {
@@ -62,7 +62,7 @@ fn blank() -> Cursor {
     Cursor::new(position, &PLAIN)
 }
 
-/// It has offsets 0 and 1, and has yet to compare them.
+/// A cursor that has offsets 0 and 1, and has yet to compare them with the source.
 fn reconnected() -> Cursor {
     let mut cursor = blank();
     cursor

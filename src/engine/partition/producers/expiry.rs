@@ -1,12 +1,12 @@
-//! Which producers a partition forgets, and how they stay forgotten although their batches remain in the log.
+//! Decides which producers expire, and keeps them expired although their batches remain in the log.
 //!
-//! Expiry goes by the broker's clock at the append, not by the records' timestamps, which producers choose (Kafka goes
-//! by the latter, and forgets a producer of old records at once). A log is appended in the order of that clock, so one
-//! offset tells all expired producers: those whose last write is below it. It is saved, and sent to followers that
-//! catch up.
+//! Expiry uses the broker's clock at the append, not the records' timestamps, which producers choose. (Kafka uses the
+//! timestamps, and so immediately expires a producer of old records.) A log is appended in clock order, so one offset
+//! identifies all expired producers: those whose last write is below it. That offset is saved, and sent to followers
+//! that catch up.
 //!
-//! A replay or a copy does not tell when the other producers wrote, so their idle time begins again. Only an exceeded budget
-//! judges these *recovered* producers by their timestamps, in the order of the log.
+//! A replay or a follower's catch-up does not reveal when the other producers wrote, so their idle time restarts. Only
+//! when the budget is exceeded are these *recovered* producers evicted by their timestamps, in log order.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use ringmain_base::{Offset, ProducerId, TimestampMs};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProducerBudget {
     pub count_max: usize,
-    /// No producer is evicted sooner after its last write.
+    /// The minimum time between a producer's last write and its eviction.
     pub idle_ms: i64,
 }
 
@@ -27,14 +27,14 @@ pub(crate) enum ReplayBound {
     #[default]
     None,
     Budget(ProducerBudget),
-    /// For a truncation: the state before it. All other producers had expired.
+    /// For a truncation: the producers that were known before it. All others had expired.
     Known {
         expired_below: Offset,
         producers: BTreeMap<ProducerId, LastWrite>,
     },
 }
 
-/// What a replay cannot tell of a producer.
+/// The details of a producer's last write that a replay cannot recover.
 #[derive(Debug)]
 pub(crate) struct LastWrite {
     at: TimestampMs,
@@ -43,8 +43,8 @@ pub(crate) struct LastWrite {
 }
 
 impl ProducerStates {
-    /// Forgets producers that appended nothing for `expiration_ms` (`producer.id.expiration.ms`)
-    /// and have no open transaction. How many it were.
+    /// Removes the producers that have appended nothing for `expiration_ms` (`producer.id.expiration.ms`) and have no
+    /// open transaction. Returns how many were removed.
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
         self.verifications.expire(now, expiration_ms);
         let mut below = self.expired_below;
@@ -72,7 +72,7 @@ impl ProducerStates {
         self.forget_if(|_, producer| producer.written_below <= offset)
     }
 
-    /// The producer's last write was not seen when it happened.
+    /// Marks the producer as recovered: the time of its last write is unknown.
     pub(crate) fn mark_recovered(&mut self, id: ProducerId) {
         if let Some(producer) = self.producers.get(&id)
             && producer.transaction_first_offset.is_none()
@@ -81,8 +81,8 @@ impl ProducerStates {
         }
     }
 
-    /// The first recovered producer, if its timestamp is `idle_ms` old. While it is not, the later ones are not idle
-    /// either, whatever their timestamps say.
+    /// Returns the first recovered producer, if its timestamp is at least `idle_ms` old. Until then, later producers
+    /// are not idle either, regardless of their timestamps.
     pub(crate) fn next_evictable(&self, now: TimestampMs, idle_ms: i64) -> Option<ProducerId> {
         let (_, id) = self.recovered.first()?;
         let age_ms = now
@@ -162,7 +162,8 @@ impl ProducerStates {
                 if let Some(producer) = self.producers.get_mut(&id) {
                     self.recovered.remove(&(producer.written_below, id));
                     producer.last_append = last_write.at;
-                    // With the later offset from a snapshot, its expiry would cover producers that wrote after it.
+                    // With the later offset from a snapshot, this producer's expiry would also expire producers that
+                    // wrote after it.
                     producer.written_below = producer.written_below.min(last_write.below);
                     if last_write.is_recovered {
                         self.mark_recovered(id);
@@ -172,7 +173,7 @@ impl ProducerStates {
         }
     }
 
-    /// Never asks about a producer with an open transaction.
+    /// Removes the producers that match `is_gone`, which is never called for a producer with an open transaction.
     fn forget_if(&mut self, mut is_gone: impl FnMut(ProducerId, &mut Producer) -> bool) -> usize {
         let before = self.producers.len();
         self.producers.retain(|id, producer| {

@@ -14,16 +14,15 @@
 //!   current_txn_first_offset int64   -1 without
 //! ```
 //!
-//! All big-endian. Kafka writes one entry a producer, its last batch. We write one for each
-//! batch remembered, the newest last: Kafka's loader keeps the last entry of a producer id, so it
-//! reads the state that it would have written itself, and its tools print the older ones too.
-//! That way all five batches survive a restart whatever part of the log is replayed. A file that
-//! Kafka wrote restores one batch a producer.
+//! All big-endian. Kafka writes one entry per producer, for its last batch. We write one entry per remembered batch,
+//! newest last. Kafka's loader keeps the last entry of a producer id, so it reads the state that it would have written
+//! itself, and its tools also print the older entries. This way all five batches survive a restart, whichever part of
+//! the log is replayed. A file that Kafka wrote restores one batch per producer.
 //!
-//! Behind the entries, where Kafka does not look, we have the log's aborted transactions, as
-//! [`ringmain_storage::aborted`] writes them: a snapshot and the batches behind it tell all of them.
+//! After the entries, where Kafka does not read, we store the log's aborted transactions in the format of
+//! [`ringmain_storage::aborted`]. A snapshot and the batches after it together yield all of them.
 //!
-//! Producers stand in the order of their ids; readers do not depend on it.
+//! Producers are ordered by id, but readers do not depend on that.
 
 use bytes::{Buf, BufMut};
 
@@ -42,14 +41,14 @@ const ENTRY_BYTES: usize = 46;
 pub struct SnapshotEntry {
     pub producer_id: ProducerId,
     pub epoch: ProducerEpoch,
-    /// With last offset -1 for "none".
+    /// A last offset of -1 means that there is no batch.
     pub batch: RememberedBatch,
     pub coordinator_epoch: i32,
     /// -1 without a transaction.
     pub transaction_first_offset: Offset,
 }
 
-/// What a file says, in its order.
+/// A snapshot file's contents, in file order.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     pub producers: Vec<SnapshotEntry>,
@@ -93,11 +92,12 @@ impl ProducerStates {
         file
     }
 
-    /// Replaces the state by that of a `.snapshot` file, written by us or by Kafka. `now` starts
-    /// the time to expiry. On an error the state is empty.
+    /// Replaces the state with that of a `.snapshot` file, written by Ringmain or by Kafka. Idle times start at `now`.
+    /// After an error the state is empty.
     ///
     /// # Errors
-    /// The file is cut, damaged or of another version: use an older one, or replay the log.
+    ///
+    /// The file is truncated, corrupt or of another version: use an older one, or replay the log.
     pub fn restore(&mut self, file: &[u8], now: TimestampMs) -> Result<(), CorruptCheckpoint> {
         self.clear();
         let snapshot = read_snapshot(file)?;
@@ -108,8 +108,8 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Stands in for a lost snapshot at `offset`, without transactions. It lacks the producers of which only later writes
-    /// are remembered; a replay from `offset` finds those.
+    /// Returns a substitute for a lost snapshot at `offset`, without transactions. It omits producers whose remembered
+    /// writes are all later; a replay from `offset` finds those.
     pub(crate) fn remembered_below(&self, offset: Offset) -> Self {
         let mut earlier = Self::new();
         for (id, producer) in &self.producers {
@@ -148,7 +148,7 @@ impl ProducerStates {
 /// Reads a `.snapshot` file.
 ///
 /// # Errors
-/// The file is cut, damaged or of another version.
+/// The file is truncated, corrupt or of another version.
 pub fn read_snapshot(file: &[u8]) -> Result<Snapshot, CorruptCheckpoint> {
     let corrupt = |text: String| Err(CorruptCheckpoint(format!("producer snapshot: {text}")));
     let mut header = file;

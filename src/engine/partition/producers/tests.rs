@@ -16,7 +16,7 @@ fn session(id: ProducerId, epoch: ProducerEpoch) -> ProducerSession {
     ProducerSession { id, epoch }
 }
 
-/// A partition's end as the host sees it: checks, appends, updates.
+/// A model of a partition's append path: checks, appends, updates.
 struct Host {
     states: ProducerStates,
     log: Vec<AppendedBatch>,
@@ -226,7 +226,7 @@ fn a_marker_of_a_newer_epoch_makes_the_next_batch_start_at_0() {
         host.states.check(session(PRODUCER, epoch(1)), 0, 0, false),
         Ok(Verdict::Accept)
     );
-    // And so after a restart: the snapshot holds the epoch although it has no batch.
+    // The same holds after a restart: the snapshot has the epoch although it has no batch.
     let mut restored = ProducerStates::new();
     restored
         .restore(&host.states.encode_snapshot(), NOW)
@@ -428,9 +428,9 @@ impl Model {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// The next batch of the producer's epoch, `skip` sequences too far.
+    /// The next batch of the producer's epoch, after skipping `skip` sequence numbers.
     Next { id: i64, skip: i32, count: i32 },
-    /// The batch `back` places before the end of the log again.
+    /// A retry of the batch that is `back` batches before the log end.
     Retry { back: usize },
     Fresh {
         id: i64,
@@ -522,7 +522,7 @@ proptest! {
         }
         let mut states = ProducerStates::new();
         if states.restore(&file, NOW).is_ok() {
-            // Whatever was in it can be asked, replayed over and written again.
+            // Whatever the file contained, the state can be queried, replayed over and encoded again.
             let ids: Vec<_> = states.producers.keys().copied().collect();
             for id in ids {
                 let _ = states.check(session(id, epoch(0)), 0, 0, false);

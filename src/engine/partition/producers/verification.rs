@@ -1,6 +1,5 @@
-//! Who may open a transaction in the partition (KIP-890): only a producer of which its coordinator has said
-//! that the partition is in the transaction. Otherwise a batch that was late could open a transaction that
-//! nobody ends.
+//! Transaction verification (KIP-890): a producer may open a transaction in the partition only after its coordinator
+//! has confirmed that the partition is in the transaction. Otherwise a delayed batch could open a hanging transaction.
 //!
 //! ```text
 //! begin -> guard -> (the coordinator is asked) -> confirm(guard) -> the batch is appended
@@ -15,27 +14,27 @@ use ringmain_base::{ProducerId, ProducerSession, TimestampMs};
 
 use super::{NO_SEQUENCE, ProducerStates, sequence_after};
 
-/// Stands for what the coordinator is asked.
+/// Identifies one verification request to the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
     producer: ProducerSession,
     number: u64,
 }
 
-/// A batch that wants to open a transaction.
+/// A batch that would open a transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct Opening {
     pub producer: ProducerSession,
     pub first_sequence: i32,
-    /// Each transaction has an epoch of its own, so that its first batch has sequence 0.
+    /// Whether each transaction has its own producer epoch, so that its first batch has sequence 0.
     pub has_own_epoch: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Verification {
     number: u64,
-    /// With the lowest sequence number that came: a batch with a higher one must wait until that one is
-    /// there. Where the coordinator could not be asked, producers send them again in any order.
+    /// Holds the lowest sequence number seen. A batch with a higher one must wait until that batch is appended, because
+    /// after a failure to reach the coordinator, producers may resend batches in any order.
     opening: Opening,
     is_confirmed: bool,
     asked_at: TimestampMs,
@@ -48,8 +47,8 @@ pub(super) struct Verifications {
 }
 
 impl Verifications {
-    /// Whether the producer may open a transaction by this batch. `is_first` tells that the partition
-    /// knows no other batch of it.
+    /// Checks whether the producer may open a transaction with this batch. `is_first` means that the partition knows no
+    /// other batch of the producer.
     ///
     /// # Errors
     /// `NotInTransaction`, `OutOfOrderSequence`.
@@ -94,7 +93,7 @@ impl Verifications {
             return Some(Guard { producer, number });
         }
         if self.by_producer.len() >= PRODUCERS_PER_PARTITION_MAX {
-            // They ask again.
+            // The affected producers retry, and are verified again.
             self.by_producer.clear();
         }
         self.given_out += 1;
@@ -121,25 +120,26 @@ impl Verifications {
     }
 }
 
-/// Sequence numbers go round: of two, the lower one is at most half of them behind.
+/// Compares sequence numbers with wraparound: `sequence` precedes `other` if it is less than half of the range behind.
 pub(crate) fn precedes(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&sequence_after(other, sequence.wrapping_neg()))
 }
 
 impl ProducerStates {
-    /// Voids all guards: under another leader, a marker may have come and been truncated.
+    /// Invalidates all guards: under another leader, a transaction marker may have been appended and truncated.
     pub(crate) fn void_verifications(&mut self) {
         self.verifications.by_producer.clear();
     }
 
-    /// Of the producer's last marker here; -1 for none.
+    /// The coordinator epoch of the producer's last transaction marker in this partition; -1 for none.
     pub(crate) fn coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
         self.producers
             .get(&producer_id)
             .map_or(-1, |producer| producer.coordinator_epoch)
     }
 
-    /// What the coordinator must confirm before the batch may be appended; nothing where it needs not.
+    /// Returns the guard that the coordinator must confirm before the batch may be appended, or `None` if no
+    /// verification is needed.
     pub fn begin_verification(&mut self, opening: Opening, now: TimestampMs) -> Option<Guard> {
         match self.is_open(opening.producer) {
             true => None,
@@ -147,7 +147,7 @@ impl ProducerStates {
         }
     }
 
-    /// The coordinator has said that the partition is in the transaction.
+    /// Records the coordinator's confirmation that the partition is in the transaction.
     ///
     /// # Errors
     /// `NotInTransaction`: the transaction has ended meanwhile.
@@ -254,7 +254,7 @@ mod tests {
         let guard = states.begin_verification(opening(0, 0), NOW).unwrap();
         end(&mut states, 0, 0);
         assert_eq!(states.confirm(guard), REFUSED);
-        // Nor does it count for the next one, which has a guard of its own.
+        // The old guard is not valid for the next transaction either, which has its own guard.
         states.begin_verification(opening(0, 0), NOW).unwrap();
         assert_eq!(states.confirm(guard), REFUSED);
         let guard = states.begin_verification(opening(0, 0), NOW).unwrap();
@@ -267,7 +267,7 @@ mod tests {
     fn later_batches_wait_for_the_first_one_that_could_not_be_verified() {
         let mut states = ProducerStates::new();
         states.begin_verification(opening(0, 5), NOW).unwrap();
-        // Its coordinator did not answer; the producer goes on.
+        // The first batch's verification got no response, and the producer sends the next batch.
         let guard = states.begin_verification(opening(0, 6), NOW).unwrap();
         states.confirm(guard).unwrap();
         assert_eq!(write(&mut states, 0, 6, 0), out_of_order(6));

@@ -14,13 +14,13 @@ use ringmain_io::disk::Disk;
 use ringmain_storage::log::CopiedBatches;
 use ringmain_storage::log_manager::{ManagedLog, Slot};
 
-/// The replicas of a log store that have gaps, each with those.
+/// The replicas of a log store that have gaps, each with its gaps.
 type Gaps<D> = Vec<(Rc<Partition<D>>, Vec<Range<Offset>>)>;
 
 /// No peer has sent usable records below `until`.
 struct NoCopy {
     until: Offset,
-    /// Every peer has said that it lacks them.
+    /// Whether every peer has reported that it lacks the records.
     is_lost: bool,
 }
 
@@ -28,8 +28,8 @@ impl<D: Disk> Repairs<D>
 where
     Rc<Partition<D>>: ManagedLog<D>,
 {
-    /// Asks the peers about each gap once; `ask` gives `None` for one that does not respond. Returns how many replicas
-    /// have lost their last gap.
+    /// Requests each gap's records from the peers once. `ask` returns `None` for a peer that does not respond. Returns
+    /// how many replicas had their last gap filled.
     pub async fn fill_gaps(
         &self,
         ask: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
@@ -89,7 +89,7 @@ where
         repaired
     }
 
-    /// Afterwards recovery begins behind all these gaps.
+    /// Writes a checkpoint, so that recovery starts after all these gaps.
     async fn checkpoint_past(&self, all: &Gaps<D>) -> io::Result<()> {
         // Otherwise an idle log would repeat its last checkpoint.
         all.iter().for_each(|(it, _)| it.log().renew_snapshot());

@@ -42,7 +42,7 @@ impl<D: Disk> Partition<D> {
         Ok(produced)
     }
 
-    /// [`Partition::place_marker`], which keeps the state of a new producer only if there is room for it.
+    /// Like [`Partition::place_marker`], but keeps the state of a new producer only if the budget allows it.
     pub fn append_marker(
         &self,
         marker: &EndMarker,
@@ -57,7 +57,7 @@ impl<D: Disk> Partition<D> {
         Ok(end)
     }
 
-    /// Due before the log is cut back to `end`.
+    /// Must be called before the log is truncated to `end`.
     pub(super) fn note_truncated_batches(&self, end: Offset, now: TimestampMs) {
         let from = end.max(self.high_watermark());
         let batches = &mut self.replication.state.borrow_mut().truncated_batches;

@@ -1,4 +1,4 @@
-//! Waiting until the ISR has what the leader did.
+//! Waits until the ISR has replicated the leader's changes.
 
 use std::time::Duration;
 
@@ -9,13 +9,14 @@ use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 use ringmain_storage::error::LogError;
 
-/// What a request waits for. It holds on whichever core the replica is.
+/// What a request waits for. It remains valid if the replica moves to another core.
 #[derive(Debug, Clone, Copy)]
 pub struct CommitWait {
     pub target: CommitTarget,
-    /// In another epoch, other records may have taken these offsets.
+    /// The wait fails in any other epoch, where other records may have these offsets.
     pub leader_epoch: LeaderEpoch,
-    /// By the clock of [`Partition::tick`]. Without one, the wait also outlasts an ISR that is too small.
+    /// Measured by the clock of [`Partition::tick`]. Without a deadline, the wait also continues while the ISR is too
+    /// small.
     pub deadline: Option<Duration>,
 }
 
@@ -23,7 +24,8 @@ pub struct CommitWait {
 pub enum CommitTarget {
     /// Records below the offset are committed.
     Records(Offset),
-    /// The same, and fsynced even where `flush.messages` relaxes that. Followers do so for markers and internal topics.
+    /// Like `Records`, but also fsynced even if `flush.messages` relaxes flushing. Followers fsync transaction markers
+    /// and internal topics.
     SyncedRecords(Offset),
     /// The followers in the ISR have saved this log start.
     LogStart(Offset),
@@ -68,7 +70,7 @@ impl From<CommitError> for PartitionError {
 }
 
 impl<D: Disk> Partition<D> {
-    /// A wait in the current epoch. Call it with no await after the append.
+    /// Creates a wait in the current epoch. There must be no await between the append and this call.
     pub fn commit_wait(&self, target: CommitTarget, deadline: Option<Duration>) -> CommitWait {
         CommitWait {
             target,
@@ -97,7 +99,8 @@ impl<D: Disk> Partition<D> {
             .await
     }
 
-    /// For a caller without a clock. The timeout begins with the next tick, since the last may be long ago.
+    /// Waits with a relative timeout, for callers without a clock. The timeout begins at the next tick, since the last
+    /// tick may be long ago.
     pub(super) async fn wait_at_most(
         &self,
         target: CommitTarget,
@@ -124,7 +127,7 @@ impl<D: Disk> Partition<D> {
             .await
     }
 
-    /// A former leader may truncate what `flush` waits for.
+    /// Waits for `flush`, but fails if leadership is lost, because a former leader may truncate the awaited records.
     async fn while_leading(
         &self,
         leader_epoch: LeaderEpoch,
@@ -168,7 +171,7 @@ impl<D: Disk> Partition<D> {
         if replication.is_cut_off {
             return Some(Err(PartitionError::NotLeader.into()));
         }
-        // Each tick wakes the waiter, which asks here for the next one.
+        // Each tick wakes the waiter, which requests the next tick here.
         self.replication.changed.mark();
         if replication.now >= wait.deadline? {
             return Some(Err(CommitError::TimedOut));

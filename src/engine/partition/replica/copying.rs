@@ -1,8 +1,8 @@
 //! Copies stored batches from a leader's log to a follower's.
 //!
-//! A follower fills each gap that compaction left on the leader with empty batches, one for each leader epoch in
-//! it. So its offsets are contiguous, as recovery requires outside of compacted segments, and its batches tell
-//! all epochs. Its own compaction removes them.
+//! A follower fills each gap that compaction left on the leader with empty batches, one for each leader epoch in the
+//! gap. So its offsets are contiguous, as recovery requires outside of compacted segments, and its batches cover all
+//! epochs. Its own compaction later removes the empty batches.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,20 +17,21 @@ use ringmain_protocol::compaction::gap_filler;
 use ringmain_storage::{AgeCheck, AppendBatch, BatchView};
 use ringmain_storage::{ReadError, ReadOutcome};
 
-/// What a follower must know of the log that batches were read from.
+/// What a follower needs to know about the log that the batches were read from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopySource {
     /// See [`Partition::dropped_below`].
     pub dropped_below: Offset,
     /// Offsets may be missing below this one.
     pub gaps_below: Offset,
-    /// The epochs that begin in the compacted part of the range that was read, ascending. If batches come from a file,
-    /// the epochs of all the rest follow, from `gaps_below` or later on. Releases up to 0.4.0 neither send nor use those.
+    /// The epochs that begin in the compacted part of the range that was read, ascending. If the batches come from a
+    /// file, the epochs of the remaining range follow, starting at or after `gaps_below`. Releases up to 0.4.0 neither
+    /// send nor use these additional entries.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl CopySource {
-    /// Whether the batch has another epoch than the leader's history. No checksum covers that field.
+    /// Whether the batch's epoch differs from the leader's epoch history. No checksum covers that field.
     fn contradicts(&self, batch: &BatchView<'_>) -> bool {
         let entry = self.epochs.iter().rfind(|it| it.1 <= batch.last_offset());
         entry.is_some_and(|(epoch, start)| {
@@ -42,7 +43,8 @@ impl CopySource {
 type Copied<D> = (Vec<Extent<SharedFile<D>>>, CopySource);
 
 impl<D: Disk> Partition<D> {
-    /// Whole stored batches from the one that contains `from`, unflushed ones too. At least one below the LEO.
+    /// Reads whole batches, including unflushed ones, starting with the batch that contains `from`. Returns at least
+    /// one if `from` is below the LEO.
     pub async fn read_for_copy(
         &self,
         from: Offset,
@@ -56,7 +58,7 @@ impl<D: Disk> Partition<D> {
         Ok(self.copy_from(from, read).await?.unwrap_or_default())
     }
 
-    /// The same for a follower. `None` while the batches are being loaded from the backlog.
+    /// Reads batches to copy to a follower. Returns `None` while they are being loaded from the backlog.
     pub(super) async fn read_for_follower(
         &self,
         from: Offset,
@@ -113,7 +115,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Verifies the batches and appends them unchanged, in memory. After an error a prefix may be appended.
+    /// Verifies the batches and appends them unchanged, in memory. After an error, a prefix may have been appended.
     pub(crate) async fn append_copied(
         &self,
         mut batches: Bytes,
@@ -163,8 +165,8 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// For a batch of a fetch response. Compaction merges segments, so one response may span `segment.ms` thousands
-    /// of times, and a roll for each would make the copy wait for as many fsyncs.
+    /// Whether a batch of a fetch response may roll the segment by age. Compaction merges segments, so one response may
+    /// span `segment.ms` thousands of times, and rolling each time would make the copy wait for as many fsyncs.
     pub(in crate::partition) fn age_check(
         &self,
         is_first_or_last: bool,
@@ -177,13 +179,14 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Above the highest tombstone or marker that this log lacks. A replica that ends below it may have records
-    /// whose deletion it would never copy.
+    /// The offset above the highest tombstone or marker that compaction has dropped from this log. A replica that ends
+    /// below it may have records whose deletion it would never copy.
     pub fn dropped_below(&self) -> Offset {
         self.log.dropped_below().min(self.log_end())
     }
 
-    /// Only as far as the batches go: what follows may come from another leader.
+    /// Raises `dropped_below` to the source's, but not beyond these batches, because later batches may come from
+    /// another leader.
     async fn inherit_dropped_below(
         &self,
         mut batches: &[u8],

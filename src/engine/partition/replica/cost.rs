@@ -1,9 +1,9 @@
-//! What a partition costs its core.
+//! Measures a partition's load on its core.
 
 use super::Partition;
 use ringmain_io::disk::Disk;
 
-/// Calls and bytes of records, written and read.
+/// The number of appends and reads, and their record bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cost {
     pub calls: u64,
@@ -20,7 +20,7 @@ impl<D: Disk> Partition<D> {
         });
     }
 
-    /// Since it was asked last.
+    /// Returns the cost since the last call.
     pub fn take_cost(&self) -> Cost {
         self.cost.take()
     }

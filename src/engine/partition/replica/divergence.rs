@@ -1,8 +1,9 @@
-//! Replicas from another history of the cluster, as a restore can leave them. Leader epochs cannot reconcile such a log
-//! with the leader's. The replica gives up its role and is [rebuilt](crate::partition::repair), and its files are kept.
+//! Detects replicas from a divergent history of the cluster, which a restore can leave behind. Leader epochs cannot
+//! reconcile such a log with the leader's. The replica gives up its role and is [rebuilt](crate::partition::repair),
+//! and its files are kept.
 //!
-//! Only a follower outside the ISR compares its log. Every start of a node leaves all ISRs, so that covers whatever
-//! was put on its disk, and costs an election nothing.
+//! Only a follower outside the ISR compares its log. A node leaves all ISRs at every startup, so this covers anything
+//! that was put on its disk, and adds no cost to elections.
 
 use std::fmt;
 use std::path::Path;
@@ -17,7 +18,7 @@ use ringmain_cluster::reports::LogEnd;
 use ringmain_io::disk::Disk;
 use ringmain_storage::log::unopened::last_headers;
 
-/// Why a log cannot be of the cluster's history.
+/// The evidence that a log is not from the cluster's history.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Divergence {
     OtherRecords {
@@ -54,7 +55,7 @@ impl fmt::Display for Divergence {
 }
 
 impl<D: Disk> Partition<D> {
-    /// Kept in memory only: the next start finds it again.
+    /// Not persisted: the next startup detects the divergence again.
     pub fn is_diverged(&self) -> bool {
         self.replication.state.borrow().is_diverged
     }
@@ -66,13 +67,14 @@ impl<D: Disk> Partition<D> {
         self.resign();
     }
 
-    /// For a replica that is about to get its first role, when the partition is in epoch `current`.
+    /// Checks whether the log has an epoch beyond the partition's `current` epoch. Called before the replica gets its
+    /// first role.
     pub(super) fn future_epoch(&self, current: LeaderEpoch) -> Option<Divergence> {
         let last = self.end().epoch;
         (last > current).then_some(Divergence::FutureEpoch { last, current })
     }
 
-    /// On the leader, for a follower whose log ends at `end`.
+    /// Builds the leader's summary for a follower whose log ends at `end`.
     pub(super) async fn summarize(&self, end: LogEnd) -> LogSummary {
         let (start, log_end) = (self.log_start(), self.log_end());
         let common = self
@@ -99,7 +101,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// With the samples of another replica's log.
+    /// Compares this log with samples from another replica's log.
     pub(super) async fn compare(&self, samples: &[BatchSample]) -> Option<Divergence> {
         for theirs in samples.iter().take(COMPACTED_SAMPLES_MAX) {
             let offset = theirs.last_offset.min(self.log_end().plus(-1));
@@ -122,7 +124,8 @@ impl<D: Disk> Partition<D> {
         self.compare(&samples).await.is_some()
     }
 
-    /// A damaged batch gives none. The CRC does not cover its epoch, so that is checked against the log's.
+    /// Returns `None` for a damaged batch. The CRC does not cover the batch's epoch, so the epoch is checked against
+    /// the epoch history.
     async fn sample_at(&self, offset: Offset) -> Option<BatchSample> {
         let sample = BatchSample::of(&self.log.checked_header(offset).await?)?;
         (self.epoch_before(sample.last_offset.next()) == sample.leader_epoch).then_some(sample)

@@ -22,7 +22,7 @@ impl<D: Disk> Partition<D> {
             .unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
-    /// Records from the LEO on are of this epoch.
+    /// Assigns `epoch` to the records from the LEO on.
     pub(crate) fn begin_epoch(&self, epoch: LeaderEpoch) {
         self.replayed
             .borrow_mut()
@@ -38,7 +38,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// For a replica without a role. Does nothing if the log was cut below `saved` since.
+    /// Restores the high watermark of a replica without a role. Does nothing if the log has since been truncated below
+    /// `saved`.
     pub(crate) fn restore_high_watermark(&self, saved: SavedOffset) {
         if saved.epoch_before != LeaderEpoch::UNKNOWN
             && self.epoch_before(saved.offset) == saved.epoch_before
@@ -56,7 +57,7 @@ impl<D: Disk> Partition<D> {
     ) -> io::Result<()> {
         let end = self.log_end();
         if !has_file && end == Offset::ZERO {
-            // Most likely right, which spares the first checkpoint a flush for each new partition.
+            // Write the expected epoch now, which usually saves the first checkpoint one flush per new partition.
             let mut expected = LeaderEpochs::new();
             expected.assign(current, end);
             let text = expected.encode();
@@ -72,7 +73,7 @@ impl<D: Disk> Partition<D> {
             let epochs = self.epochs_of_batches().await?;
             self.replayed.borrow_mut().epochs = epochs;
         } else if self.epoch_before(end) > LeaderEpoch(0) {
-            // A killed process may have replaced the file without flushing its name.
+            // A killed process may have replaced the file without syncing the directory.
             disk.sync_dir(self.log.dir()).await?;
         }
         self.replayed.borrow_mut().epochs.truncate_from_end(end);

@@ -1,4 +1,5 @@
-//! When appended batches became durable. Their requests cannot tell, since they may be polled much later.
+//! Records when appended batches became durable. Their requests cannot measure this, since they may be polled much
+//! later.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -36,7 +37,8 @@ impl FlushTimes {
 }
 
 impl<D: Disk> Partition<D> {
-    /// For the batch that has just been appended below `end`. Returns `time`, which is 0 and has no other user.
+    /// Times the flush of the batch that was just appended and ends at `end`. Returns `time`, which must be 0 and
+    /// unshared.
     pub(crate) fn time_flush(&self, end: Offset, time: FlushTime) -> FlushTime {
         self.replication.flush_times.expect(end, time)
     }

@@ -1,4 +1,4 @@
-//! The follower's side of replication: where its log is, and what it does with its leader's responses.
+//! The follower's side of replication: reports its position, and applies its leader's responses.
 
 use bytes::Bytes;
 use ringmain_base::log::{info, warn};
@@ -15,25 +15,28 @@ use ringmain_cluster::reports::LogEnd;
 use ringmain_io::disk::Disk;
 use ringmain_protocol::batch::BatchHeader;
 
-/// What a follower knows in one leader epoch.
+/// A follower's state within one leader epoch.
 #[derive(Debug, Clone)]
 pub(in crate::partition) struct Following {
-    /// Coordinators rely on their records being fsynced, whatever `flush.messages` says.
+    /// Whether the topic is internal. Coordinators rely on their records being fsynced, regardless of `flush.messages`.
     is_internal: bool,
     watermarks: Option<Watermarks>,
-    /// The leader's, if the last fetch succeeded. Unlike `watermarks`, it stays while the next batches are appended.
+    /// The leader's high watermark, if the last fetch succeeded. Unlike `watermarks`, it stays set while the next
+    /// batches are appended.
     pub matched_high_watermark: Option<Offset>,
-    /// A higher log start, with the high watermark to reach first: a coordinator moves its log start because later records replace the earlier ones.
+    /// A pending higher log start, with the high watermark to reach first. A coordinator advances its log start only
+    /// because later records replace the earlier ones.
     next_log_start: Option<Watermarks>,
-    /// Known even if no append succeeds, so that a full disk gets room.
+    /// Updated even if no append succeeds, so that a full disk can free space.
     leader_log_start: Offset,
     copy_began_at: Option<Offset>,
-    /// As of the response that is being applied.
+    /// The leader's high watermark in the response that is being applied.
     leader_high_watermark: Offset,
     /// From the leader's summary.
     producers_expired_below: Offset,
     need: Need,
-    /// Whether it [compares](super::divergence) its log with the leader's, at first and after each truncation.
+    /// Whether the follower [compares](super::divergence) its log with the leader's, initially and after each
+    /// truncation.
     compares: bool,
     restart: Option<Restart>,
 }
@@ -59,7 +62,7 @@ impl Following {
         }
     }
 
-    /// Whether its last fetch has succeeded, and its log start has no move ahead.
+    /// Whether the last fetch succeeded, and no log start change is pending.
     pub fn is_idle(&self, log_start: Offset) -> bool {
         self.watermarks.is_some()
             && self.next_log_start.is_none()
@@ -72,10 +75,10 @@ impl Following {
     }
 }
 
-/// Why a response brought the follower no further. It fetches again after a pause.
+/// Why a fetch response was not applied. The follower fetches again after a backoff.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchError {
-    /// Usual around elections and moves.
+    /// The response or the metadata is outdated, which is normal around elections and moves.
     Stale,
     Failed(String),
 }
@@ -85,7 +88,8 @@ fn failed(error: impl ToString) -> FetchError {
 }
 
 impl<D: Disk> Partition<D> {
-    /// What to tell the leader. `None` unless this replica follows, and while its log is being changed.
+    /// The position to report to the leader. `None` if this replica is not a follower, or while its log is being
+    /// changed.
     pub fn position(&self) -> Option<Position> {
         let replication = self.replication.state.borrow();
         let Role::Follower(following) = &replication.role else {
@@ -115,7 +119,8 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// Whether it leads, or follows and has no [comparison](super::divergence) with the leader's log ahead.
+    /// Whether this replica is the leader, or a follower with no pending [comparison](super::divergence) with the
+    /// leader's log.
     pub(super) fn is_reconciled(&self) -> bool {
         match &self.replication.state.borrow().role {
             Role::Leader(_) => true,
@@ -124,7 +129,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// For a leader whose protocol version has no summaries.
+    /// Skips the log comparison, for a leader whose protocol version has no summaries.
     pub(crate) fn skip_summary(&self) {
         self.with_following(|following| {
             if std::mem::take(&mut following.compares) {
@@ -133,7 +138,7 @@ impl<D: Disk> Partition<D> {
         });
     }
 
-    /// Acts on the leader's response. Appended batches are not flushed yet when it resolves. Must not be cancelled.
+    /// Applies the leader's response. Appended batches are not yet flushed when this resolves. Must not be cancelled.
     pub async fn apply_fetched(
         &self,
         response: FetchResponse,
@@ -150,7 +155,7 @@ impl<D: Disk> Partition<D> {
             .try_acquire(1)
             .filter(|_| is_current)
             .ok_or(FetchError::Stale)?;
-        // After a failure below, this has the leader answer the next fetch at once.
+        // If a step below fails, the cleared watermarks make the leader respond to the next fetch immediately.
         self.with_following(|following| {
             following.watermarks = None;
             if following.need == Need::IntactBatches {
@@ -194,7 +199,7 @@ impl<D: Disk> Partition<D> {
                     following.producers_expired_below
                 });
                 if let Some(source) = source {
-                    // To free a full disk, it must know that the uploaded records which it has are committed.
+                    // To free a full disk, the follower must know that its uploaded records are committed.
                     if self.tier().is_some() && self.log.refuses_appends() {
                         self.follow_commit(watermarks.high_watermark);
                     }
@@ -218,7 +223,7 @@ impl<D: Disk> Partition<D> {
             }
             FetchOutcome::Diverged(common) => {
                 self.truncate_diverged(common, now).await?;
-                // The samples may all have been above the cut.
+                // Compare again, because all samples may have been above the truncation point.
                 self.with_following(|following| {
                     if following.compares {
                         following.need = Need::Summary;
@@ -244,7 +249,7 @@ impl<D: Disk> Partition<D> {
         self.replication.committed(moved);
     }
 
-    /// Leaves the rest to a task that may wait for the object store.
+    /// Hands the reset over to the tiering task, which may wait for the object store.
     fn await_restart(&self, local_start: Offset, dropped_below: Offset) -> Result<(), FetchError> {
         if self.tier().is_some() && !self.is_tiered() {
             return Err(failed(StorageError::NoObjectStore));
@@ -255,7 +260,7 @@ impl<D: Disk> Partition<D> {
             dropped_below,
         };
         self.with_following(|it| it.restart = Some(restart));
-        // That task subscribes like a consumer.
+        // The tiering task subscribes like a consumer.
         self.notify_consumers();
         Err(FetchError::Stale)
     }
@@ -301,7 +306,7 @@ impl<D: Disk> Partition<D> {
         self.replication.wake_watchers();
     }
 
-    /// Batches below it were committed without this follower, at any time in the past.
+    /// Batches below this offset were committed without this follower, possibly long ago.
     pub(super) fn committed_before_copy(&self) -> Offset {
         self.with_following(|it| it.leader_high_watermark)
             .unwrap_or_default()
@@ -359,7 +364,8 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// One round of KIP-101. If this log lacks the leader's epoch, the next fetch diverges again, further down.
+    /// One round of KIP-101 truncation. If this log lacks the leader's epoch, the next fetch diverges again, at a lower
+    /// offset.
     async fn truncate_diverged(&self, common: LogEnd, now: TimestampMs) -> Result<(), FetchError> {
         let log_end = self.log_end();
         let own = self

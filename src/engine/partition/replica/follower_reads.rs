@@ -1,4 +1,4 @@
-//! Consumers that read from a follower (KIP-392): where the leader sends them, and when a follower serves them.
+//! Fetching from followers (KIP-392): which replica the leader prefers, and when a follower serves consumers.
 
 use super::role::Role;
 use super::{CountedRead, Partition, ReadInfo, SharedFile};
@@ -9,7 +9,7 @@ use ringmain_io::disk::Disk;
 use ringmain_storage::log::FirstBatch;
 
 impl<D: Disk> Partition<D> {
-    /// Whether a leader sends each new high watermark at once, and not with the next records or tick.
+    /// Sets whether a leader sends each new high watermark immediately, instead of with the next records or tick.
     pub(crate) fn set_announces_commits(&self, is_enabled: bool) {
         self.replication
             .announces_commits
@@ -63,7 +63,7 @@ impl<D: Disk> Partition<D> {
         let range = self.state.borrow().local_range(offset, isolation)?;
         let recheck = || {
             self.check_serving(current, is_debugging)?;
-            // A reset takes the aborted transactions along.
+            // A log reset also drops the aborted transactions.
             let is_intact =
                 self.log_start() <= offset && range.high_watermark <= self.high_watermark();
             is_intact.then_some(()).ok_or(PartitionError::NotLeader)

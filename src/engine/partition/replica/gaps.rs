@@ -1,5 +1,5 @@
-//! A replica with missing segments. It [copies their records](crate::partition::repair) from its peers. Only where all of them
-//! lack the records too do readers skip the gap: consumers go on behind it, and a follower gets the same gap.
+//! A replica with missing segments. It [copies their records](crate::partition::repair) from its peers. Readers skip a
+//! gap only if all peers also lack the records: consumers continue after it, and a follower gets the same gap.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use ringmain_protocol::compaction::{MISSING_SEQUENCE, filler, gap_filler};
 use ringmain_storage::BatchView;
 use ringmain_storage::log::CopiedBatches;
 
-/// The offsets that every peer has said it lacks. No two ranges touch.
+/// The offsets that every peer has reported missing. No two ranges touch.
 #[derive(Debug, Clone, Default)]
 pub(in crate::partition) struct LostRecords(Vec<Range<Offset>>);
 
@@ -45,7 +45,7 @@ impl<D: Disk> Partition<D> {
             .collect()
     }
 
-    /// Lets readers skip these offsets. False if they could already.
+    /// Lets readers skip these offsets. Returns false if they were already marked.
     pub(in crate::partition) fn mark_lost(&self, offsets: Range<Offset>) -> bool {
         let lost = &mut self.replication.state.borrow_mut().lost_records;
         let is_new = !lost.covers(&offsets);
@@ -53,7 +53,7 @@ impl<D: Disk> Partition<D> {
         is_new
     }
 
-    /// Answers a peer that has a gap. `None` if this replica cannot tell now whether it has the records.
+    /// Serves a peer that has a gap. Returns `None` if this replica cannot currently tell whether it has the records.
     pub async fn serve_gap(&self, request: GapRequest) -> Option<GapResponse> {
         let is_current = || request.leader_epoch == self.leader_epoch() && self.is_reconciled();
         if !is_current() {
@@ -68,14 +68,14 @@ impl<D: Disk> Partition<D> {
         if let Some(until) = lacks_until {
             return Some(GapResponse::Lacks { until });
         }
-        // Compaction may go on during the read, so the batches are at least as clean as before, and lack no more than after.
+        // Compaction may run during the read, so take `clean_below` before the read, and `dropped_below` after it.
         let clean_below = self.log.clean_below();
         let found = self.log.read(from, RESPONSE_BYTES_MAX as u64, end, true);
         let found = found.await.ok()?;
         let aborted =
             (self.replayed.borrow().producers.transactions()).aborted_within(from, found.end);
         let batches = bytes_of::<D>(found.extents).await.ok()?;
-        // The peer may have no way to check an epoch. After the scan, the read corrects it.
+        // The peer may be unable to check an epoch. Request a scan, after which reads return the corrected epoch.
         if headers(&batches).any(|it| self.log.has_wrong_epoch(&it)) {
             self.log.suspect(from);
             return None;
@@ -94,7 +94,8 @@ impl<D: Disk> Partition<D> {
         (is_current() && !self.replication.has_moved.get()).then_some(GapResponse::Records(records))
     }
 
-    /// Verifies what `peer` has sent for the missing `offsets`. Readers wait for them from now on, whatever the result.
+    /// Verifies the records that `peer` has sent for the missing `offsets`. From now on readers no longer skip these
+    /// offsets, whatever the result.
     pub(in crate::partition) fn accept_records(
         &self,
         offsets: Range<Offset>,
@@ -118,7 +119,7 @@ impl<D: Disk> Partition<D> {
             (replayed.epochs).insert(batch.leader_epoch(), batch.base_offset());
         }
         if !accepted.removed_markers.is_empty() {
-            // A consumer would wait for such a marker, and leave out the producer's later records.
+            // A consumer would wait for a removed marker, and skip the producer's later records.
             replayed.producers.forget_aborted(&accepted.removed_markers);
             self.log.renew_snapshot();
         }
@@ -156,7 +157,8 @@ impl<D: Disk> Partition<D> {
         Err(StorageError::Read(reason).into())
     }
 
-    /// For a range that ends within a gap or with it: an empty batch takes the consumer there.
+    /// Reads a range that ends within a gap or at its end: returns an empty batch that advances the consumer to the end
+    /// of the range.
     pub(super) fn read_past_gap<S>(
         &self,
         range: &FetchRange,
@@ -170,7 +172,7 @@ impl<D: Disk> Partition<D> {
         counted
     }
 
-    /// What tells a follower of a gap, as far as one leader epoch goes.
+    /// Returns the batch that describes a gap to a follower. It covers at most one leader epoch.
     pub(super) fn gap_batch(&self, gap: Range<Offset>) -> Bytes {
         let epochs = &self.replayed.borrow().epochs;
         let next = epochs.beginning_in(gap.start.next(), gap.end).first();
@@ -180,7 +182,7 @@ impl<D: Disk> Partition<D> {
         filler(gap.start, delta, epoch, MISSING_SEQUENCE)
     }
 
-    /// Takes the leader's [`gap_batch`](Self::gap_batch). Must not be cancelled.
+    /// Applies the leader's [`gap_batch`](Self::gap_batch). Must not be cancelled.
     pub(super) async fn copy_gap(
         &self,
         batch: BatchView<'_>,

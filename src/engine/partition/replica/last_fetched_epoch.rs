@@ -7,7 +7,7 @@ use crate::partition::{EpochEnd, PartitionError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 
-/// The state in which a replica serves a read.
+/// The role in which a replica serves a read.
 #[derive(Clone, Copy)]
 pub(crate) enum ServedAs {
     Leader,
@@ -15,11 +15,12 @@ pub(crate) enum ServedAs {
 }
 
 impl<D: Disk> Partition<D> {
-    /// The result of a read at `offset`, if this log does not have `last_fetched` up to there, or the manifest that tells is
-    /// being loaded.
+    /// Returns an empty read if this log diverges from the consumer's `last_fetched` epoch before `offset`, or if the
+    /// manifest needed for the check is being loaded. Returns `None` if the read can proceed.
     ///
     /// # Errors
-    /// Those of a read for the replica's role. `OffsetOutOfRange` for an epoch above all of this log, or an offset below it.
+    /// The errors of a read in the replica's role. `OffsetOutOfRange` for an epoch above the log's latest, or an offset
+    /// below the log start.
     pub(crate) fn find_divergence<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
@@ -32,7 +33,7 @@ impl<D: Disk> Partition<D> {
             ServedAs::Leader => self.check_epoch_lookup(current, last_fetched)?,
             ServedAs::Follower { is_debugging } => {
                 let committed = self.check_serving(current, is_debugging)?;
-                // It only lags, which the read reports.
+                // The follower merely lags, which the read itself reports.
                 if self.log_end() < offset && offset <= committed {
                     return Ok(None);
                 }

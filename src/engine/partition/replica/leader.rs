@@ -1,4 +1,4 @@
-//! The leader's appends: it validates batches, judges their producers, and assigns offsets.
+//! The leader's appends: validates batches, checks their producers, and assigns offsets.
 
 use bytes::BytesMut;
 
@@ -19,16 +19,18 @@ use ringmain_protocol::marker::EndMarker;
 use ringmain_protocol::records::{RecordsError, ValidBatch, ValidationRules};
 use ringmain_storage::{AgeCheck, AppendBatch};
 
-/// Who built a batch.
+/// The origin of a batch.
 #[derive(Clone, Copy)]
 enum Origin {
     Client,
-    /// Its batches may exceed `segment.bytes`. A coordinator whose batch is refused reloads, and builds it again.
+    /// The broker's batches may exceed `segment.bytes`, because a coordinator whose batch is refused would reload and
+    /// build it again.
     Broker,
 }
 
 impl<D: Disk> Partition<D> {
-    /// What to demand of a client's batch. A retry of a stored batch is acknowledged, whatever has changed since.
+    /// The schema validation for a client's batch. A retry of a stored batch is acknowledged regardless of later
+    /// changes.
     pub(crate) fn schema_validation_of(&self, records: &[u8]) -> SchemaValidation {
         let validation = self.config.borrow().schema_validation;
         let is_retry = || BatchHeader::parse(records).is_ok_and(|it| self.is_retry(&it));
@@ -38,7 +40,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// How to validate and convert a produced batch, which any thread can do. It collects no schema ids.
+    /// Returns the parameters for validating and converting a produced batch on any thread. They collect no schema ids.
     pub fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
         let rules = ValidationRules {
@@ -61,7 +63,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Puts a validated batch at the end of the log, in memory. After an error nothing has changed.
+    /// Appends a validated batch to the log, in memory. After an error nothing has changed.
     pub(crate) fn append_ingested(
         &self,
         ingested: Ingested,
@@ -91,12 +93,12 @@ impl<D: Disk> Partition<D> {
         Ok(self.produced(base_offset, last_offset, &config, now, record_count, bytes))
     }
 
-    /// Puts a batch that the broker itself has built at the end of the log, in memory, and returns
-    /// the offset behind it. The limits for producers do not bound it. One that is part of a transaction
-    /// opens it where it is the first: who wrote it has verified that.
+    /// Appends a batch that the broker itself has built, in memory, and returns the offset after it. The limits for
+    /// producers do not apply. The first transactional batch opens its transaction, which the caller must have
+    /// verified.
     ///
     /// # Errors
-    /// The log takes nothing now; nothing changed.
+    /// The log currently accepts no appends. Nothing has changed.
     pub(crate) fn append_internal(
         &self,
         records: BytesMut,
@@ -109,14 +111,14 @@ impl<D: Disk> Partition<D> {
         Ok(base_offset.plus(i64::from(header.last_offset_delta)).next())
     }
 
-    /// What the coordinator must confirm before a batch that opens a transaction is taken; nothing where it
-    /// needs not be asked. When it has, [`Partition::confirm`] is called, and the batch appended.
+    /// Returns the guard that the coordinator must confirm before a batch may open a transaction, or `None` if no
+    /// verification is needed. After the confirmation, the caller calls [`Partition::confirm`] and appends the batch.
     pub fn begin_verification(&self, opening: Opening, now: TimestampMs) -> Option<Guard> {
         let producers = &mut self.replayed.borrow_mut().producers;
         producers.begin_verification(opening, now)
     }
 
-    /// The coordinator has said that the partition is in the transaction.
+    /// Records the coordinator's confirmation that the partition is in the transaction.
     ///
     /// # Errors
     /// That transaction has ended meanwhile.
@@ -124,11 +126,11 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow_mut().producers.confirm(guard)
     }
 
-    /// Puts the end of a transaction at the end of the log, in memory, and returns the offset behind it.
-    /// Readers see the transaction's end when that is committed.
+    /// Appends a transaction marker, in memory, and returns the offset after it. Readers see the transaction's end once
+    /// the marker is committed.
     ///
     /// # Errors
-    /// The producer or the coordinator has been replaced, or the log takes nothing now; nothing changed.
+    /// The producer or the coordinator has been fenced, or the log currently accepts no appends. Nothing has changed.
     pub(crate) fn place_marker(
         &self,
         marker: &EndMarker,
@@ -136,7 +138,7 @@ impl<D: Disk> Partition<D> {
     ) -> Result<Offset, PartitionError> {
         self.check_in_sync()?;
         if self.is_mirror() {
-            // No producer of this cluster has records here, and one of the source may have the same id.
+            // No producer of this cluster has records in a mirror, and a producer of the source may have the same id.
             return Ok(self.log_end());
         }
         self.replayed.borrow().producers.check_marker(marker)?;
@@ -167,7 +169,8 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Of the producer's last marker here; -1 for none. An older coordinator cannot verify its transactions.
+    /// The coordinator epoch of the producer's last marker; -1 for none. An older coordinator cannot verify the
+    /// producer's transactions.
     pub fn last_coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
         self.replayed
             .borrow()
@@ -198,7 +201,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Gives a valid batch its place, and notes what follows from it.
+    /// Appends a valid batch, and updates the producer and transaction state.
     fn append(
         &self,
         records: BytesMut,
@@ -225,7 +228,7 @@ impl<D: Disk> Partition<D> {
         Ok(base_offset)
     }
 
-    /// Sets offset, epoch and timestamp in the batch's bytes, and puts these into the log.
+    /// Sets the offset, epoch and timestamp in the batch's bytes, and appends them to the log.
     fn place(
         &self,
         mut records: BytesMut,
@@ -239,7 +242,7 @@ impl<D: Disk> Partition<D> {
         let leader_epoch = self.state.borrow().leader_epoch();
         let last_offset = base_offset.plus(i64::from(header.last_offset_delta));
         batch::assign(&mut records, base_offset, leader_epoch);
-        // The client's own words count unless they are wrong or the broker's clock is asked for.
+        // Keep the client's timestamp fields, unless they are wrong or the topic uses LogAppendTime.
         let is_stamped = header.attributes.is_log_append_time();
         if log_append_time || is_stamped || header.max_timestamp != max_timestamp {
             batch::set_max_timestamp(&mut records, max_timestamp, log_append_time);
@@ -258,7 +261,7 @@ impl<D: Disk> Partition<D> {
         appended?;
         self.state.borrow_mut().appended(last_offset.next());
         self.replication.wake_watchers();
-        // The segment before can be uploaded even if this batch is never committed.
+        // The previous segment can be uploaded even if this batch is never committed.
         if self.is_tiered() && self.log.closed_segment_end(base_offset.plus(-1)).is_some() {
             self.notify_consumers();
         }
@@ -297,7 +300,7 @@ impl<D: Disk> Partition<D> {
     }
 }
 
-/// The batch that a header describes, without a look at its records.
+/// Describes a batch by its header alone, without validating its records.
 fn as_declared(header: BatchHeader) -> ValidBatch {
     ValidBatch {
         header,
@@ -306,7 +309,7 @@ fn as_declared(header: BatchHeader) -> ValidBatch {
     }
 }
 
-/// In which compression the topic has its batches; `None` for the producer's own.
+/// The topic's compression type; `None` keeps the producer's.
 fn stored_compression(config: &TopicConfig) -> Option<Compression> {
     match config.compression_type {
         CompressionType::Producer => None,
@@ -318,7 +321,7 @@ fn stored_compression(config: &TopicConfig) -> Option<Compression> {
     }
 }
 
-/// Where the topic asks for one.
+/// The topic's level for this compression type, if it sets one.
 fn compression_level(config: &TopicConfig, compression: Compression) -> Option<i32> {
     match compression {
         Compression::Gzip => Some(config.compression_gzip_level),

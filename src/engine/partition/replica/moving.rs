@@ -1,4 +1,4 @@
-//! A partition changes its core or its disk, with all that it knows.
+//! Moves a partition, with all its state, to another core or disk.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -17,25 +17,25 @@ use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::log::copy::{FrozenLog, Seal};
 use ringmain_storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
 
-/// A partition on its way to another core.
+/// A partition in transit to another core.
 #[derive(Debug)]
 pub struct PartitionParts {
     state: PartitionState,
     replayed: Replayed,
     role: RoleState,
     log: LogParts,
-    /// The core has these, and adds them before it sends the parts.
+    /// The core owns these, and adds them before it sends the parts.
     pub(crate) gaps: SequenceGaps,
 }
 
 impl PartitionParts {
-    /// What a start has to know of it.
+    /// The state that a startup needs to recover the partition.
     pub fn checkpoint(&self) -> &PartitionCheckpoint {
         &self.log.checkpoint
     }
 }
 
-/// A partition whose copy on another disk is being sealed. Dropping this lets it go on where it is.
+/// A partition whose copy on another disk is being sealed. Dropping this resumes the partition on its current disk.
 pub struct FrozenPartition<'a, D: Disk> {
     partition: &'a Partition<D>,
     log: FrozenLog<D, Replayed>,
@@ -43,7 +43,7 @@ pub struct FrozenPartition<'a, D: Disk> {
 }
 
 impl<D: Disk> FrozenPartition<'_, D> {
-    /// Ends the partition here, and returns it with the sealed copy as its log.
+    /// Closes the partition here, and returns its parts with the sealed copy as its log.
     pub fn into_parts(self, seal: Seal<D::File>, now: TimestampMs) -> PartitionParts {
         self.partition.end_with(self.log.into_parts(seal, now))
     }
@@ -55,15 +55,17 @@ impl<D: Disk> Partition<D> {
         self.log.keep_segments().await
     }
 
-    /// Ends the partition here, with all records flushed in its segments. The caller [keeps the
-    /// segments](Self::keep_segments), and lets nobody append.
+    /// Closes the partition here, with all records flushed to its segments. The caller must [hold the
+    /// segments](Self::keep_segments) and block appends.
     ///
     /// # Errors
-    /// The device is full or failed, or a background task is at work: the partition is as it was. So it is
-    /// where the future is dropped.
+    ///
+    /// The disk is full or has failed, or a background task is running. The partition is then unchanged, as it is if
+    /// the future is dropped.
     pub async fn take_apart(&self) -> io::Result<PartitionParts> {
         if self.log.is_truncating() {
-            // It holds the lock, and waits for the segments that the caller keeps.
+            // The truncation holds the edit lock and waits for the segments that the caller holds, so waiting would
+            // deadlock.
             return Err(io::Error::other("the log is being truncated"));
         }
         let _lock = self.lock_edits().await;
@@ -71,7 +73,7 @@ impl<D: Disk> Partition<D> {
         Ok(self.end_with(log))
     }
 
-    /// See [`Log::freeze`]. No fetched batch is appended either, and the leader epoch stays.
+    /// See [`Log::freeze`]. Also blocks appends of fetched batches and leader epoch changes.
     pub async fn freeze(
         &self,
         segments: [Permit; 2],
@@ -103,8 +105,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Opens a partition that another core has [taken apart](Self::take_apart), without a look at the disk.
-    /// What the setup says of the disk does not count.
+    /// Opens a partition that another core has [taken apart](Self::take_apart), without reading the disk. The on-disk
+    /// state in `setup` is ignored.
     pub fn of_parts(
         core: &Rc<CoreStorage<D>>,
         setup: PartitionSetup,

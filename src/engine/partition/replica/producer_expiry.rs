@@ -7,7 +7,7 @@ use ringmain_io::disk::Disk;
 use ringmain_storage::high_watermarks::SavedOffset;
 
 impl<D: Disk> Partition<D> {
-    /// Forgets producers that were silent for too long; returns how many.
+    /// Removes the producers that have been idle for `expiration_ms`, and returns how many.
     pub fn expire_producers(&self, now: TimestampMs, expiration_ms: i64) -> usize {
         self.forget_producers(|it| it.expire(now, expiration_ms))
     }
@@ -36,7 +36,7 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// Does nothing if the log was cut below `saved` since. Below the log start the epoch is unknown.
+    /// Does nothing if the log has since been truncated below `saved`. Below the log start the epoch is unknown.
     pub(crate) fn restore_producer_expiry(&self, saved: SavedOffset) {
         let epochs = [saved.epoch_before, self.epoch_before(saved.offset)];
         if saved.offset <= self.log_end()

@@ -1,4 +1,4 @@
-//! A replica's role, which follows the metadata image, and its regular upkeep. Times are monotonic.
+//! A replica's role, which follows the metadata image, and its periodic maintenance. Times are monotonic.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,13 +25,13 @@ use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::log_manager::PartitionKey;
 use ringmain_storage::waiters::Waiters;
 
-/// Beyond so many watchers, a tick wakes all, which drops those of closed connections.
+/// With more watchers than this, a tick wakes them all, which drops the watchers of closed connections.
 const WATCHERS_MAX: usize = 16;
 
 /// Shared by a replica and the callback of its log.
 pub(in crate::partition) struct Replication {
     pub state: RefCell<RoleState>,
-    /// By the high watermark that they wait for.
+    /// Keyed by the high watermark that each waits for.
     pub waiters: Waiters,
     /// Each is woken once: on a leader by an append, on a follower by a flush, on both by a new role.
     watchers: RefCell<Vec<Waker>>,
@@ -42,7 +42,7 @@ pub(in crate::partition) struct Replication {
     pub announces_commits: Cell<bool>,
     pub(super) flush_times: FlushTimes,
     pub on_commit: Box<dyn Fn()>,
-    /// Marked by whatever the core's periodic work must see. Waking a follower or a consumer implies it.
+    /// Marked by every change that the core's periodic work must see. Waking a follower or a consumer also marks it.
     pub changed: ChangeFlag,
 }
 
@@ -55,7 +55,8 @@ pub(in crate::partition) struct RoleState {
     /// See [`Partition::leading_from`].
     leading_from: (Offset, Duration),
     pub(in crate::partition) image_version: i64,
-    /// By the image the replica awaits its rebuild, so it may be emptied and must not report progress.
+    /// Whether the image says that the replica awaits a rebuild. It may then be emptied, so it must not report
+    /// progress.
     pub is_suspended: bool,
     /// The log is from another history of the cluster, so the replica takes no role.
     pub is_diverged: bool,
@@ -65,20 +66,20 @@ pub(in crate::partition) struct RoleState {
     pub lost_records: LostRecords,
     /// See [`crate::partition::cut_off`].
     pub is_cut_off: bool,
-    /// A mirror that takes no more batches from its source.
+    /// Whether this is a mirror that accepts no more batches from its source.
     pub is_sealed: bool,
     /// The time of the last tick, which is long ago if the replica is idle.
     pub now: Duration,
-    /// As of the last tick that woke the followers' fetches for them.
+    /// The watermarks at the last tick that woke the followers' fetches to send them.
     pub announced: Option<Watermarks>,
-    /// The durable offset that a flush is due from, and since when.
+    /// The durable offset at which a pending flush was first seen, and that time.
     flush_due: Option<(Offset, Duration)>,
     pub saved_log_start: Offset,
-    /// With relaxed flushing: a follower reports no more than this until its next fsync.
+    /// With relaxed flushing, a follower reports no flushed offset above this until its next fsync.
     pub fsync_due_from: Option<Offset>,
-    /// How far the replicas outside the ISR were when last known, in any epoch. Only for reporting their lag.
+    /// The last known end offsets of the replicas outside the ISR, from any epoch. Used only to report their lag.
     pub last_known_ends: BTreeMap<NodeId, Offset>,
-    /// If the topic is tiered, and the node has a store.
+    /// Set if the topic is tiered and the node has an object store.
     pub tiered: Option<Box<Tiered>>,
 }
 
@@ -106,7 +107,7 @@ impl Replication {
         }
     }
 
-    /// Takes the result of an event of the partition's state.
+    /// Handles the result of a partition state event: the new high watermark, if it moved.
     pub fn committed(&self, high_watermark: Option<Offset>) {
         if let Some(high_watermark) = high_watermark {
             self.changed.mark();
@@ -139,9 +140,9 @@ impl Replication {
 }
 
 impl<D: Disk> Partition<D> {
-    /// Takes the role that `image` gives the process `incarnation` of `node`. An image from before that process
-    /// registered gives none: a replica that lost an unflushed tail must not write again in the same epoch.
-    /// True if the leader epoch changed.
+    /// Takes the role that `image` assigns to the process `incarnation` of `node`. An image from before that process
+    /// registered assigns no role, because a replica that lost an unflushed tail must not write again in the same
+    /// epoch. Returns true if the leader epoch changed.
     pub async fn follow_image(
         &self,
         image: &MetadataImage,
@@ -191,13 +192,13 @@ impl<D: Disk> Partition<D> {
             && !flaw!(ProgressBeforeRebuild);
         replication.may_lose_committed = image.may_lose_committed(topic, key);
         if partition.replicas.len() == 1 {
-            // It gets no more ticks.
+            // A sole replica gets no more ticks.
             replication.flush_due = None;
         }
         self.note_last_known_ends(&mut replication, image, partition);
         self.state.borrow_mut().set_tier(image.tier(key));
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
-        // It stays in its former epoch, without a role, until it has begun again at the tier end.
+        // The replica stays in its former epoch, without a role, until its log has been reset to the tier end.
         let awaits_reset =
             is_new_epoch && partition.leader == node && self.lacks_tier_end(&replication);
         if let Some(tiered) = &mut replication.tiered {
@@ -213,7 +214,8 @@ impl<D: Disk> Partition<D> {
         if is_new_epoch {
             self.replayed.borrow_mut().producers.void_verifications();
             replication.is_cut_off = false;
-            // Whoever removes a segment on one node may do so on all, and then none must be rebuilt.
+            // Whatever removed a segment on one node may have done so on all nodes, in which case no replica must be
+            // rebuilt.
             if (image.replica_states(key)).is_some_and(|it| !it.offline.is_empty()) {
                 self.log.suspect_files();
             }
@@ -270,7 +272,7 @@ impl<D: Disk> Partition<D> {
         is_new_epoch
     }
 
-    /// Must come before `next` takes effect. A replica that is down reports nothing to later leaders.
+    /// Must be called before `next` takes effect, because a replica that is down reports nothing to later leaders.
     fn note_last_known_ends(
         &self,
         replication: &mut RoleState,
@@ -280,7 +282,7 @@ impl<D: Disk> Partition<D> {
         let (state, ends) = (self.state.borrow(), &mut replication.last_known_ends);
         let former = state.assignment();
         for node in former.in_sync.iter().filter(|it| !next.isr.contains(it)) {
-            // A follower has nothing that its leader lacked.
+            // A follower has no records beyond its leader's.
             let end = match former.leader == Some(*node) {
                 true => state.log_end(),
                 false => state.high_watermark(),
@@ -296,13 +298,13 @@ impl<D: Disk> Partition<D> {
         }
         ends.retain(|node, _| next.replicas.contains(node) && !next.isr.contains(node));
         if ends.is_empty() {
-            // Frees the map's node.
+            // Frees the empty B-tree's root node.
             ends.clear();
         }
     }
 
-    /// To be called a few times a second unless it [is idle](Self::is_idle): expires waits, tells followers the high
-    /// watermark, and returns the ISR change to send.
+    /// Expires waits, sends followers the high watermark, and returns the ISR change to send. Must be called a few
+    /// times a second unless the replica [is idle](Self::is_idle).
     pub fn tick(
         &self,
         image: &MetadataImage,
@@ -354,7 +356,7 @@ impl<D: Disk> Partition<D> {
             && self.replication.edit_lock.free() > 0
     }
 
-    /// Follows a tick after which the replica is idle.
+    /// Must be called after a tick that leaves the replica idle.
     pub(crate) fn pause_ticks(&self) {
         if let Role::Leader(leadership) = &mut self.replication.state.borrow_mut().role {
             leadership.pause(self.log_end());
@@ -365,7 +367,8 @@ impl<D: Disk> Partition<D> {
         self.state.borrow().durable() < self.log_end()
     }
 
-    /// A leader that is cut off takes no writes, and fails those that wait for followers. True if this changes anything.
+    /// A cut-off leader accepts no writes, and fails the writes that wait for followers. Returns true if the state
+    /// changed.
     pub fn set_cut_off(&self, is_cut_off: bool) -> bool {
         let former = std::mem::replace(
             &mut self.replication.state.borrow_mut().is_cut_off,
@@ -390,7 +393,7 @@ impl<D: Disk> Partition<D> {
         self.check_leadership(LeaderEpoch::UNKNOWN)
     }
 
-    /// For how long ticks have seen unflushed records and no flush.
+    /// How long ticks have seen unflushed records without a flush.
     pub(crate) fn flush_delay(&self) -> Duration {
         let replication = self.replication.state.borrow();
         replication.flush_due.map_or(Duration::ZERO, |(_, since)| {
@@ -398,7 +401,7 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// Ends the role of a replica that is deleted or closed, and fails whoever waits for its followers.
+    /// Ends the role of a replica that is deleted or closed, and fails the requests that wait for its followers.
     pub(crate) fn resign(&self) {
         let mut replication = self.replication.state.borrow_mut();
         (replication.role, replication.tiered) = (Role::None, None);
@@ -406,13 +409,13 @@ impl<D: Disk> Partition<D> {
         self.replication.wake_all();
     }
 
-    /// Notifies a consumer once, as soon as a read could have another result than now.
+    /// Notifies a consumer once, as soon as a read could return a different result.
     pub fn subscribe(&self, notifier: Notifier) {
         self.replication.consumers.add(notifier);
     }
 
-    /// Must follow every change to the offsets that consumers see, or to whether this replica serves them. Tiering
-    /// waits for it too.
+    /// Must be called after every change to the offsets that consumers see, or to whether this replica serves them. The
+    /// tiering task also waits for this notification.
     pub(crate) fn notify_consumers(&self) {
         self.replication.changed.mark();
         self.replication.consumers.notify_all();
@@ -429,7 +432,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// While the permit lives, no fetched batch is appended and the leader epoch stays.
+    /// While the permit is held, no fetched batch is appended and the leader epoch does not change.
     pub async fn lock_edits(&self) -> Permit {
         let permit = self.replication.edit_lock.acquire(1).await;
         // A follower reports no position meanwhile, and a tick has to wake its fetcher afterwards.
@@ -456,15 +459,15 @@ impl<D: Disk> Partition<D> {
         self.state.borrow().leader_epoch()
     }
 
-    /// For a leader: the epoch from which on it has led in every one. Removing a follower begins a new epoch, but does
-    /// not change this.
+    /// For a leader: the first of the consecutive epochs in which it has led. Removing a follower begins a new epoch,
+    /// but does not change this value.
     pub(crate) fn leading_since(&self) -> LeaderEpoch {
         let since = self.replication.state.borrow().leading_since;
         since.unwrap_or_else(|| self.leader_epoch())
     }
 
-    /// For a leader: its log end when it began to lead in this process, and that time. An offset above it that anybody
-    /// has had from an earlier leader was lost.
+    /// For a leader: its log end when it began to lead in this process, and that time. Any higher offset that an
+    /// earlier leader handed out was lost.
     pub(crate) fn leading_from(&self) -> (Offset, Duration) {
         self.replication.state.borrow().leading_from
     }
@@ -474,7 +477,7 @@ impl<D: Disk> Partition<D> {
         self.state.borrow().assignment().replicas.len() == 1
     }
 
-    /// Fails unless this replica leads, in `claimed` if that is known.
+    /// Fails unless this replica is the leader, and its epoch is `claimed` or `claimed` is unknown.
     pub fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         self.state.borrow().check_leadership(claimed)
     }

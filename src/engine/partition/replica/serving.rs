@@ -1,4 +1,4 @@
-//! The leader's side of replication: it checks its followers' positions, counts their progress and answers their fetches.
+//! The leader's side of replication: checks its followers' positions, records their progress and serves their fetches.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use ringmain_io::disk::{Disk, Extent};
 /// A response with its batches.
 pub(crate) type Served<D> = (FetchResponse, Vec<Extent<SharedFile<D>>>);
 
-/// A follower's message, and what the leader knows when it arrives.
+/// A follower's message, with the leader's image and time at its arrival.
 #[derive(Clone, Copy)]
 pub struct FollowerMessage<'a> {
     pub from: ReplicaId,
@@ -26,10 +26,10 @@ pub struct FollowerMessage<'a> {
 }
 
 impl<D: Disk> Partition<D> {
-    /// Counts what a follower has flushed.
+    /// Records a follower's flushed offset.
     ///
     /// # Errors
-    /// What a fetch at that position is told instead of records. It counts for nothing.
+    /// The outcome that a fetch at this position would get instead of records. The progress is then ignored.
     pub fn record_progress(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
         self.check_position(message)?;
         let FollowerMessage {
@@ -60,7 +60,8 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Answers a fetch. If there is nothing new, returns `None` and wakes `watcher` when it is worth asking again.
+    /// Serves a follower's fetch. If there is nothing new, returns `None` and wakes `watcher` when the fetch should be
+    /// retried.
     pub async fn serve_fetch(
         &self,
         message: FollowerMessage<'_>,
@@ -96,7 +97,7 @@ impl<D: Disk> Partition<D> {
             self.log.suspect(position.end.offset);
         }
         let read = self.read_for_follower(position.end.offset, bytes_max).await;
-        // An election, retention or compaction may have come in between.
+        // An election, retention or compaction may have run during the read.
         if let Err(outcome) = self.check_position(message) {
             return without_batches(outcome);
         }
@@ -119,8 +120,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// By how many offsets each follower's flushes are behind the LEO; nothing unless this replica leads. Of a follower
-    /// whose position this process has never known, only the records of this epoch count.
+    /// Returns how many offsets each follower's flushed offset is behind the LEO; empty unless this replica leads. For
+    /// a follower whose position this process has never known, only the records of this epoch count.
     pub fn follower_lags(&self) -> Vec<(NodeId, u64)> {
         let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
         let Role::Leader(leadership) = &replication.role else {
@@ -136,8 +137,8 @@ impl<D: Disk> Partition<D> {
         leadership.reported().map(lag).collect()
     }
 
-    /// Whether a follower lacks only commits since the last tick. The next batch or tick brings them, which spares a
-    /// busy partition one round trip per commit.
+    /// Whether the follower lacks only the high watermark changes since the last tick. The next batch or tick carries
+    /// them, which saves a busy partition one round trip per commit.
     fn can_wait_for_tick(&self, known: Watermarks, current: Watermarks) -> bool {
         let announced = self.replication.state.borrow().announced;
         !self.replication.announces_commits.get()
@@ -169,8 +170,8 @@ impl<D: Disk> Partition<D> {
         is_follower && is_registered && position.leader_epoch == self.leader_epoch()
     }
 
-    /// Whether an empty follower begins at the local log start, with an epoch from the object store that this log has lost
-    /// with its epoch file. Another reset would only lead to the same position.
+    /// Whether an empty follower starts at the local log start, with an epoch from the object store that this log lost
+    /// along with its epoch file. Another reset would only lead to the same position.
     fn continues_tier(&self, position: &Position) -> bool {
         let (start, end) = (self.log_start(), position.end);
         (position.saved_log_start, end.offset) == (start, start)
@@ -179,7 +180,7 @@ impl<D: Disk> Partition<D> {
             && Some(end.epoch) <= self.replayed.borrow().epochs.epoch_at(start)
     }
 
-    /// Passes if the follower's log is a prefix of this one, and can be continued from it.
+    /// Checks that the follower's log is a prefix of this log, and can be continued from it.
     fn check_position(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
         let position = message.position;
         if !self.is_current_follower(message) || position.need == Need::Summary {
@@ -207,7 +208,8 @@ impl<D: Disk> Partition<D> {
             if end.offset == self.log_start() {
                 return Err(reset());
             }
-            // An empty log cannot rebuild a damaged epoch file. It learns the epoch, and keeps its place.
+            // An empty follower cannot rebuild a damaged epoch file. The reset gives it the epoch, and keeps its
+            // offset.
             let is_empty = position.saved_log_start == end.offset;
             if is_empty && end.epoch == LeaderEpoch::UNKNOWN && end.offset <= self.log_end() {
                 return Err(FetchOutcome::Reset {
@@ -220,7 +222,7 @@ impl<D: Disk> Partition<D> {
                 .borrow()
                 .epochs
                 .end_offset_for(end.epoch, self.log_end());
-            // Epochs rebuilt from a compacted log lack those of its gaps, so there is no point to truncate to.
+            // Epochs rebuilt from a compacted log lack those of its gaps, so no truncation offset can be found.
             if common.epoch == end.epoch && end.offset <= common.end_offset {
                 return Err(reset());
             }
@@ -229,7 +231,7 @@ impl<D: Disk> Partition<D> {
                 offset: common.end_offset,
             }));
         }
-        // It may have a record whose tombstone or marker it would never get.
+        // The follower may have a record whose tombstone or marker it would never receive.
         let misses_deletions = Offset::ZERO < end.offset
             && end.offset < dropped_below
             && position.copy_began_at != Some(dropped_below);

@@ -45,7 +45,7 @@ impl ManagedLog<SimDisk> for Managed {
     }
 }
 
-/// Breaks on purpose what keeps a truncated log apart from its past.
+/// Deliberately breaks a mechanism that keeps pre-truncation state out of a truncated log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flaw {
     OldEntriesCount,
@@ -60,7 +60,7 @@ struct Core {
 }
 
 impl Drop for Core {
-    /// The commit log and its members hold each other.
+    /// Breaks the reference cycle between the commit log and its participating logs.
     fn drop(&mut self) {
         self.storage.drop_commit_log();
     }
@@ -163,7 +163,7 @@ impl Node {
         &self.cores[self.owner]
     }
 
-    /// While the log is not compacted, it defers to the backlog.
+    /// Also toggles compaction, because only a non-compacted log defers writes to the backlog.
     fn force_overload(&self, is_forced: bool) {
         for core in &self.cores {
             core.storage.commit_log().unwrap().force_overload(is_forced);

@@ -1,5 +1,5 @@
-//! Transactions on the simulated disk, compacted meanwhile and cut short at its operations: afterwards a
-//! read_committed consumer sees what was committed, and of each key the newest record is there.
+//! Runs transactions and compaction on the simulated disk, with crashes at disk operations. Afterwards a read_committed
+//! consumer must see what was committed, and each key must have its newest record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -38,7 +38,7 @@ struct Entry {
     kind: Kind,
 }
 
-/// What outlives the lives of the process.
+/// The state that survives process restarts.
 #[derive(Default)]
 struct World {
     log: RefCell<Vec<Entry>>,
@@ -205,7 +205,7 @@ impl World {
         Ok(())
     }
 
-    /// The next start has to take an older one.
+    /// Forces the next startup to use an older snapshot.
     async fn damage_newest_snapshot(&self, disk: &SimDisk) {
         if let Some(checkpoint) = &mut *self.checkpoint.borrow_mut() {
             checkpoint.snapshot = None;
@@ -229,7 +229,7 @@ impl World {
         })
     }
 
-    /// Whether a consumer may see it; nothing where that is undecided below `end`.
+    /// Whether a consumer may see the record; `None` if its transaction is undecided below `end`.
     fn is_visible(&self, offset: usize, end: usize) -> Option<bool> {
         match self.log.borrow()[offset].kind {
             Kind::End(_) => Some(false),
@@ -276,7 +276,7 @@ impl World {
     }
 }
 
-/// Reads as a consumer does that goes by the lists of aborted transactions; returns the offsets seen.
+/// Reads like a consumer that filters by the lists of aborted transactions, and returns the offsets seen.
 async fn consume(partition: &Part, from: usize, until: usize) -> Result<BTreeSet<usize>, String> {
     let mut seen = BTreeSet::new();
     let mut offset = Offset(from as i64);
@@ -324,8 +324,8 @@ async fn consume(partition: &Part, from: usize, until: usize) -> Result<BTreeSet
     Ok(seen)
 }
 
-/// Three lives; the first ends at an operation of the disk, or goes to its end. Returns how many operations
-/// it took, and how many records and markers are left of how many.
+/// Runs the process three times. The first run crashes at disk operation `crash_at`, if given. Returns that run's
+/// number of operations, and the remaining and total numbers of records and markers.
 fn run(seed: u64, crash_at: Option<u64>) -> Result<(u64, usize, usize), String> {
     let world = World {
         flush_messages: if seed.is_multiple_of(2) { u64::MAX } else { 1 },
@@ -396,7 +396,8 @@ fn transactions_outlive_a_crash_at_any_moment_and_what_compaction_leaves_of_them
     }
 }
 
-/// One skipped offset has no room for two aborts. Its marker would show the records as committed.
+/// One skipped offset cannot hold two abort markers. The single marker that ends both transactions would show their
+/// records as committed.
 #[test]
 fn a_mirror_ends_the_transactions_of_a_gap_only_once_their_records_are_deleted() {
     let world = World {

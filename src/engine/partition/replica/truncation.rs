@@ -1,4 +1,4 @@
-//! A follower's log is cut back to where it matches its leader's, or begins again.
+//! Truncates a follower's log to where it matches its leader's, or resets it.
 
 use std::io;
 
@@ -15,7 +15,8 @@ use ringmain_storage::BatchView;
 use ringmain_storage::log::Cut;
 
 impl<D: Disk> Partition<D> {
-    /// Removes the records from `end` on, durably. A batch that contains `end` goes whole. Must not be cancelled.
+    /// Durably removes the records from `end` on. A batch that contains `end` is removed entirely. Must not be
+    /// cancelled.
     pub(crate) async fn truncate_to(&self, end: Offset, now: TimestampMs) -> io::Result<()> {
         if end < self.log_start() {
             let reason = format!(
@@ -39,7 +40,7 @@ impl<D: Disk> Partition<D> {
             .await
     }
 
-    /// Goes on at `until`, behind a gap of records from `epoch`, durably. Must not be cancelled.
+    /// Durably continues the log at `until`, after a gap of records from `epoch`. Must not be cancelled.
     pub(super) async fn skip_to(
         &self,
         until: Offset,
@@ -77,7 +78,7 @@ impl<D: Disk> Partition<D> {
         self.reset_with(start, None, None, now).await
     }
 
-    /// `snapshot` has the producers at `start`.
+    /// `snapshot` holds the producer state at `start`.
     pub(in crate::partition) async fn reset_with(
         &self,
         start: LogEnd,
@@ -122,7 +123,7 @@ impl<D: Disk> Partition<D> {
         };
         let mut replayed = self.replayed.borrow_mut();
         replayed.finish_replay(range.end);
-        // The one that recovery has made may have expired producers.
+        // The snapshot that recovery wrote may contain expired producers.
         self.log.renew_snapshot();
         replayed.epochs.truncate_from_end(range.end);
         let start = self.log.lowest_recoverable_start();

@@ -1,5 +1,5 @@
-//! The batches of a read, by their headers. ShareFetch has no list of aborted transactions, so the broker filters.
-//! Markers are delivered, as in Kafka: clients acknowledge them as gaps.
+//! The batches of a read, indexed by their headers. ShareFetch has no list of aborted transactions, so the broker
+//! filters. Transaction markers are delivered, as in Kafka: clients acknowledge them as gaps.
 
 use bytes::Bytes;
 
@@ -41,7 +41,7 @@ impl Batches {
         Ok(Self { bytes, spans, ends })
     }
 
-    /// On average, for the size of the next read.
+    /// The average size per offset, used to size the next read.
     pub fn bytes_per_offset(&self) -> Option<usize> {
         let offsets = self
             .spans
@@ -50,7 +50,7 @@ impl Batches {
         self.bytes.len().checked_div(offsets.sum::<u64>() as usize)
     }
 
-    /// The offset behind the last batch.
+    /// The offset after the last batch.
     pub fn end(&self) -> Option<Offset> {
         self.spans.last().map(|it| it.offsets.end)
     }
@@ -96,7 +96,7 @@ impl Batches {
             }
             start = end;
         }
-        // A response is charged its length, so a small part must not keep the whole read in memory.
+        // A response is charged only for its length, so a small slice must not pin the whole read buffer.
         let is_most = 2 * parts.iter().map(|it| it.len()).sum::<usize>() >= self.bytes.len();
         let part = |range| match is_most {
             true => self.bytes.slice(range),

@@ -17,10 +17,10 @@ use ringmain_protocol::contents::{BatchContents, RecordContents};
 /// The topic config that lets share groups write to a topic. They do so without their members' ACLs.
 pub const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
-/// A letter's framing and headers, without the names of its topic and group, in bytes.
+/// The size of a dead letter's framing and headers, excluding the topic and group names, in bytes.
 const LETTER_BYTES: usize = 300;
 
-/// Passes if the topic may be written to, or may be created.
+/// Checks that the topic may be written to, or may be created.
 pub(crate) fn check_topic(
     config: &DeadLetterConfig,
     image: &MetadataImage,
@@ -53,13 +53,13 @@ pub(crate) struct Letters {
 
 pub(crate) struct LetterBatch {
     pub bytes: Bytes,
-    /// Of each letter's original.
+    /// The offset of each dead letter's original record.
     pub offsets: Vec<Offset>,
 }
 
 impl Letters {
-    /// A batch of the first letters. A record that is unreadable, or too large for
-    /// `bytes_max`, gets a letter of headers only.
+    /// Builds a batch of the first dead letters. If a record is unreadable or too large for `bytes_max`, its dead
+    /// letter has only headers.
     pub fn build(mut self, bytes_max: usize, now: TimestampMs) -> LetterBatch {
         let offsets = self.ranges.iter().flat_map(|range| {
             (range.offsets.start.0..range.offsets.end.0).map(move |it| (Offset(it), range))
@@ -79,7 +79,7 @@ impl Letters {
                 records.map(|it| (it.offset, (it.key, it.value))).collect();
             let known_end = match &header {
                 Some(header) => header.next_offset(),
-                // The next call reads on from here.
+                // The next call continues from here.
                 None if batch.record_count() > 0 => break,
                 None => Offset(i64::MAX),
             };
@@ -129,8 +129,8 @@ impl Letters {
 }
 
 impl LetterBatch {
-    /// What to send instead of a batch that the topic has refused: its halves, or a single letter without its copy.
-    /// Empty if nothing is left to try.
+    /// Returns what to send instead of a batch that the topic has refused: its halves, or a single dead letter without
+    /// the copied key and value. Empty if nothing is left to try.
     pub fn fallbacks(&self, now: TimestampMs) -> Vec<Self> {
         let contents = BatchContents::read(&self.bytes).ok();
         let mut letters: Vec<_> = contents

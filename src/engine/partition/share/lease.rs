@@ -1,13 +1,14 @@
-//! Keeps a [`Window`] stored at its group's coordinator, and says when it may deliver.
+//! Persists a [`Window`] at its group's coordinator, and decides when it may deliver records.
 //!
 //! Each write has the whole state and a serial number, so one that fails or is overtaken is simply superseded, and
 //! locks outlast a coordinator's failover. An acknowledgement is confirmed when a write that contains it is committed.
 //!
-//! A committed write also proves that no other leader had loaded the state when it was sent. That is a lease: a leader
-//! delivers for [`LEASE`] after it, and its successor waits as long after its load.
+//! A committed write also proves that no other leader had loaded the state when the write was sent. This acts as a
+//! lease: a leader delivers for [`LEASE`] after sending the write, and its successor waits that long after loading the
+//! state.
 //!
 //! **Invariant:** a request that arrives after an acknowledgement was confirmed never gets that record, not even from a
-//! deposed leader that does not know it yet.
+//! deposed leader that has not yet learned of its replacement.
 
 use std::time::Duration;
 
@@ -24,10 +25,10 @@ const RESET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Leased {
     pub window: Window,
     fence: Fence,
-    /// Of the window as it is.
+    /// The serial number of the window's current state.
     serial: u64,
     committed_serial: u64,
-    /// The last write that was begun.
+    /// The serial number of the last write that was started.
     sent_serial: u64,
     sent_at: Duration,
     /// When the last committed write was sent.
@@ -66,18 +67,19 @@ impl Leased {
         }
     }
 
-    /// Asks for a write of the window as it is now. Returns the serial number for [`Self::is_committed`].
+    /// Requests a write of the window's current state. Returns the serial number for [`Self::is_committed`].
     pub fn request_write(&mut self) -> u64 {
         self.serial = self.sent_serial + 1;
         self.serial
     }
 
-    /// That of the window as it is now.
+    /// The serial number of the window's current state.
     pub fn serial(&self) -> u64 {
         self.serial
     }
 
-    /// A copy for another core. This one must not change any more, and may finish its write: the copy's supersede it.
+    /// Returns a copy for another core. The original must no longer change, but may finish its write, which the copy's
+    /// writes supersede.
     pub fn hand_over(&self) -> Self {
         let mut copy = self.clone();
         copy.sent_serial += 1 << 32;
@@ -93,17 +95,17 @@ impl Leased {
         self.is_committed(self.serial)
     }
 
-    /// Whether a write is requested that was not begun yet.
+    /// Whether a requested write has not been started yet.
     pub fn has_unsent(&self) -> bool {
         self.serial > self.sent_serial
     }
 
-    /// The next write, if one is due. Call it again after a failure.
+    /// Starts the next write, if there are uncommitted changes. Call it again after a failure.
     pub fn begin_write(&mut self, now: Duration) -> Option<(Write, StateRequest)> {
         if self.is_clean() {
             return None;
         }
-        // A retry may have other contents, so it gets a number of its own.
+        // A retry may have different contents, so it gets its own serial number.
         self.sent_serial = self.request_write();
         self.sent_at = now;
         let request = StateRequest {
@@ -124,7 +126,8 @@ impl Leased {
         self.confirmed_at = self.confirmed_at.max(Some(write.sent_at));
     }
 
-    /// Whether a write that was sent at `since` or later is committed. If none is in flight either, one is requested.
+    /// Whether a write that was sent at or after `since` is committed. If not, and no such write is in flight, requests
+    /// one.
     fn confirm_since(&mut self, since: Duration) -> bool {
         let is_confirmed = self.confirmed_at.is_some_and(|it| it >= since);
         if !is_confirmed && (self.is_clean() || self.sent_at < since) {
@@ -133,7 +136,8 @@ impl Leased {
         is_confirmed
     }
 
-    /// Whether the window can tell a request that there are no records. Only a write finds out that the group was reset.
+    /// Whether the window is fresh enough to report that there are no records. Only a write detects that the group was
+    /// reset.
     pub fn is_current(&mut self, session_grown_at: Duration, asked_at: Duration) -> bool {
         self.confirm_since(session_grown_at.max(asked_at.saturating_sub(RESET_CHECK_INTERVAL)))
     }

@@ -1,4 +1,4 @@
-//! A share-partition: what one share group has been given of one partition (KIP-932). It lives with the leader.
+//! A share-partition: one share group's delivery state for one partition (KIP-932). It lives on the partition's leader.
 //!
 //! ```text
 //!               acquire               accept; reject or delivery limit
@@ -7,8 +7,8 @@
 //!       `-------------------'
 //!        release, lock expiry, closed session
 //! ```
-//! Reading order: [`window`] (the records' states), [`batches`] (what a read has found), [`lease`] (keeps the window
-//! stored at the group's coordinator), [`sessions`], [`dead_letters`].
+//! Reading order: [`window`] (the records' states), [`batches`] (the result of a read), [`lease`] (persists the window
+//! at the group's coordinator), [`sessions`], [`dead_letters`].
 //!
 //! **Invariant:** a record has at most one holder, and a finished record is never acquired again.
 //!

@@ -23,21 +23,21 @@ pub struct Sessions {
 #[derive(Debug, Clone)]
 pub struct Session {
     pub holder: Holder,
-    /// That of the next request.
+    /// The expected epoch of the next request.
     pub epoch: i32,
     /// Sorted.
     pub partitions: Arc<[PartitionKey]>,
     /// When a partition was last added. The group may have been reset before that.
     pub grown_at: Duration,
     pub end: SessionEnd,
-    /// Where among the partitions the next fetch begins, so that none is starved.
+    /// The index of the partition at which the next fetch starts, so that no partition is starved.
     pub rotation: Arc<AtomicUsize>,
-    /// For these `partitions`. A fetch takes it out while it runs.
+    /// The watch for `partitions`. A running fetch takes it out.
     pub watch: Arc<Mutex<Option<MemberWatch>>>,
     connection: u64,
 }
 
-/// Is set before a session's locks are released, so that a fetch that is still in progress takes no new ones.
+/// A flag that is set before a session's locks are released, so that a fetch still in progress acquires no new locks.
 #[derive(Debug, Clone, Default)]
 pub struct SessionEnd(Arc<AtomicBool>);
 
@@ -74,7 +74,7 @@ pub enum SessionError {
 }
 
 impl Sessions {
-    /// A number that this process has not used yet, and that is greater than those.
+    /// Returns an id that is greater than all earlier ids of this process.
     pub fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id

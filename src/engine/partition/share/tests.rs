@@ -107,7 +107,7 @@ impl Model {
 #[derive(Debug, Clone)]
 enum Step {
     Fetch(u64, i64, bool),
-    /// From the member's nth record, or from that far behind the start offset, so many offsets.
+    /// Acknowledges a number of offsets, starting at the member's nth record, or else that far past the start offset.
     Acknowledge(u64, usize, i64, AcknowledgeType),
     Close(u64),
     Wait(u64),
@@ -147,7 +147,8 @@ proptest! {
                 Step::Fetch(member, records_max, is_exact) => {
                     let expected: Vec<i64> = model.available().collect();
                     let got = fetch(&mut window, &log, demand(member, records_max, is_exact), now, &config);
-                    // The lowest available records, and never none if the first of them is within the window.
+                    // The fetch returns the lowest available records, and at least one if the first is within the
+                    // window.
                     prop_assert!(got.iter().map(|it| it.0).eq(expected.iter().copied().take(got.len())));
                     let is_due = expected.first().is_some_and(|it| *it < window.start().0 + locks_max);
                     prop_assert!(!is_due || !got.is_empty());
@@ -262,7 +263,7 @@ fn records_that_keep_failing_are_delivered_in_smaller_groups_and_at_last_alone()
     assert_eq!(deliveries, expected.collect::<Vec<_>>());
 }
 
-/// Twelve records were delivered together and have failed so often. New ones follow.
+/// Twelve records were delivered together and have the given failure counts. New records follow them.
 #[test]
 fn the_record_that_has_failed_most_limits_a_delivery_of_mixed_counts() {
     let config = ShareConfig::with(&[]);

@@ -1,4 +1,5 @@
-//! The states of the records from a share-partition's start offset to the last one delivered, as runs.
+//! The states of the records from a share-partition's start offset to the last delivered record, stored as runs of
+//! offsets with equal state.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use ringmain_coordinator::share::state::{Cause, Snapshot, StoredRun, StoredState
 use ringmain_observability::share::Counts;
 use ringmain_protocol::share::{AcknowledgeType, Acknowledgement, AcquiredRange};
 
-/// How far a window may exceed `share.partition.max.record.locks` to take the rest of a batch, in offsets. A batch that
-/// is cut has to be sent again for its other part.
+/// How many offsets a window may exceed `share.partition.max.record.locks` by, to acquire the rest of a batch. A partly
+/// acquired batch has to be sent again for its remaining records.
 const BATCH_EXCESS_MAX: i64 = 16_384;
 
 /// Identifies a member's share session on this node.
@@ -32,7 +33,7 @@ struct Run {
     end: Offset,
     state: State,
     delivery_count: i16,
-    /// How many records their first delivery had.
+    /// The number of records in the first delivery of these records.
     first_delivery_size: u32,
 }
 
@@ -52,19 +53,19 @@ pub struct Span {
     pub is_deliverable: bool,
 }
 
-/// How much a member takes.
+/// The limits of one member's acquisition.
 #[derive(Debug, Clone, Copy)]
 pub struct Demand {
     pub holder: Holder,
     pub records_max: i64,
-    /// Otherwise `records_max` and the window's limit are rounded up to the end of a batch.
+    /// If false, `records_max` and the window's limit are rounded up to the end of a batch.
     pub is_exact: bool,
-    /// The response has records already, so it takes no [suspects](is_suspect).
+    /// Whether the response already has records, in which case no [suspects](is_suspect) are added.
     pub has_records: bool,
 }
 
-/// Whether a record has failed so often that it may be what crashes its consumers. Its next delivery shares a response
-/// only with a limited number of records of its own partition.
+/// Whether a record has failed so often that it may be crashing its consumers (a poison record). Its next delivery
+/// shares a response only with a limited number of records of its own partition.
 pub(crate) fn is_suspect(failed_deliveries: i16, config: &ShareConfig) -> bool {
     failed_deliveries >= suspect_threshold(config)
 }
@@ -100,8 +101,9 @@ impl Run {
         matches!(self.state, State::Acquired { holder, .. } if holder == member)
     }
 
-    /// How many of these records one delivery may have, once they have failed often. As in Kafka, it halves with each
-    /// attempt and the last one is alone, so that a record that crashes its consumer is archived without its neighbours.
+    /// The most records that one delivery may have once these records have failed often. As in Kafka, the limit halves
+    /// with each attempt and is 1 for the last, so that a record that crashes its consumer is archived without its
+    /// neighbours.
     fn redelivery_limit(&self, config: &ShareConfig) -> Option<i64> {
         let halvings = u32::try_from(self.delivery_count - suspect_threshold(config)).ok()? + 1;
         let size = self.first_delivery_size.checked_shr(halvings).unwrap_or(0);
@@ -135,7 +137,8 @@ fn record_count(ranges: &[AcquiredRange]) -> i64 {
 }
 
 impl Window {
-    /// Drops what lies above `log_end`: after an unclean election, other records will take those offsets.
+    /// Restores a window, dropping the state above `log_end`: after an unclean election, other records will take those
+    /// offsets.
     pub fn load(snapshot: &Snapshot, log_end: Offset) -> Self {
         let mut window = Self {
             start: snapshot.start.min(log_end).max(Offset::ZERO),
@@ -159,7 +162,8 @@ impl Window {
                 first_delivery_size: 0,
             }));
         }
-        // The sizes are not stored. A run's own length is no estimate: it is 1 where delivery counts alternate.
+        // First delivery sizes are not stored. A run's own length is a poor estimate: it is 1 where delivery counts
+        // alternate.
         let is_delivered = |run: &Run| run.delivery_count > 0;
         let delivered = window.runs.iter().filter(|it| is_delivered(it));
         let size = u32::try_from(delivered.map(Run::len).sum::<u64>()).unwrap_or(u32::MAX);
@@ -228,7 +232,8 @@ impl Window {
         run.map_or(0, |it| it.delivery_count)
     }
 
-    /// Locks available records of `batches`, which a read at `from` has returned. Offsets that it skipped have no records.
+    /// Locks available records of `batches`, which a read at `from` has returned. Offsets that the read skipped have no
+    /// records.
     pub fn acquire(
         &mut self,
         from: Offset,
@@ -239,8 +244,8 @@ impl Window {
     ) -> Vec<AcquiredRange> {
         let (mut acquired, mut left) = (Vec::<AcquiredRange>::new(), demand.records_max);
         let (mut position, mut is_exact) = (from, demand.is_exact);
-        // The highest delivery count of a suspect so far, which limits the whole delivery. Lower counts must not end it:
-        // with every other record released once more, each fetch would get one record.
+        // The highest delivery count of a suspect so far, which limits the whole delivery. Lower counts must not end
+        // the delivery: if alternate records had been released once more, each fetch would get only one record.
         let mut suspect_count = None;
         let lock = locked(demand.holder, now, config);
         'batches: for batch in batches {
@@ -270,7 +275,7 @@ impl Window {
                         }
                         (is_exact, suspect_count) = (true, Some(run.delivery_count));
                     }
-                    // The new records behind a suspect do not join it.
+                    // Do not add new records to a delivery that contains a suspect.
                     if suspect_count.is_some()
                         && self.runs[index..].iter().all(|it| it.delivery_count == 0)
                     {
@@ -371,7 +376,7 @@ impl Window {
         self.runs.iter().filter_map(until).min()
     }
 
-    /// Releases expired locks, and passes deleted records. True if anything has changed.
+    /// Releases expired locks, and advances past deleted records. Returns true if anything changed.
     pub fn expire(&mut self, now: Duration, log_start: Offset, config: &ShareConfig) -> bool {
         let mut has_changed = log_start > self.start;
         if has_changed {
@@ -415,7 +420,7 @@ impl Window {
         })
     }
 
-    /// The dead-letter topic has the archiving records among these.
+    /// Finishes the archiving records in `offsets`, which have been written to the dead-letter topic.
     pub fn finish_archiving(&mut self, offsets: Range<Offset>) {
         let indexes = self.isolate(offsets);
         for run in &mut self.runs[indexes] {

@@ -213,8 +213,7 @@ fn latest_is_unknown_until_the_high_watermark_reaches_the_epochs_start() {
 }
 
 proptest! {
-    /// Whatever happens in whatever order, the high watermark never goes back and the invariants
-    /// (asserted inside) hold.
+    /// For any sequence of events, the high watermark never decreases and the state's internal assertions hold.
     #[test]
     fn the_high_watermark_only_rises(events in prop::collection::vec((0_u8..6, 0_i64..20), 1..80)) {
         let log = range(0, 0);

@@ -1,4 +1,4 @@
-//! Tiered storage: what to give up and what to delete, as pure functions, and the [`Tiering`] that one core's replicas
+//! Tiered storage: pure functions for retention and garbage collection, and the [`Tiering`] that one core's replicas
 //! share. A replica's steps are in `replica`, `rolling`, `uploading` and [`remote_reads`].
 //!
 //! ```text
@@ -42,41 +42,42 @@ use ringmain_storage::Retention;
 use ringmain_storage::log::Expiry;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Of one core.
+/// The most concurrent uploads per core.
 const UPLOADS_MAX: usize = 4;
 
-/// A shard, or the simulation.
+/// The environment that tiering runs in: a shard, or the simulation.
 pub trait TierHost: Host {
     /// `None` until the process has registered.
     fn own_id(&self) -> Option<ReplicaId>;
-    /// Higher with each call on the node.
+    /// Returns a number that increases with each call on the node.
     fn next_serial(&self) -> u64;
-    /// After `Ok`, the replicas have an image that shows whether it was accepted. After an error it may be at any time.
+    /// After `Ok`, the replicas have an image that shows whether the commit was accepted. After an error, it may still
+    /// be accepted at any time.
     async fn commit(&self, commit: TierCommit) -> Result<(), String>;
     fn access(&self) -> Access;
     /// Resolves once the access is more than [`Access::Read`].
     async fn writable(&self);
-    /// Whether the node may add keys to a partition. If not, it may soon.
+    /// Whether the node may add keys to a partition. If not, a later call may succeed.
     fn request_upload(&self) -> bool;
     /// Whether keys that were listed before this call cannot be another writer's.
     async fn may_delete(&self, cluster_id: &str) -> Result<bool, StoreError>;
-    /// Shows in the node's health why the partition's uploads have stopped, or that they have not.
+    /// Reports in the node's health why the partition's uploads have stopped. `None` clears the report.
     fn set_blocked(&self, key: PartitionKey, reason: Option<String>);
-    /// Has the replica follow the current image once more.
+    /// Applies the current image to the replica again.
     async fn assign_role(&self, key: PartitionKey);
     fn log_expiry(&self, key: PartitionKey, expiry: &Expiry);
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct TieringSettings {
-    /// Between two checks of retention and of idle segments.
+    /// The interval between checks of retention and of idle segments.
     pub task_interval: Duration,
-    /// Between two searches for garbage while nothing changes.
+    /// The interval between garbage sweeps while nothing changes.
     pub sweep_interval: Duration,
-    /// From a change to the search for its garbage. Replicas with an older image still read that.
+    /// The delay from a change to the sweep for its garbage, which replicas with an older image may still read.
     pub sweep_delay: Duration,
     pub backoff_max: Duration,
-    /// The most that one request reads, but for a larger batch.
+    /// The most bytes that one request reads, unless a single batch is larger.
     pub range_bytes: u64,
     pub cache_bytes: usize,
 }
@@ -103,7 +104,7 @@ impl<H: TierHost> Tiering<H> {
         })
     }
 
-    /// Starts a task for what the replica has to do with the store, or returns how long it is until something is due.
+    /// Starts a task for the replica's pending object store work, or returns the time until its next work.
     pub fn start_work<D: Disk>(
         self: &Rc<Self>,
         replica: &Rc<Partition<D>>,
@@ -150,7 +151,8 @@ struct Span {
     pub aged_from: i64,
 }
 
-/// The spans that retention gives up, oldest first and as Kafka does. `local_bytes` follow them and are not uploaded.
+/// Returns what retention expires of `spans`, oldest first, as in Kafka. `local_bytes` is the size of the later records
+/// that are not uploaded.
 fn expiry(
     start: Offset,
     spans: &[Span],
@@ -183,15 +185,16 @@ fn expiry(
     expired
 }
 
-/// Sorts the listed keys of one partition.
+/// Classifies the listed keys of one partition.
 #[derive(Debug)]
 struct Garbage {
     committed: Option<Stamp>,
     /// A replaced manifest, which replicas with an older image may still read.
     spared: Option<Stamp>,
-    /// An attempt uploads at most one object, so its stamp names that.
+    /// An attempt uploads at most one object, so a stamp identifies the object.
     live_objects: BTreeSet<Stamp>,
-    /// No later manifest can list them: it takes its objects from the committed one, or has its own, higher stamp.
+    /// Keys that no later manifest can list: its objects either come from the committed manifest or have its own,
+    /// higher stamp.
     pub deletable: Vec<String>,
     /// Whether there are objects of later attempts. A new manifest makes them deletable.
     pub has_uncommitted: bool,

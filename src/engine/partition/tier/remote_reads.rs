@@ -1,5 +1,5 @@
-//! Fetches and ListOffsets below a replica's local start. A read never waits for the store: it finds nothing, and its
-//! fetch is woken when the batches are in the cache.
+//! Fetches and ListOffsets below a replica's local log start. A read never waits for the object store: it returns
+//! nothing, and its fetch is woken when the batches are in the cache.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use ringmain_cluster::tier::store::StoreError;
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_storage::BatchView;
 
-/// What a consumer asks of one partition.
+/// A consumer's read parameters for one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadRequest {
     pub offset: Offset,
@@ -44,7 +44,7 @@ impl<D: Disk> Partition<D> {
         (self.earliest_offset()..self.log_start()).contains(&offset)
     }
 
-    /// A read from either tier. `read_local` also says whether this replica may serve it.
+    /// Reads from either tier. `read_local` also checks whether this replica may serve the read.
     pub(crate) async fn read_with<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
@@ -63,7 +63,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// What was read, or the offset behind a gap.
+    /// Returns the read, or the offset after a gap.
     fn read_remote<H: TierHost>(
         &self,
         cache: &Cache<H>,
@@ -109,7 +109,8 @@ impl<D: Disk> Partition<D> {
         Ok(Break(found))
     }
 
-    /// While the image's manifest is being loaded, the one before it. That hides a failure only if it has `needed`.
+    /// Returns the image's manifest, or the previous one while it is being loaded. A load failure is ignored only if
+    /// the previous manifest covers `needed`.
     fn cached_manifest<H: TierHost>(
         &self,
         cache: &Cache<H>,
@@ -132,7 +133,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// The leader epochs from the log start on. Of remote records, only those of a manifest that is in memory.
+    /// The leader epochs from the log start on. Those of remote records are included only if their manifest is in
+    /// memory.
     pub(in crate::partition) fn visible_epochs(&self) -> LeaderEpochs {
         let mut epochs = self.replayed.borrow().epochs.clone();
         let mut start = self.log_start();
@@ -158,13 +160,15 @@ impl<D: Disk> Partition<D> {
         {
             return false;
         }
-        // A replica knows the epoch of the last remote record, so a consumer at the local start needs no store.
+        // A replica knows the epoch of the last remote record, so a consumer at the local start does not need the
+        // object store.
         let epochs = &self.replayed.borrow().epochs;
         epochs.epoch_at(last) != Some(epoch)
             && epochs.epoch_at(last.next()).is_none_or(|it| epoch < it)
     }
 
-    /// Loads the manifest if the end of `epoch` is in it. True until it is in memory, which wakes the fetches.
+    /// Loads the manifest if it has the end of `epoch`. Returns true while it is loading; fetches are woken when it is
+    /// in memory.
     pub(in crate::partition) fn is_loading_end_of<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
@@ -182,7 +186,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Until the leader epochs of all remote records are in memory, or loading them has failed.
+    /// Waits until the leader epochs of all remote records are in memory, or loading them has failed.
     pub(crate) async fn wait_for_epochs<H: TierHost>(&self, cache: &Cache<H>, deadline: Duration) {
         let Some(place) = self.with_tiered(|it| Arc::clone(&it.place)) else {
             return;
@@ -195,12 +199,12 @@ impl<D: Disk> Partition<D> {
                     .is_ok_and(|found| found.is_none_or(|it| it.end <= last));
             Ok((!is_loading).then(|| Arc::new(())))
         });
-        // The log start is known without the store, and consumers need it during an outage too.
+        // Ignore errors: the log start is known without the object store, and consumers need it during an outage too.
         let _ = settled.await;
     }
 
-    /// Answers ListOffsets for a time, the greatest timestamp or the log start. If the store has not responded by
-    /// `deadline`, a search gives `None`, and the log start lacks its leader epoch.
+    /// Handles ListOffsets for a timestamp, the max timestamp or the log start. If the object store has not responded
+    /// by `deadline`, a search returns `None`, and the log start lacks its leader epoch.
     pub async fn search_tiers<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
@@ -257,7 +261,7 @@ impl<D: Disk> Partition<D> {
     }
 }
 
-/// A search by time among the records that only the store has.
+/// A timestamp search among the records that only the object store has.
 struct Search<'a, D: Disk, H> {
     replica: &'a Partition<D>,
     tiering: &'a Tiering<H>,
@@ -267,7 +271,7 @@ struct Search<'a, D: Disk, H> {
 }
 
 impl<D: Disk, H: TierHost> Search<'_, D, H> {
-    /// The answer, unless `local` is.
+    /// Returns the remote result, or `None` if `local` is the result.
     async fn run(
         &self,
         tier: TierState,
@@ -371,7 +375,7 @@ impl<D: Disk, H: TierHost> Search<'_, D, H> {
         batches
     }
 
-    /// Folds the timestamps and offsets of a batch's records from the log start on.
+    /// Folds over the timestamps and offsets of a batch's records, from the log start on.
     async fn fold<T: Send + 'static>(
         &self,
         object: &Object,

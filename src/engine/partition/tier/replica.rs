@@ -1,4 +1,4 @@
-//! A replica of a tiered partition: what it knows of the tier, its local retention, and how it begins again from the store.
+//! A replica of a tiered partition: its tier state, its local retention, and its reset from the object store.
 
 use std::io;
 use std::sync::Arc;
@@ -28,46 +28,46 @@ use ringmain_storage::log::Age;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 
-/// Times are monotonic.
+/// A replica's tiering state. Times are monotonic.
 #[derive(Debug, Clone)]
 pub(in crate::partition) struct Tiered {
     pub config: TierConfig,
     pub place: Arc<Place>,
-    /// The last committed one that was read or written.
+    /// The last committed manifest that was read or written.
     pub manifest: Option<Arc<Manifest>>,
-    /// A committed one that is missing, damaged or denied in the store.
+    /// A committed manifest that is missing, damaged or inaccessible in the object store.
     pub lost_manifest: Option<Stamp>,
-    /// One in the store that has other records than this log.
+    /// A manifest in the object store whose records differ from this log.
     pub differing_manifest: Option<Stamp>,
     /// The image makes this replica the leader, but its log lacks the tier end.
     pub awaits_reset: bool,
-    /// The leader epoch that the times below are of.
+    /// The leader epoch that the times below belong to.
     pub epoch: LeaderEpoch,
     pub check_at: Duration,
     pub sweep_at: Duration,
     pub needs_manifest: bool,
-    /// The manifest before the committed one, and until when it is not deleted.
+    /// The manifest before the committed one, and the time until which it is kept.
     pub replaced: Option<(Stamp, Duration)>,
-    /// The leader has seen that the store is not ahead of the image.
+    /// Whether the leader has verified that the object store is not ahead of the image.
     pub knows_all_commits: bool,
-    /// In this leader epoch, a replica needs the space of the records below this offset.
+    /// In this leader epoch, a replica needs the disk space of the records below this offset.
     pub urgent_end: (LeaderEpoch, Offset),
     /// The next segment waits for `remote.copy.lag.*`.
     pub is_copy_delayed: bool,
-    /// Since when a segment is due and none was uploaded.
+    /// The time since which a segment has been ready for upload and none was uploaded.
     pub lagging_since: Option<Duration>,
-    /// Of a mirror: its source's log start, which the leader commits as its own.
+    /// For a mirror: its source's log start, which the leader commits as its own.
     pub source_start: Offset,
     pub retry_at: Duration,
     pub backoff: Duration,
 }
 
-/// A follower must begin again at an object boundary.
+/// A pending reset of a follower's log to an object boundary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::partition) struct Restart {
-    /// Its own, when it learned that.
+    /// The follower's log end when it learned that it must reset.
     pub log_end: LogEnd,
-    /// The leader has no records below it.
+    /// The leader has no local records below this offset.
     pub local_start: Offset,
     pub dropped_below: Offset,
 }
@@ -120,7 +120,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Whether the topic is tiered, and the node has a store.
+    /// Whether the topic is tiered, and the node has an object store.
     pub(crate) fn is_tiered(&self) -> bool {
         self.replication.state.borrow().tiered.is_some()
     }
@@ -146,7 +146,7 @@ impl<D: Disk> Partition<D> {
             || (differs && tier.has_records() && replication.may_lose_committed)
     }
 
-    /// Whether this follower is empty, and is to copy only what is not uploaded (KIP-1023).
+    /// Whether this follower is empty, and should copy only the records that are not uploaded (KIP-1023).
     pub(in crate::partition) fn skips_uploaded(&self) -> bool {
         let is_behind = |it: TierState| it.has_records() && self.log_end() < it.end.offset;
         self.tier().is_some_and(is_behind)
@@ -154,10 +154,12 @@ impl<D: Disk> Partition<D> {
             && self.with_tiered(|it| it.config.skips_uploaded) == Some(true)
     }
 
-    /// Moves the local start past what is uploaded and exceeds `local.retention.*`, or past all that is uploaded if the
-    /// disk `is_short_of_space`, which also hastens the next upload. The caller goes on as after [`Partition::delete_records`].
+    /// Advances the local log start past the uploaded records that exceed `local.retention.*`. If the disk
+    /// `is_short_of_space`, advances it past all uploaded records and expedites the next upload. The caller must
+    /// continue as after [`Partition::delete_records`].
     ///
-    /// Nothing expires while the node may only read the store: the objects may be another cluster's, which deletes them.
+    /// Nothing expires while the node has read-only access to the object store: the objects may belong to another
+    /// cluster, which may delete them.
     pub(crate) async fn apply_local_retention(
         &self,
         access: Access,
@@ -177,18 +179,18 @@ impl<D: Disk> Partition<D> {
         };
         let uploaded = |tier: TierState| match flaw!(DeleteBeforeUpload) {
             true => self.high_watermark(),
-            // This node may have another store than the leader, such as a directory that is not shared.
+            // This node's object store may differ from the leader's, such as a directory that is not shared.
             false if self.known_manifest().is_none() => tier.start.min(self.high_watermark()),
             false => tier.end.offset.min(self.high_watermark()),
         };
-        // A link compares a mirror's last batch with the source's.
+        // Keep a mirror's last batch, which its cluster link compares with the source's.
         let kept_from = self.log_end().plus(-i64::from(self.is_mirror()));
         let end = uploaded(tier).min(kept_from.max(Offset::ZERO));
         let expired = self.log.expiry_by(Age::Local, retention, end, now).await?;
         if let Some(tier) = self.tier()
             && !self.log.is_truncating()
         {
-            // What a missing segment held is then read from the object store.
+            // Advance past missing segments, so that their records are read from the object store.
             let mut gaps = self.log.gaps().into_iter();
             let gap = gaps.rfind(|it| it.start < uploaded(tier));
             let below = gap.map_or(expired.below, |it| it.end.max(expired.below));
@@ -224,7 +226,7 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// When the next step is due, unless the replica [notifies](Partition::subscribe) before.
+    /// The time of the next step, unless the replica [notifies](Partition::subscribe) earlier.
     pub(super) fn tier_work_at(
         &self,
         now: Duration,
@@ -241,7 +243,7 @@ impl<D: Disk> Partition<D> {
         Some(due?.max(retry_at))
     }
 
-    /// One step. True if it has changed something, so that another may be due. Must not be cancelled.
+    /// Runs one step. Returns true if it changed something, so that another step may be needed. Must not be cancelled.
     pub(super) async fn do_tier_work<H: TierHost>(
         &self,
         tiering: &Tiering<H>,
@@ -265,7 +267,7 @@ impl<D: Disk> Partition<D> {
         Ok(false)
     }
 
-    /// If there are remote records, and this replica has not read any of their manifests.
+    /// Returns the tier if there are remote records and this replica has not read any manifest yet.
     fn unread_tier(&self) -> Option<(TierState, Arc<Place>)> {
         let place = self.with_tiered(|it| it.manifest.is_none().then(|| Arc::clone(&it.place)))?;
         self.tier().filter(TierState::has_records).zip(place)
@@ -281,7 +283,7 @@ impl<D: Disk> Partition<D> {
         });
     }
 
-    /// The manifest that `tier` names. One that the store has lost is rebuilt in memory.
+    /// Loads the manifest that `tier` names. If the object store has lost it, rebuilds it in memory.
     pub(super) async fn load_manifest(
         &self,
         store: &impl Store,
@@ -306,12 +308,13 @@ impl<D: Disk> Partition<D> {
         Ok(Some(manifest))
     }
 
-    /// The leader writes another, unless it was deleted for a commit that the metadata lacks.
+    /// Records a lost manifest. The leader writes a new one, unless it was deleted because of a commit that the
+    /// metadata lacks.
     pub(super) fn note_lost_manifest(&self, stamp: Stamp) {
         self.with_tiered(|it| (it.lost_manifest, it.knows_all_commits) = (Some(stamp), false));
     }
 
-    /// It may be older than the image's.
+    /// The last manifest that was read or written, which may be older than the image's.
     pub(super) fn known_manifest(&self) -> Option<Arc<Manifest>> {
         self.with_tiered(|it| it.manifest.clone())?
     }
@@ -344,7 +347,7 @@ impl<D: Disk> Partition<D> {
     }
 
     async fn reset_to_follow<H: TierHost>(&self, host: &H, restart: Restart) -> Result<(), String> {
-        // Otherwise the leader has a newer image.
+        // If the tier ends below the leader's local start, the leader has a newer image.
         let Some(tier) = self
             .tier()
             .filter(|it| it.end.offset >= restart.local_start)
@@ -357,7 +360,7 @@ impl<D: Disk> Partition<D> {
         };
         let epoch = self.leader_epoch();
         let (start, producers) = self.boundary(host, tier, from).await?;
-        // The store is not waited for with the lock, which an election needs.
+        // Lock only now: an election needs the lock, so it must not be held while waiting for the object store.
         let _lock = self.lock_edits().await;
         if self.restart() == Some(restart) && self.leader_epoch() == epoch {
             info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
@@ -382,7 +385,7 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// The first end of an object at or after `from`, which is at most the tier end, with the producers there.
+    /// Returns the first object end at or after `from`, capped at the tier end, with the producer snapshot there.
     async fn boundary(
         &self,
         host: &impl TierHost,
@@ -416,7 +419,7 @@ impl<D: Disk> Partition<D> {
     }
 }
 
-/// A later manifest than the one that `tier` names, which may have been deleted for it.
+/// Returns a later manifest than the one that `tier` names, which may have been deleted when it was superseded.
 async fn successor(
     store: &impl Store,
     place: &Place,
@@ -429,7 +432,7 @@ async fn successor(
         .map(Arc::new))
 }
 
-/// `loss` is the failure to read it.
+/// Rebuilds a manifest from the objects. `loss` is the error from reading it.
 async fn rebuild_manifest(
     store: &impl Store,
     place: &Place,
@@ -462,7 +465,8 @@ async fn rebuild_manifest(
     }
 }
 
-/// The producer snapshot at the end of an object. Without one, a replica only misses retries of batches below it.
+/// The producer snapshot at the end of an object. Without one, a replica only fails to detect retries of earlier
+/// batches.
 pub(super) async fn producers_after(
     store: &impl Store,
     place: &Place,

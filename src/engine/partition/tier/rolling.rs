@@ -14,12 +14,13 @@ use crate::partition::Partition;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::Disk;
 
-/// Size times age, at which a segment is closed for space: 16 MiB after a second, or 1 MiB after 16. A disk can stay short of
-/// space for long, and each object lengthens the manifest.
+/// The product of size and age at which a segment is closed to free space: 16 MiB after a second, or 1 MiB after 16
+/// seconds. A threshold is needed because a disk can stay short of space for long, and each object lengthens the
+/// manifest.
 const ROLLED_BYTE_MS: u64 = (16 << 20) * 1_000;
 
 impl<D: Disk> Partition<D> {
-    /// For a replica whose disk is short of space: has its records uploaded, so that it can delete them.
+    /// Requests an upload of this replica's records, so that it can delete them from a disk that is short of space.
     pub(super) async fn roll_for_space(&self, now: TimestampMs) {
         let Some(from) = self.first_pending() else {
             return;
@@ -32,12 +33,13 @@ impl<D: Disk> Partition<D> {
         self.request_upload_below(self.log.active_segment().0);
     }
 
-    /// A replica needs the space of these records. That counts for this leader epoch, and overrides `remote.copy.lag.*`.
+    /// Requests an urgent upload, because a replica needs the space of the records below `end`. The request lasts for
+    /// this leader epoch, and overrides `remote.copy.lag.*`.
     pub(in crate::partition) fn request_upload_below(&self, end: Offset) {
         let wanted = (self.leader_epoch(), end);
         if self.with_tiered(|it| it.urgent_end < wanted) == Some(true) {
             self.with_tiered(|it| (it.urgent_end, it.is_copy_delayed) = (wanted, false));
-            // A leader's uploads subscribe like a consumer, and a follower's fetcher watches.
+            // A leader's upload task subscribes like a consumer, and a follower's fetcher is a watcher.
             self.notify_consumers();
             self.replication.wake_watchers();
         }
@@ -51,8 +53,8 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// How long until a leader is to close its active segment. `None` while an earlier one waits, so that a slow store gets
-    /// larger objects and not more.
+    /// The time until a leader should close its active segment. `None` while an earlier segment awaits upload, so that
+    /// a slow object store gets larger objects instead of more.
     pub(super) fn time_to_roll(&self, now: TimestampMs) -> Option<Duration> {
         if self.log.closed_segment_end(self.first_pending()?).is_some() {
             return None;

@@ -1,5 +1,5 @@
-//! The leader of a tiered partition: the order of its steps, and their commits. Each step begins from the image, so after
-//! a failure nothing has to be undone.
+//! The leader of a tiered partition: the order of its steps, and their commits. Each step starts from the metadata
+//! image, so nothing has to be undone after a failure.
 
 mod comparison;
 mod lost_commits;
@@ -29,7 +29,7 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
 use ringmain_io::runtime::Runtime;
 
-/// One step of the leader of one epoch.
+/// One tiering step of a leader, within one epoch.
 struct Step<'a, D: Disk, H> {
     replica: &'a Partition<D>,
     tiering: &'a Tiering<H>,
@@ -71,7 +71,7 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// The end of the next object: that of a closed segment whose transactions are decided.
+    /// The end offset of the next object: the end of a closed segment whose transactions are decided.
     fn uploadable_end(&self, tier: TierState) -> Option<Offset> {
         let end = self.log.closed_segment_end(tier.end.offset)?;
         (end <= self.state.borrow().last_stable_offset()).then_some(end)
@@ -97,7 +97,7 @@ impl<D: Disk> Partition<D> {
             return Ok(false);
         };
         match step.run().await {
-            // An election, a move or a deletion is no failure.
+            // An election, a move or a deletion is not a failure.
             Err(_) if !step.is_leader() => Ok(false),
             result => result,
         }
@@ -197,14 +197,14 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         checked.and(swept).and(extended)
     }
 
-    /// True if it has closed the active segment.
+    /// Returns true if it closed the active segment.
     async fn roll_if_due(&self, tier: TierState) -> bool {
         let (replica, now) = (self.replica, H::Runtime::timestamp());
         replica.time_to_roll(now) == Some(Duration::ZERO)
             && replica.log.close_segment(tier.end.offset, now).await
     }
 
-    /// Commits the first state, or one that gives up a tier which ends below the local log.
+    /// Commits the initial tier state, or a state that discards a tier which ends below the local log start.
     async fn begin_at(&self, local_start: Offset) -> Result<(), String> {
         if local_start > Offset::ZERO && Box::pin(self.recover_commits()).await? {
             return Ok(());
@@ -229,7 +229,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         })
     }
 
-    /// Fails unless the image then `shows` the update.
+    /// Commits the update, and fails unless the image then `shows` it.
     async fn commit(
         &self,
         stamp: Stamp,
@@ -250,7 +250,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             .await
     }
 
-    /// Commits the successor of `previous`, if an upload or anything else calls for one.
+    /// Commits the successor of `previous`, if there is a segment to upload or the manifest needs rewriting.
     async fn extend(&self, previous: Option<&Manifest>) -> Result<bool, String> {
         let replica = self.replica;
         let tier = self.tier()?;
@@ -259,7 +259,8 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let needs_manifest = previous.is_some_and(is_outdated)
             || self.is_named_lost()
             || replica.with_tiered(|it| it.needs_manifest) == Some(true);
-        // A restore takes the highest manifest, so beside another writer only an upload is worth one.
+        // A restore uses the highest manifest, so while there is another writer, only an upload justifies a new
+        // manifest.
         let needs_manifest = needs_manifest && self.host.access() > Access::Add;
         let mut permit = None;
         if self.is_upload_due(tier).await? {
@@ -277,7 +278,8 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         self.commit_successor(previous, permit).await.map(|()| true)
     }
 
-    /// With an upload, if there is a `permit` for one. Does nothing if `previous` is no longer the committed manifest.
+    /// Commits a new manifest, with an upload if there is a `permit`. Does nothing if `previous` is no longer the
+    /// committed manifest.
     async fn commit_successor(
         &self,
         previous: Option<&Manifest>,

@@ -30,9 +30,9 @@ enum Step {
         producer: i64,
         result: TransactionResult,
     },
-    /// So many batches more are durable.
+    /// This many more batches become durable.
     Flush(usize),
-    /// From a snapshot taken so many batches ago; the rest is replayed.
+    /// Restarts from a snapshot taken this many batches ago, and replays the rest.
     Restart(usize),
 }
 
@@ -55,7 +55,7 @@ struct Host {
     producers: ProducerStates,
     state: PartitionState,
     log: Vec<(ProducerId, Kind)>,
-    /// Before each batch.
+    /// The snapshot before each batch.
     snapshots: Vec<Vec<u8>>,
 }
 
@@ -126,7 +126,7 @@ impl Host {
         }
     }
 
-    /// What became of the transaction that the record at `offset` is part of, by a look at the log.
+    /// The outcome of the transaction that contains the record at `offset`, found by scanning the log.
     fn fate(&self, offset: usize) -> Option<(usize, TransactionResult)> {
         let producer = self.log[offset].0;
         let rest = self.log.iter().enumerate().skip(offset);
@@ -143,7 +143,7 @@ impl Host {
             && self.fate(offset).is_none_or(|(at, _)| at >= high_watermark)
     }
 
-    /// What a consumer takes that reads from `from` to `until` and goes by the list of aborted transactions.
+    /// The offsets that a consumer accepts from `from` to `until`, filtering by the list of aborted transactions.
     fn consumed(&self, from: usize, until: usize) -> Vec<usize> {
         let (first, end) = (Offset(from as i64), Offset(until as i64));
         let listed = self.producers.transactions().aborted_within(first, end);

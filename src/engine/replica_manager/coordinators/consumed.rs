@@ -10,12 +10,12 @@ use ringmain_coordinator::Record;
 use ringmain_coordinator::share::records::ShareRecord;
 use ringmain_protocol::contents::BatchContents;
 
-/// By the records' keys.
+/// Indexed by record key.
 #[derive(Default)]
 pub struct ConsumedOffsets(HashMap<Vec<u8>, (PartitionKey, Offset)>);
 
 impl ConsumedOffsets {
-    /// Takes each partition's batches in order. What cannot be decoded is passed over.
+    /// The caller must pass each partition's batches in order. Undecodable data is skipped.
     pub fn replay(&mut self, batch: &Bytes, image: &MetadataImage) {
         let batch = BatchContents::read(batch).ok();
         let Some(batch) = batch.filter(|it| !it.header.attributes.is_control()) else {
@@ -26,7 +26,7 @@ impl ConsumedOffsets {
             let former = self.0.remove(key);
             let mut consumed = consumed(key, record.value, image);
             if batch.header.attributes.is_transactional() {
-                // It may be aborted.
+                // The transaction may be aborted, so keep the higher offset.
                 consumed = consumed.into_iter().chain(former).max_by_key(|it| it.1);
             }
             self.0.extend(consumed.map(|it| (key.to_vec(), it)));

@@ -1,4 +1,4 @@
-//! The ends of transactions that have offsets in the partition.
+//! Transaction markers for `__consumer_offsets` partitions.
 
 use std::rc::Rc;
 
@@ -12,9 +12,8 @@ use ringmain_protocol::marker::{EndMarker, MARKER_BYTES};
 use ringmain_storage::log_manager::PartitionKey;
 
 impl<R: Runtime> Coordinators<Groups, R> {
-    /// Ends a transaction behind all that was decided before: its offsets count from now on, or vanish.
-    /// The future returned resolves when the marker is committed. `None` where the partition has no
-    /// coordinator here.
+    /// Ends a transaction after all earlier decisions: its offsets take effect or are discarded. The returned future
+    /// resolves when the marker is committed. Returns `None` if the partition has no coordinator on this core.
     pub fn end_transaction(
         &self,
         key: PartitionKey,
@@ -26,7 +25,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
             Condition::Loading | Condition::Gone => Err(PartitionError::Loading.into()),
         };
         Some(async move {
-            // Where that fails, the log did not take it, or another coordinator has taken over.
+            // This fails if the log rejected the marker, or another coordinator has taken over.
             appended?.await.map_err(|_| PartitionError::Loading.into())
         })
     }

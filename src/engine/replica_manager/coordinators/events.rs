@@ -6,7 +6,7 @@ use ringmain_base::text::shortened;
 use ringmain_coordinator::notices::{Fencing, Rebalance};
 use ringmain_observability::rate_limit::RateLimit;
 
-/// For the node. One client can cause a rebalance or a fencing with each request.
+/// The limit for the whole node. One client can cause a rebalance or a fencing with each request.
 const LINES_PER_SECOND_MAX: u16 = 1000;
 
 static REBALANCES: RateLimit<LINES_PER_SECOND_MAX, 1> = RateLimit::new();

@@ -1,5 +1,4 @@
-//! What is particular to groups: who waits for a reply, and what becomes of the offsets of deleted
-//! topics.
+//! The group-specific part of coordinator hosting: delivering replies, and removing the offsets of deleted topics.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,7 +28,7 @@ use ringmain_observability::ShardMetrics;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// The topic that groups live in; its name is Kafka's.
+/// The group coordinators' internal topic, named as in Kafka.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The group coordinators of this shard.
@@ -46,8 +45,8 @@ pub struct Groups {
     settings: Rc<GroupSettings>,
     expiry_interval: Duration,
     budget: Rc<MemoryBudget>,
-    /// Topics that were deleted while the groups' partition took nothing or was not loaded: their offsets are to
-    /// be forgotten before anybody asks, as topics of the same names may come.
+    /// Topics that were deleted while the offsets partition refused appends or was not loaded. Their offsets must be
+    /// removed before any request reads them, because topics with the same names may be created.
     deleted_topics: RefCell<BTreeMap<PartitionKey, Vec<Text>>>,
     history: TopicHistory,
 }
@@ -66,7 +65,7 @@ impl Groups {
     }
 }
 
-/// The group configs of an image, over the broker's settings.
+/// The group configs of an image, layered over the broker's settings.
 struct KnownConfigs {
     defaults: Rc<GroupSettings>,
     image: Arc<MetadataImage>,
@@ -241,7 +240,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         Self::of_kind(groups, replicas, pause)
     }
 
-    /// Acts on a new image, after its partitions were opened.
+    /// Applies a new image, after its partitions were opened.
     pub fn follow(&self, image: &Arc<MetadataImage>) {
         let Some(former) = self.0.image.borrow().clone() else {
             return;
@@ -254,7 +253,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
             .deleted_topics
             .borrow_mut()
             .retain(|key, _| epoch_in(&former, *key) == epoch_in(image, *key));
-        // This may load a partition at once, which then notes its deleted topics anew.
+        // This may load a partition immediately, which then records its deleted topics again.
         self.replace_image(image);
         if self.0.hosted.borrow().is_empty() {
             return;
@@ -295,7 +294,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         }
     }
 
-    /// Later, where the log takes nothing now.
+    /// Does nothing while the log refuses appends; a later call retries.
     fn forget_deleted_topics(&self, hosted: &Rc<Hosted<Groups>>) {
         let key = hosted.key();
         let deleted = &self.kind().deleted_topics;
@@ -307,7 +306,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         self.handle(hosted, Event::TopicsDeleted(topics.unwrap_or_default()));
     }
 
-    /// A member is alive although its heartbeat cannot be answered.
+    /// Keeps a member's session alive although its heartbeat cannot be answered.
     fn renew_session(&self, key: PartitionKey, membership: &Membership) {
         let timer = Timer::Session {
             group: membership.group.clone(),
@@ -324,7 +323,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         }
     }
 
-    /// Whether the request can be answered although the log takes nothing.
+    /// Whether the request can be served while the log refuses appends.
     fn needs_no_log(&self, key: PartitionKey, request: &Request) -> bool {
         match request {
             Request::Heartbeat(_) => true,
@@ -332,12 +331,12 @@ impl<R: Runtime> Coordinators<Groups, R> {
         }
     }
 
-    /// Takes a request that waits for no pattern.
+    /// Handles a request that needs no further pattern matching.
     pub fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request, origin: Origin) {
         let hosted = self.hosted(key);
         let refusal = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
             None | Some(Condition::Gone) => request.refuse(GroupError::NotCoordinator),
-            // Members are to stay calm, as in Kafka.
+            // As in Kafka, heartbeats succeed during the load, so that members do not rejoin.
             Some(Condition::Loading) => match &request {
                 Request::Heartbeat(_) => Reply::Heartbeat(Ok(())),
                 _ => request.refuse(GroupError::Loading),
@@ -364,10 +363,10 @@ impl<R: Runtime> Coordinators<Groups, R> {
         self.kind().reply(from, refusal);
     }
 
-    /// The groups of this shard.
+    /// Lists the groups of this shard.
     ///
     /// # Errors
-    /// Some are not known yet.
+    /// Fails if some groups are not loaded yet.
     pub fn list(&self) -> Result<Vec<ListedGroup>, GroupError> {
         if self.is_loading() {
             return Err(GroupError::Loading);
@@ -382,7 +381,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         Some(hosted.machine.borrow().linked_offsets(after))
     }
 
-    /// See [`GroupCoordinator::rewind_offsets`]. False if the partition takes no records now.
+    /// See [`GroupCoordinator::rewind_offsets`]. Returns false if the partition currently refuses appends.
     pub(crate) fn rewind_offsets(
         &self,
         hosted: &Rc<Hosted<Groups>>,
@@ -407,13 +406,13 @@ impl<R: Runtime> Coordinators<Groups, R> {
         true
     }
 
-    /// The topics of which the partition's groups have offsets.
+    /// Returns the topics for which the partition's groups have committed offsets.
     pub(crate) fn committed_topics(&self, hosted: &Hosted<Groups>) -> Vec<Text> {
         hosted.machine.borrow().topics().cloned().collect()
     }
 
-    /// Forgets the offsets of topics that were deleted unseen: under another coordinator, just before a crash, or while
-    /// the log took nothing. Then stores the topic ids that the others lack.
+    /// Removes the offsets of topics whose deletion was missed: under another coordinator, just before a crash, or
+    /// while the log refused appends. Then stores the topic ids that the remaining offsets lack.
     fn check_offsets(&self, hosted: &Rc<Hosted<Groups>>) {
         let Some(image) = self.0.image.borrow().clone() else {
             return;
@@ -437,7 +436,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
     }
 }
 
-/// Logs the rebalances, and returns the rest.
+/// Logs the rebalances, and returns the other effects.
 pub(super) fn logged(effects: Effects) -> Decided<Groups> {
     (effects.rebalances.into_iter()).for_each(events::log_rebalance);
     Decided {
@@ -457,7 +456,7 @@ pub(crate) fn decided(decision: Decision) -> Decided<Groups> {
     }
 }
 
-/// Whether the request brings nothing to the log.
+/// Whether the request writes nothing to the log.
 fn only_asks(request: &Request) -> bool {
     matches!(
         request,

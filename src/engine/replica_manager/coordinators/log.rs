@@ -1,14 +1,13 @@
-//! The log of a coordinator's partition: replayed at the start, and kept short.
+//! The log of a coordinator's partition: replayed at load, and periodically rewritten to bound its size.
 //!
 //! ```text
-//!   before   [ all that ever changed ............................ ]
-//!   rewrite  [ all that ever changed ............................ ][ what is known, once ]
-//!   after                                                          [ what is known, once ][ changes
+//!   before   [ all past changes ................................. ]
+//!   rewrite  [ all past changes ................................. ][ snapshot ]
+//!   after                                                          [ snapshot ][ changes
 //! ```
-//! What Kafka leaves to compaction: when the log is several times as long as what it says, the
-//! coordinator writes all that it knows once more, among the changes that go on, and moves the log's
-//! start behind the rest. A crash in between leaves both. Offsets of open transactions are written once
-//! more as part of these.
+//! This replaces Kafka's use of compaction. When the log is several times larger than the state, the coordinator
+//! appends a snapshot of its state, interleaved with ongoing changes, and then advances the log start to the snapshot.
+//! A crash in between leaves both. Offsets of open transactions are rewritten as part of those transactions.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -32,14 +31,14 @@ use ringmain_protocol::marker::EndMarker;
 /// The largest read while a partition is loaded, in bytes, whatever the load buffer size.
 const LOAD_BYTES: usize = 1 << 20;
 
-/// A log is rewritten when it is so many times as long as after the last time.
+/// A log is rewritten when it has grown to this multiple of its size after the last rewrite.
 const GROWTH_MAX: u64 = 4;
 
-/// How long a log is, as far as a start would replay it, in bytes.
+/// The size in bytes of the log that a load would replay.
 #[derive(Debug, Default)]
 pub(super) struct Length {
     bytes: Cell<u64>,
-    /// After it was rewritten last; 0 before that.
+    /// The size after the last rewrite; 0 before the first.
     rewritten_bytes: Cell<u64>,
     is_rewriting: Cell<bool>,
 }
@@ -51,7 +50,7 @@ impl Length {
         length
     }
 
-    /// Counts an append; true where the log is to be rewritten now.
+    /// Counts an append. Returns true if the log should be rewritten now.
     pub fn grow(&self, bytes: usize, bytes_min: u64) -> bool {
         let length = self.add(bytes);
         let length_max = bytes_min.max(GROWTH_MAX * self.rewritten_bytes.get());
@@ -63,7 +62,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     /// Appends in memory, and returns the offset after the batch.
     pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
         let replica = self.0.replicas.get(key)?;
-        // A shared batch has to be copied, and only the simulation looks at it.
+        // A shared batch has to be copied, and only the simulation uses this clone.
         let observed = cfg!(feature = "testing").then(|| (replica.log_end(), batch.clone()));
         let end = replica.append_internal(batch.into(), R::timestamp())?;
         if let Some((base, batch)) = observed {
@@ -110,9 +109,9 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         }
     }
 
-    /// Writes what is known once more, and gives up the log before it.
+    /// Appends a snapshot of the state, and deletes the log before it.
     pub(super) async fn rewrite(self, hosted: Rc<Hosted<K>>) {
-        // A new task may run within the append that starts it: that comes first.
+        // A new task may run within the append that spawns it; let that append finish first.
         yield_now().await;
         let length = &hosted.length;
         let former_bytes = length.bytes.replace(0);
@@ -144,7 +143,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     async fn write_all_known(&self, hosted: &Rc<Hosted<K>>) -> Result<(), String> {
         let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
-        // What is below was replayed, and is among what is known.
+        // All records below this offset were replayed, so the snapshot covers them.
         let start = partition.log_end();
         let mut last = None;
         loop {
@@ -152,7 +151,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             if self.expect_commit(hosted).await.is_err() {
                 return Err("the log takes no records".to_owned());
             }
-            // Who gave up meanwhile knows nothing any more, and would call that all.
+            // An abandoned coordinator has lost its state, and would write an incomplete snapshot.
             if !hosted.is_active() {
                 return Err("its coordinator has gone".to_owned());
             }
@@ -172,7 +171,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 }
 
-/// Puts a batch of what is known into the outbox, id by id from the one after `last`; true at the end.
+/// Adds one batch of the snapshot to the outbox, starting with the id after `last`. Returns true when no id is left.
 fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>, now: TimestampMs) -> bool {
     let machine = hosted.machine.borrow();
     let mut outbox = hosted.outbox.borrow_mut();
@@ -192,8 +191,8 @@ fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>, now: Timesta
     false
 }
 
-/// Replays whole batches from `next` on; what is not a record of ours is passed over. Returns the number of records
-/// and the offset behind them.
+/// Replays whole batches from `next` on, and skips unrecognized records. Returns the number of records and the next
+/// offset.
 fn replay_batches<K: Kind>(
     machine: &mut K::Machine,
     mut bytes: Bytes,

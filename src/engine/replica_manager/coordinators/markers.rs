@@ -1,13 +1,13 @@
-//! Tells partitions how transactions ended: again and again until each has its marker, or is no more.
+//! Sends transaction markers to partitions, and retries until each partition has its marker or has been deleted.
 //!
 //! ```text
 //!   coordinator: the end is committed --> markers, one call a leader --> coordinator: marked
 //!                                              ^      |
 //!                                              `------' what failed, after a pause
 //! ```
-//! A coordinator that loads its partition anew sends the markers anew; what went on for the one before
-//! stops. **Invariant:** no marker is sent when its transaction has been completed, so none ends the
-//! producer's next one. One that is still on its way to another node is refused there by its [`MarkerStamp`].
+//! A coordinator that reloads its partition sends the markers again, and the sends for its predecessor stop.
+//! **Invariant:** no marker is sent after its transaction has completed, so no marker ends the producer's next
+//! transaction. A marker still in flight to another node is rejected there because of its [`MarkerStamp`].
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,10 +26,10 @@ use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Before markers that failed are sent again; it doubles up to the maximum.
+/// The backoff before failed markers are resent. It doubles up to the maximum.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Failures are usual during an election. They are logged every so many attempts.
+/// Failures are normal during an election, so they are logged only once per this many attempts.
 const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 
 /// A core with transaction coordinators, and its connections to the leaders.
@@ -40,7 +40,7 @@ pub trait MarkerSender: 'static {
     fn transactions(&self) -> &TransactionCoordinators<Self::Runtime>;
     fn image(&self) -> Arc<MetadataImage>;
     fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial;
-    /// The outcomes are in the markers' order. Those that are missing are retried.
+    /// Returns the outcomes in the markers' order. Markers without an outcome are retried.
     fn send(
         self: Rc<Self>,
         leader: NodeId,
@@ -48,7 +48,7 @@ pub trait MarkerSender: 'static {
     ) -> impl Future<Output = Vec<MarkerOutcome>>;
 }
 
-/// Never ends.
+/// Never returns.
 pub async fn send_markers(sender: Rc<impl MarkerSender>) {
     let transactions = sender.transactions();
     loop {
@@ -85,7 +85,7 @@ struct Outgoing {
     targets: Vec<(usize, TopicPartition)>,
 }
 
-/// Sends a marker to each partition; what then has one is no longer in the endings.
+/// Sends a marker to each partition, and removes the partitions that have one from `endings`.
 async fn send_once<S: MarkerSender>(
     sender: &Rc<S>,
     endings: &mut [HostedEnding],
@@ -106,7 +106,7 @@ async fn send_once<S: MarkerSender>(
                 .topic(&partition.topic)
                 .and_then(|topic| topic.partition(partition.partition));
             let Some((key, target)) = key_of(&image, &partition).zip(target) else {
-                // Deleted, so nothing is open there.
+                // The partition was deleted, so it has no open transaction.
                 marked[index].push(partition);
                 continue;
             };
@@ -158,8 +158,8 @@ async fn send_once<S: MarkerSender>(
     }
 }
 
-/// On a marker's leader: resolves when the marker is committed, or the state that refuses it. The coordinator forgets
-/// the transaction in both cases. `committed` waits for the log's end after the append.
+/// Runs on the partition's leader. Resolves when the marker, or the state that rejects it, is committed, because the
+/// coordinator forgets the transaction in both cases. `committed` must wait for the log end after the append.
 pub async fn confirm_marker(
     appended: impl Future<Output = Result<(), PartitionError>>,
     committed: impl Future<Output = Result<(), CommitError>>,
@@ -181,7 +181,7 @@ impl MarkerOutcome {
     }
 }
 
-/// Where a partition is, if there is one.
+/// Returns the partition's key, if it exists.
 pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Option<PartitionKey> {
     let topic = image.topic(&partition.topic)?;
     topic
@@ -189,7 +189,8 @@ pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Optio
         .map(|_| topic.key(partition.partition))
 }
 
-/// Whether the partition knows a later producer or coordinator: somebody else has ended the transaction there.
+/// Whether the partition has seen a later producer or coordinator epoch, which means that the transaction has already
+/// ended there.
 fn is_over(error: &PartitionError) -> bool {
     use PartitionError as Error;
     matches!(

@@ -1,5 +1,5 @@
-//! The coordinators of one core: a state machine for each partition of `__consumer_offsets` and
-//! `__transaction_state` that it leads, loaded anew in each leader epoch.
+//! The coordinators of one core: a state machine for each partition of `__consumer_offsets` and `__transaction_state`
+//! that the core leads, reloaded in each leader epoch.
 //!
 //! ```text
 //!   request or timer -> machine decides -> records replayed at once, and gathered
@@ -8,16 +8,15 @@
 //!                              |                    of the core's coordinators, more gather)
 //!                      replies that waited
 //! ```
-//! What a machine knows runs ahead of the disk by one flush at most. So that nobody is told what a
-//! crash could undo, every reply but a heartbeat's waits until all that came before is committed.
+//! A machine's state is ahead of the disk by at most one flush. Every reply except a heartbeat's waits until all
+//! earlier records are committed, so that no client sees state that a crash could undo.
 //!
-//! What the log refuses, or cannot commit for want of room, is not answered: everybody is let go, and
-//! the partition is loaded again as soon as all is committed that its log took.
+//! If the log rejects records, or cannot commit them for lack of space, all pending requests fail. The partition is
+//! reloaded once everything that its log accepted is committed.
 //!
-//! Reading order: [`Kind`] (what sets groups and transactions apart),
-//! [`outbox`] (what gathers), [`log`] (reads the log at the start, and
-//! keeps it short), [`groups`] with their `topics`, the [`ends`] of their transactions and `shares`, [`transactions`] with their `markers` and
-//! `verification`, `events` (for the event log), [`consumed`] (for salvage).
+//! Reading order: [`Kind`] (what differs between groups and transactions), [`outbox`] (pending records and replies),
+//! [`log`] (replay and rewrite), [`groups`] with their `topics`, transaction markers ([`ends`]) and `shares`,
+//! [`transactions`] with their `markers` and `verification`, `events` (for the event log), [`consumed`] (for salvage).
 
 pub mod consumed;
 mod ends;
@@ -58,19 +57,19 @@ use ringmain_storage::log_manager::PartitionKey;
 
 use outbox::Outbox;
 
-/// What sets one kind of coordinators apart from the others.
+/// The behaviour that differs between group and transaction coordinators.
 pub trait Kind: Sized + 'static {
-    /// The topic that they live in; its name is Kafka's.
+    /// The internal topic, named as in Kafka.
     const TOPIC: &'static str;
     /// The state machine of one partition.
     type Machine;
     type Event;
     type Record;
-    /// What a decision gives out when its records are committed.
+    /// What a decision delivers once its records are committed.
     type Output;
     type Timer: Clone + Eq + Hash + Ord;
 
-    /// A machine that knows nothing yet but the image that the host has, if any.
+    /// Creates an empty machine with the current image, if any.
     fn new_machine(&self, image: Option<&Arc<MetadataImage>>) -> Self::Machine;
     /// The decision's records are replayed before the next event.
     /// `age` is the monotonic time since the load began.
@@ -81,89 +80,89 @@ pub trait Kind: Sized + 'static {
         event: Self::Event,
     ) -> Decided<Self>;
     fn replay(machine: &mut Self::Machine, record: &Self::Record);
-    /// What is appended for a record that has been replayed. The machine may add what the record has no field for.
+    /// Encodes a replayed record for the log. The machine may add data that the record has no field for.
     fn encode_replayed(machine: &Self::Machine, record: &Self::Record) -> Encoded;
-    /// Replays what [`Kind::encode_replayed`] has made. `transaction` is whose batch it is in.
+    /// Replays the output of [`Kind::encode_replayed`]. `transaction` is the producer of the batch, if it is
+    /// transactional.
     fn load(
         machine: &mut Self::Machine,
         key: &[u8],
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,
     ) -> Result<(), String>;
-    /// What [`Kind::records_after`] leaves out for `id`: see [`Decided::encoded`].
+    /// Returns the records of `id` that [`Kind::records_after`] omits: see [`Decided::encoded`].
     fn encoded_of(_: &Self::Machine, _id: &Text) -> Vec<Encoded> {
         Vec::new()
     }
-    /// Whose transaction the record is a part of.
+    /// Returns the producer whose transaction includes the record.
     fn transaction(_: &Self::Record) -> Option<ProducerSession> {
         None
     }
-    /// Applies a marker of the log, as [`Kind::replay`] does records.
+    /// Replays a transaction marker, as [`Kind::replay`] does a record.
     fn end_transaction(_: &mut Self::Machine, _: &EndMarker) {}
-    /// For offsets that are in a missing segment, or that a salvage gave up.
+    /// Called for offsets that are in a missing segment, or that a salvage discarded.
     fn replay_loss(_: &mut Self::Machine) {}
-    /// The records that stand for what comes after `id`, and its id: see [`log`].
+    /// Returns the next id after `id`, and the records that represent its state: see [`log`].
     fn records_after(
         machine: &Self::Machine,
         id: Option<&Text>,
     ) -> Option<(Text, Vec<Self::Record>)>;
-    /// How many groups or ids the machine knows.
+    /// Returns the number of groups or transactional ids.
     fn count(machine: &Self::Machine) -> usize;
 
-    /// All records of the partition were replayed.
+    /// Called when all records of the partition have been replayed.
     fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>);
-    /// A timer that a decision set has run out.
+    /// Returns the event for an expired timer.
     fn timeout(timer: Self::Timer) -> Self::Event;
-    /// What a machine that knows something is told regularly.
+    /// Returns the interval and event of the periodic tick, which only a non-empty machine gets.
     fn tick(&self) -> (Duration, Self::Event);
-    /// With each of these events: what could not be done before.
+    /// Called on each tick, to retry deferred work.
     fn catch_up<R: Runtime>(_: &Coordinators<Self, R>, _: &Rc<Hosted<Self>>) {}
-    /// Whether the output tells of nothing that a crash could undo, and need not wait.
+    /// Whether the output reveals nothing that a crash could undo, and so need not wait for the commit.
     fn is_fleeting(output: &Self::Output) -> bool;
     fn deliver<R: Runtime>(
         host: &Coordinators<Self, R>,
         hosted: &Rc<Hosted<Self>>,
         output: Self::Output,
     );
-    /// The machine has no place here any more: lets go of all who wait for it, and for `outputs`.
+    /// Called when the machine is unloaded. Fails its pending requests and those in `outputs`.
     fn abandon(&self, machine: &mut Self::Machine, outputs: Vec<Self::Output>);
-    /// Something was handled.
+    /// Updates the usage metrics after an event.
     fn note_usage<R: Runtime>(host: &Coordinators<Self, R>);
 }
 
-/// What an event leads to.
+/// The result of an event.
 pub struct Decided<K: Kind> {
     pub records: Vec<K::Record>,
     /// Records that [`Kind::Record`] cannot express. They are already replayed, and are appended after the others.
     pub encoded: Vec<Encoded>,
     pub outputs: Vec<K::Output>,
-    /// From now on; `None` cancels.
+    /// Delays from now; `None` cancels the timer.
     pub timers: Vec<(K::Timer, Option<Duration>)>,
 }
 
-/// Before a partition is loaded again.
+/// The delay before a partition is reloaded.
 const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 
-/// The same where it could not be loaded.
+/// The delay before a failed load is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// If timers are so late, the process did not run: members may have been heard of meanwhile, in
-/// requests that nobody has read yet. They get as much time again.
+/// If a timer is this late, the process was paused, and members' heartbeats may be waiting unread. Timers are then
+/// delayed by this time again.
 const STALL: Duration = Duration::from_millis(500);
 
-/// The partition of a topic with `partition_count` partitions that a group, or a transactional id,
-/// belongs to: Java's
-/// `String.hashCode` of its id, as Kafka's brokers compute it.
+/// Maps a group or transactional id to one of `partition_count` partitions, using Java's `String.hashCode` as Kafka's
+/// brokers do.
 pub fn partition_of_group(group: &str, partition_count: usize) -> PartitionIndex {
     let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     let hash = group.encode_utf16().fold(0, add);
-    // Kafka's own absolute value, which has none for the smallest number.
+    // Like Kafka's `Utils.abs`, which maps the minimum value to 0.
     let hash = hash.checked_abs().unwrap_or(0);
     let count = i32::try_from(partition_count).unwrap_or(i32::MAX).max(1);
     hash % count
 }
 
-/// Cheap to clone; clones are the same.
+/// Cheap to clone; clones share their state.
 pub struct Coordinators<K: Kind, R: Runtime = RealRuntime>(pub(crate) Rc<Inner<K, R>>);
 
 impl<K: Kind, R: Runtime> Clone for Coordinators<K, R> {
@@ -178,9 +177,9 @@ pub struct Inner<K: Kind, R: Runtime> {
     turns: Turns,
     hosted: RefCell<BTreeMap<PartitionKey, Rc<Hosted<K>>>>,
     timers: RefCell<Timers<TimerKey<K>>>,
-    /// Rings when a timer is due earlier than all before.
+    /// Notified when a timer becomes the earliest.
     timers_changed: Notify,
-    /// As of the last change that was followed; none before the start.
+    /// The last applied image; `None` before the start.
     pub image: RefCell<Option<Arc<MetadataImage>>>,
     is_stopped: Cell<bool>,
 }
@@ -191,14 +190,14 @@ type TimerKey<K> = (PartitionKey, Option<<K as Kind>::Timer>);
 /// One partition's coordinator.
 pub struct Hosted<K: Kind> {
     key: PartitionKey,
-    /// In which it was loaded; it appends in no other.
+    /// The epoch in which the coordinator was loaded. It appends only in this epoch.
     leader_epoch: LeaderEpoch,
     opened_at: Instant,
     condition: Cell<Condition>,
     pub machine: RefCell<K::Machine>,
     outbox: RefCell<Outbox<K>>,
     is_writing: Cell<bool>,
-    /// The next write does not wait for its turn.
+    /// If set, the next write skips the linger time.
     is_urgent: Cell<bool>,
     is_tick_set: Cell<bool>,
     length: log::Length,
@@ -213,7 +212,7 @@ impl<K: Kind> Hosted<K> {
         self.leader_epoch
     }
 
-    /// Whether the machine knows all that the log has, and its place was not taken.
+    /// Whether the machine is fully loaded and has not been replaced.
     pub fn is_active(&self) -> bool {
         self.condition.get() == Condition::Active
     }
@@ -223,12 +222,12 @@ impl<K: Kind> Hosted<K> {
 pub enum Condition {
     Loading,
     Active,
-    /// The partition is offline, or this one's place was taken.
+    /// The partition is offline, or this coordinator was replaced.
     Gone,
 }
 
-/// When the coordinators of a core write: together, so that many small commits share a flush and the
-/// work around it. The first after a rest does not wait.
+/// Aligns the writes of a core's coordinators, so that many small commits share a flush and its overhead. The first
+/// write after an idle period does not wait.
 struct Turns {
     pause: Duration,
     last: Cell<Option<Instant>>,
@@ -256,8 +255,8 @@ impl Turns {
 }
 
 impl<K: Kind, R: Runtime> Coordinators<K, R> {
-    /// Hosts nothing before [`Coordinators::start`]. `pause` is the least time between two writes of
-    /// this kind.
+    /// Hosts nothing before [`Coordinators::start`]. `pause` is the minimum interval between writes of this kind of
+    /// coordinator.
     pub(crate) fn of_kind(kind: K, replicas: ReplicaManager<R>, pause: Duration) -> Self {
         Self(Rc::new(Inner {
             kind,
@@ -276,7 +275,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 
     fn replica(&self, key: PartitionKey) -> Result<Replica<R>, PartitionError> {
-        // Nobody appends to a partition that moves.
+        // A moving partition accepts no appends.
         if self.0.replicas.is_moving(key) {
             return Err(PartitionError::NotLeader);
         }
@@ -288,7 +287,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         R::spawn(local_task(task)).detach();
     }
 
-    /// Loads what the image has here, and follows its changes from now on.
+    /// Loads the coordinators that the image assigns to this core, and follows changes from now on.
     pub fn start(&self, image: Arc<MetadataImage>) {
         *self.0.image.borrow_mut() = Some(Arc::clone(&image));
         self.host(&image);
@@ -307,7 +306,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         }
     }
 
-    /// Acts on a new image, after its partitions were opened. Does nothing before the start.
+    /// Applies a new image, after its partitions were opened. Does nothing before the start.
     fn replace_image(&self, image: &Arc<MetadataImage>) {
         if self.0.image.borrow().is_some() {
             *self.0.image.borrow_mut() = Some(Arc::clone(image));
@@ -316,7 +315,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 
     pub fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {
-        // Its partition changes its role a moment before the image is shown.
+        // The partition changes its role shortly before the image is published.
         self.0
             .hosted
             .borrow()
@@ -358,7 +357,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         }
     }
 
-    /// The coordinator's log, as long as this node leads it in the coordinator's epoch.
+    /// Returns the coordinator's log, if this node still leads it in the coordinator's epoch.
     fn log_of(&self, hosted: &Hosted<K>) -> Result<Replica<R>, PartitionError> {
         let partition = self.replica(hosted.key)?;
         partition
@@ -388,20 +387,20 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             .log_of(&hosted)
             .is_ok_and(|partition| partition.log_start() >= partition.log_end())
         {
-            // The usual case of a new topic: its first clients need not come back.
+            // An empty log, as of a new topic, needs no load, so the first clients need not retry.
             hosted.condition.set(Condition::Active);
             return;
         }
         self.spawn(self.clone().load(hosted));
     }
 
-    /// Lets go of all who wait for the partition's coordinator.
+    /// Unloads the coordinator, and fails its pending requests.
     fn abandon(&self, hosted: &Hosted<K>) {
         let was_gone = hosted.condition.replace(Condition::Gone) == Condition::Gone;
         let unsent = std::mem::take(&mut *hosted.outbox.borrow_mut());
         let mut machine = hosted.machine.borrow_mut();
         self.0.kind.abandon(&mut machine, unsent.outputs);
-        // Otherwise the timers may be its successor's.
+        // If it was already unloaded, the timers may belong to its successor.
         if !was_gone {
             let mut timers = self.0.timers.borrow_mut();
             timers.retain(|(partition, _)| *partition != hosted.key);
@@ -452,7 +451,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         hosted.values().any(is_loading)
     }
 
-    /// Whether the log takes nothing at present.
+    /// Whether the log currently refuses appends.
     fn refuses_appends(&self, key: PartitionKey) -> bool {
         let partition = self.replica(key);
         partition.is_ok_and(|partition| partition.refuses_appends())
@@ -464,7 +463,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         });
     }
 
-    /// Carries out what the machine decides.
+    /// Applies the machine's decision.
     fn decide(
         &self,
         hosted: &Rc<Hosted<K>>,
@@ -510,7 +509,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         }
     }
 
-    /// Resolves when all that was decided so far is committed.
+    /// Resolves when all decisions so far are committed.
     fn expect_commit(&self, hosted: &Rc<Hosted<K>>) -> OneshotReceiver<()> {
         let committed = hosted.outbox.borrow_mut().mark();
         self.start_writing(hosted);
@@ -523,19 +522,19 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         }
     }
 
-    /// Commits what was gathered, batch by batch, until nothing is left.
+    /// Commits the outbox repeatedly until it is empty.
     async fn write(self, hosted: Rc<Hosted<K>>) {
         loop {
             if hosted.outbox.borrow().is_empty() {
                 hosted.is_writing.set(false);
                 return;
             }
-            // Marks alone need no flush, so they have nothing to share.
+            // Commit waiters alone need no flush, so lingering gains nothing.
             if !hosted.is_urgent.take() && !hosted.outbox.borrow().has_only_marks() {
                 self.0.turns.next::<R>().await;
             }
             if hosted.outbox.borrow().is_empty() {
-                continue; // all who waited were let go meanwhile
+                continue; // all pending requests have failed meanwhile
             }
             let Ok(partition) = self.append_gathered(&hosted) else {
                 return;
@@ -553,14 +552,13 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
                 K::deliver(&self, &hosted, output);
             }
             for mark in outbox.marks {
-                // Whoever waited may have gone.
+                // The receiver may have been dropped.
                 let _ = mark.send(());
             }
         }
     }
 
-    /// Puts what was gathered at the end of the log, in memory. Where the log does not take it, all who
-    /// wait are let go.
+    /// Appends the outbox's batches to the log in memory. If the log rejects them, all pending requests fail.
     fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
@@ -595,7 +593,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         self.reload(hosted, RELOAD_PAUSE);
     }
 
-    /// Puts a fresh coordinator in the place of one that knows what the log does not.
+    /// Replaces a coordinator whose state is ahead of its log with a freshly loaded one.
     fn reload(&self, hosted: &Hosted<K>, pause: Duration) {
         self.abandon(hosted);
         let (key, leader_epoch) = (hosted.key, hosted.leader_epoch);
@@ -657,7 +655,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             return;
         };
         if self.refuses_appends(partition) {
-            // What it decides could not be written, and everybody would have to be let go.
+            // The timer's records could not be written, which would fail all pending requests.
             self.set_timer((partition, timer), Some(RELOAD_PAUSE));
             return;
         }

@@ -1,4 +1,4 @@
-//! What coordinators have decided and the log does not have yet, and what waits for that.
+//! A coordinator's records that are not yet in the log, and the outputs that wait for their commit.
 
 use bytes::Bytes;
 
@@ -8,15 +8,15 @@ use ringmain_io::local::{OneshotReceiver, OneshotSender, oneshot};
 use ringmain_protocol::batch::Attributes;
 use ringmain_protocol::builder::BatchBuilder;
 
-/// Records are put into batches of about so many bytes: one is enough for what comes during a flush.
+/// The target batch size. One batch is enough for the records that arrive during a flush.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 
-/// What waits for the commit under way.
+/// Accumulates records and outputs while a commit is in progress.
 pub(super) struct Outbox<K: Kind> {
     pub batches: Vec<BatchBuilder>,
-    /// Whose transaction the last batch is a part of.
+    /// The producer of the last batch, if that is transactional.
     transaction: Option<ProducerSession>,
-    /// The end of what the log has taken already.
+    /// The end offset of the records already appended.
     pub end: Offset,
     pub outputs: Vec<K::Output>,
     pub marks: Vec<OneshotSender<()>>,
@@ -35,7 +35,7 @@ impl<K: Kind> Default for Outbox<K> {
 }
 
 impl<K: Kind> Outbox<K> {
-    /// Takes a record that the machine has replayed, and returns its bytes.
+    /// Adds a record that the machine has replayed, and returns its size in bytes.
     pub fn push(&mut self, machine: &K::Machine, record: &K::Record, now: TimestampMs) -> usize {
         self.push_encoded(
             K::encode_replayed(machine, record),
@@ -68,7 +68,7 @@ impl<K: Kind> Outbox<K> {
         key.len() + value.map_or(0, |value| value.len())
     }
 
-    /// Hears when all before it is committed; is abandoned where that fails.
+    /// Returns a receiver that resolves when all earlier records are committed, and fails if the commit fails.
     pub fn mark(&mut self) -> OneshotReceiver<()> {
         let (sender, receiver) = oneshot();
         self.marks.push(sender);

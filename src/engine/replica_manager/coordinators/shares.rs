@@ -1,4 +1,4 @@
-//! How requests reach share groups, which live among the other groups.
+//! Passes requests to share groups, which the group coordinator hosts.
 
 use std::rc::Rc;
 
@@ -12,8 +12,8 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::PartitionKey;
 
 impl<R: Runtime> GroupCoordinators<R> {
-    /// Has the machine decide at once. The future resolves when that and all earlier decisions are committed. The write
-    /// does not linger, since members fetch their next records only after it.
+    /// Runs `decide` on the machine immediately. The future resolves when this and all earlier decisions are committed.
+    /// The write does not linger, because members fetch their next records only after it.
     pub fn decide_share<T, F>(
         &self,
         key: PartitionKey,
@@ -30,7 +30,7 @@ impl<R: Runtime> GroupCoordinators<R> {
                 outcome = decide(machine, &mut effects);
                 let has_records = !effects.share_records.is_empty();
                 hosted.is_urgent.update(|it| it || has_records);
-                // Before the write can begin, or this would wait for the next one too.
+                // Register before the write can begin, or this would also wait for the following write.
                 if has_records || hosted.is_writing.get() {
                     committed = Some(hosted.outbox.borrow_mut().mark());
                 }

@@ -1,4 +1,5 @@
-//! The cluster's topics as groups see them, and which of them have changed. Leaders, ISRs and configs are no change to a group.
+//! The cluster's topics as groups see them, and which topics have changed. Changes of leaders, ISRs and configs do not
+//! count.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -11,13 +12,13 @@ use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::Text;
 use ringmain_coordinator::consumer::{Topic, Topics};
 
-/// What has changed in the images that one core has seen. All versions are those of images.
+/// The topic changes in the images that one core has seen. All versions are image versions.
 #[derive(Default)]
 pub(super) struct TopicHistory(Rc<RefCell<Changes>>);
 
 #[derive(Default)]
 struct Changes {
-    /// Of the last change of topics or rights, or of the first image.
+    /// The version of the last change of topics or ACLs, or of the first image.
     version: Option<i64>,
     rights_version: i64,
     /// The oldest first.
@@ -73,7 +74,7 @@ impl TopicHistory {
         deleted
     }
 
-    /// `image` is the latest one.
+    /// `image` must be the latest image.
     #[allow(
         clippy::arc_with_non_send_sync,
         reason = "the state machine takes an `Arc`"

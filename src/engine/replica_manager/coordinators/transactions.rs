@@ -1,5 +1,5 @@
-//! What is particular to transactions: who waits for a reply, and the ends that partitions are to hear
-//! of (`markers` tells them).
+//! The transaction-specific part of coordinator hosting: delivering replies, and queueing ended transactions for
+//! `markers` to send.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_observability::ShardMetrics;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// The topic that transactions live in; its name is Kafka's.
+/// The transaction coordinators' internal topic, named as in Kafka.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The transaction coordinators of this shard.
@@ -42,7 +42,7 @@ pub struct Transactions {
     ending_added: Notify,
 }
 
-/// A transaction that is being ended, and the coordinator that wants to know how far that is.
+/// A transaction whose markers are pending, and the coordinator that tracks their progress.
 pub struct HostedEnding {
     pub hosted: Rc<Hosted<Transactions>>,
     pub ending: Ending,
@@ -52,7 +52,7 @@ impl Transactions {
     fn reply(&self, caller: Caller, reply: Reply) {
         let sender = self.waiting.borrow_mut().try_remove(caller);
         if let Some(sender) = sender {
-            // The connection may have gone meanwhile.
+            // The connection may have closed meanwhile.
             let _ = sender.send(reply);
         }
     }
@@ -136,7 +136,7 @@ impl Kind for Transactions {
         (self.abort_interval, Event::Tick)
     }
 
-    /// An answer may tell of what others have just changed, and an end must be certain.
+    /// Every output waits: a reply may reveal other requests' uncommitted changes, and markers need a durable outcome.
     fn is_fleeting(_: &Output) -> bool {
         false
     }
@@ -161,7 +161,7 @@ impl Kind for Transactions {
 
     fn abandon(&self, machine: &mut TransactionCoordinator, outputs: Vec<Output>) {
         for output in outputs {
-            // An end that was not committed did not happen.
+            // An uncommitted transaction outcome is discarded; only replies need an error.
             if let Output::Reply(caller, reply) = output {
                 self.reply(caller, reply.into_refusal(TransactionError::NotCoordinator));
             }
@@ -204,12 +204,12 @@ impl<R: Runtime> Coordinators<Transactions, R> {
         Self::of_kind(transactions, replicas, Duration::ZERO)
     }
 
-    /// Acts on a new image, after its partitions were opened.
+    /// Applies a new image, after its partitions were opened.
     pub fn follow(&self, image: &Arc<MetadataImage>) {
         self.replace_image(image);
     }
 
-    /// Takes a request for a transactional id of the partition, in the order of the calls.
+    /// Handles a request for a transactional id of the partition. Requests are processed in call order.
     pub fn take(
         &self,
         key: PartitionKey,
@@ -227,8 +227,8 @@ impl<R: Runtime> Coordinators<Transactions, R> {
                 is_refused.then_some(TransactionError::NotAvailable)
             }
         };
-        // It looks like a retry, and is answered without a write. But unless epochs are bumped, it may be the end of a
-        // later transaction that a successor has begun.
+        // Such an EndTxn looks like a retry, and is answered without a write. But unless epochs are bumped, it may end
+        // a later transaction that a successor coordinator has begun.
         let is_repeated_end = matches!((&request, &hosted), (Request::End(end), Some(hosted))
             if !hosted.machine.borrow().is_ongoing(&end.transactional_id));
         match (hosted.clone(), error) {
@@ -275,10 +275,10 @@ impl<R: Runtime> Coordinators<Transactions, R> {
         }
     }
 
-    /// The transactional ids of this shard.
+    /// Lists the transactional ids of this shard.
     ///
     /// # Errors
-    /// Some are not known yet.
+    /// Fails if some ids are not loaded yet.
     pub fn list(&self) -> Result<Vec<ListedTransaction>, TransactionError> {
         if self.is_loading() {
             return Err(TransactionError::Loading);
@@ -287,7 +287,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
         Ok(self.active().iter().flat_map(ids).collect())
     }
 
-    /// The transactions whose end has become certain since the last call; waits for one.
+    /// Returns the transactions whose outcome has been committed since the last call. Waits for at least one.
     pub async fn next_endings(&self) -> Vec<HostedEnding> {
         loop {
             let added = self.kind().ending_added.notified();
@@ -299,7 +299,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
         }
     }
 
-    /// Partitions have their marker, or are no more.
+    /// Records that the partitions have their marker, or have been deleted.
     pub fn note_marked(&self, ending: &HostedEnding, partitions: Vec<TopicPartition>) {
         if ending.hosted.is_active() && !partitions.is_empty() {
             let marked = Event::Marked {
@@ -324,7 +324,7 @@ fn decided(decision: Decision) -> Decided<Transactions> {
     }
 }
 
-/// Whether the producer would abort or close instead of asking again.
+/// Whether the producer would abort or close instead of retrying.
 fn is_final_refusal(reply: &Reply) -> bool {
     use TransactionError::{Fenced, InvalidMapping, InvalidState};
     match reply {

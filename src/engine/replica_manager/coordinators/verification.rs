@@ -18,7 +18,7 @@ pub fn coordinator_of<'a>(
     topic.partition(partition_of_group(transactional_id, topic.partitions.len()))
 }
 
-/// On the partitions' leader, with the coordinator epoch of the producer's last marker in each.
+/// Runs on the partitions' leader, with the coordinator epoch of the producer's last marker in each partition.
 pub fn check_marker_epochs(
     coordinator: &PartitionImage,
     epochs: &[i32],
@@ -32,7 +32,7 @@ pub fn check_marker_epochs(
     }
 }
 
-/// On the coordinator's node, with the epoch that the partitions' leader knows.
+/// Runs on the coordinator's node, with the epoch that the partitions' leader knows.
 pub fn check_coordinator_epoch(
     image: &MetadataImage,
     transactional_id: &str,
@@ -46,11 +46,11 @@ pub fn check_coordinator_epoch(
     }
 }
 
-/// Whether all partitions that a transaction takes in, or is to have taken in, are in a core's picture of the
-/// cluster, which may lag behind another one's. Whoever is to get its end later and is not there has been deleted.
+/// Whether all partitions that the request adds or verifies are in this core's metadata image, which may lag behind
+/// another core's. Given this check, a partition that is missing when markers are sent must have been deleted.
 ///
-/// Transactions name their topics. So the core must also know the `topic_ids` that a verifying leader means, or it would
-/// send the markers to a deleted topic of the same name. Its successors have newer images.
+/// Transactions identify topics by name. So the core must also know the verifying leader's `topic_ids`, or it would
+/// send the markers to a deleted topic with the same name. Successor coordinators have newer images.
 pub fn knows_partitions(
     image: &MetadataImage,
     request: &transaction::Request,

@@ -1,7 +1,8 @@
 //! The end of a move: calls are held as for a [core move](crate::replica_manager::core_moves), the copy is sealed, the map is changed,
 //! and the replica opens on its home shard in the target directory, which may be this one.
 //!
-//! Every wait while calls are held has a limit, except that for the map: a node does not outlive its metadata's disk.
+//! Every wait while calls are held has a timeout, except the write of the map, because the node stops if its metadata
+//! disk fails.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -26,13 +27,13 @@ use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log::copy::CopyError;
 use ringmain_storage::log_manager::{FormerLog, moves_of};
 
-/// What each disk gets to finish its part while calls are held. It doubles with each attempt, so that a slow disk
-/// succeeds in the end.
+/// The timeout for each disk's part while calls are held. It doubles with each attempt, so that a slow disk eventually
+/// succeeds.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const PATIENCE_MAX: Duration = Duration::from_secs(8);
 
 impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
-    /// Returns for how long the replica's clients waited at most.
+    /// Returns the longest time that the replica's clients waited.
     pub(super) async fn hand_over(
         &mut self,
         attempts: u32,
@@ -89,7 +90,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                         release_calls(shard, [(key, shard.replicas().shard())]).await;
                         drop((turn, image_turn));
                     };
-                    // Its writes must end before those of the next attempt begin.
+                    // This attempt's writes must finish before those of the next attempt begin.
                     let failure = async { Err(Stop::Failed(mover.failure_of(&dirs).await)) };
                     let ended = async {
                         match sealing.await {
@@ -131,16 +132,17 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         Ok(Ok(pause))
     }
 
-    /// A disk that failed during the commit may have been charged with the replica. `former` is the log that has moved.
+    /// Notifies all shards, because they may have attributed the replica to a disk that failed during the commit.
+    /// `former` is the log that has moved.
     fn tell_shards(&self, former: Option<FormerLog>) {
         let (shard, key) = (&self.mover.shard, self.claim.key);
         for other in all_shards(&**shard) {
-            // One that is stopping opens no replica any more.
+            // A stopping shard may drop the job, because it opens no more replicas.
             shard.send_job(other, move |it| it.replicas().end_disk_move(key, former));
         }
     }
 
-    /// The shard, if it has its store in the target. On a disk that has just replaced another, that takes a while.
+    /// Returns `owner` if its log store in the target directory has started. On a replacement disk, that takes a while.
     async fn ready_owner(&self, owner: Option<ShardId>) -> Option<ShardId> {
         let (owner, target) = (owner?, self.target);
         let has_store = self.mover.shard.call(owner, move |core| {
@@ -150,7 +152,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         has_store.await?.then_some(owner)
     }
 
-    /// Afterwards the map names the target, which has the replica's folder. After an error it names the source.
+    /// On success, the map names the target, which has the replica's folder. After an error, the map names the source.
     async fn commit(&self) -> Result<(), Stop> {
         let (source, target) = (self.source.dir, self.target);
         self.check()?;
@@ -175,7 +177,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         Err(Stop::Failed(reason))
     }
 
-    /// Ends the process if the stored map is in doubt.
+    /// Exits the process if it is unknown which map is stored.
     async fn remap(&self, from: DirIndex, to: DirIndex) -> Result<(), String> {
         let (dirs, key) = (Arc::clone(&self.mover.dirs), self.claim.key);
         let remap = move || {
@@ -195,7 +197,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         }
     }
 
-    /// Images wait for a while, because a new topic may need the folder's name.
+    /// Blocks image updates for a limited time, because a new topic may need the folder's name.
     async fn drop_original(&self, image_turn: Permit) {
         let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
         let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());

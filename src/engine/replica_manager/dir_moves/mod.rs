@@ -1,10 +1,11 @@
 //! Moves replicas of this shard to other data directories while they are in use (KIP-113).
 //!
-//! One task creates and removes the future folders as moves are requested and cancelled. Others each take one move,
-//! copy its log until little is missing, and then [hand it over](handover). `storage::dir_moves` has the steps on disk.
+//! One task creates and removes the future folders as moves are requested and cancelled. Other tasks each claim one
+//! move, copy its log until it has nearly caught up, and then [hand it over](handover). `storage::dir_moves` has the
+//! on-disk steps.
 //!
-//! The throttle does not count what is appended to a log during its move. So the copy gains on the log at the
-//! throttle's rate, however fast that is written.
+//! The throttle does not count bytes that are appended to a log during its move. So the copy catches up at the
+//! throttle's rate, however fast the log is written.
 
 mod handover;
 
@@ -32,7 +33,7 @@ use ringmain_storage::dir_moves::MovePaths;
 use ringmain_storage::log::RESERVE_PART;
 use ringmain_storage::log::copy::{CopyError, LogCopy};
 
-/// Replicas that a core copies at the same time. Each takes two steps' worth of memory.
+/// The number of replicas that a core copies concurrently. Each uses two steps' worth of memory.
 const COPIES_AT_A_TIME: usize = 2;
 
 const STEP_BYTES_MIN: u64 = 4 << 10;
@@ -41,18 +42,20 @@ const STEP_BYTES_MAX: u64 = 4 << 20;
 /// The handover begins when no more than this is missing.
 const HANDOVER_BYTES_MAX: u64 = 1 << 20;
 
-/// Before a failed step is repeated.
+/// The backoff before a failed step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// No event tells a throttled copy that its replica is damaged. Only a very low rate has it wait so long.
+/// Bounds a throttle wait, because no event signals that the replica is damaged. Only a very low rate reaches this
+/// limit.
 const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Failed handovers are usual under load. They are logged every so many attempts.
+/// Failed handovers are normal under load, so they are logged only once per this many attempts.
 const ATTEMPTS_PER_LOG_LINE: u32 = 20;
 
-/// Why a move does not go on.
+/// Why a move stops.
 enum Stop {
-    /// It was cancelled or redirected, or the replica is not open here at present. The table says what is due.
+    /// The move was cancelled or redirected, or the replica is not currently open here. The table of moves has the next
+    /// step.
     Superseded,
     /// The replica has left the node.
     Gone,
@@ -89,7 +92,7 @@ struct Job<'a, R: Runtime, C> {
     target: DirIndex,
     paths: MovePaths,
     copy: LogCopy<R::Disk, Replayed>,
-    /// What may be copied without regard to the throttle, and the log's size when that was last raised.
+    /// The bytes that may be copied unthrottled, and the log's size when that credit was last raised.
     credit_bytes: u64,
     size_bytes: u64,
 }
@@ -101,7 +104,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
         or(changed_here, across_threads(self.dirs.moves.changed()))
     }
 
-    /// Waits for a move of this shard that `is_due`, given its destination.
+    /// Waits for and claims a move of this shard for which `is_due` holds, given the move's destination.
     async fn claim(&self, is_due: impl Fn(&Move, Option<DirIndex>) -> bool) -> Claim<'_> {
         loop {
             let changed = self.changed();
@@ -118,7 +121,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
         }
     }
 
-    /// Leaves what is left of a move to the tasks of the replica's core.
+    /// Finishes the claim, and wakes the tasks of the replica's core for any remaining work.
     fn finish(&self, claim: Claim<'_>, current: Option<DirIndex>) {
         let (key, replicas) = (claim.key, self.shard.replicas());
         claim.finish(current);
@@ -144,7 +147,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
             && is_last_copy(&partitions.image(), key, partitions.config().node_id)
     }
 
-    /// Gives each move a future folder in its destination, and none elsewhere.
+    /// Ensures that each move has a future folder in its destination, and none elsewhere.
     async fn keep_folders(&self) {
         loop {
             let is_due = |it: &Move, destination: Option<DirIndex>| {
@@ -198,8 +201,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
         }
     }
 
-    /// Waits while the move stands, and its replica is this shard's but not ready. The claim is kept, because giving
-    /// it back wakes the other copies.
+    /// Waits while the move is still requested and its replica belongs to this shard but is not ready. Keeps the claim,
+    /// because releasing it wakes the other copy tasks.
     async fn await_replica(&self, claim: &Claim<'_>, target: DirIndex) {
         let (key, replicas) = (claim.key, self.shard.replicas());
         R::yield_to_ring().await;
@@ -244,13 +247,13 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
         let result = job.run().await;
         drop(job);
         if result.is_err() {
-            // One that stays is harmless, and goes at the next start.
+            // A leftover mark is harmless, and is removed at the next startup.
             let _ = paths.unmark_source(source.disk()).await;
         }
         result
     }
 
-    /// The replica, if its move is to go on.
+    /// Returns the replica if its move should continue.
     fn replica(&self, claim: &Claim<'_>, target: DirIndex) -> Result<Replica<R>, Stop> {
         let (key, partitions) = (claim.key, self.shard.replicas());
         let image = partitions.image();
@@ -339,7 +342,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         marked.map_err(|error| Stop::Failed(format!("cannot write beside the replica: {error}")))
     }
 
-    /// Whether the move is to go on, with the same replica.
+    /// Checks that the move should continue, with the same replica.
     fn check(&self) -> Result<(), Stop> {
         let present = self.mover.replica(self.claim, self.target)?;
         match Rc::ptr_eq(&present, &self.partition) {
@@ -348,7 +351,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         }
     }
 
-    /// Resolves when the copy is flushed and lacks little, and no compaction runs.
+    /// Resolves when the copy is flushed and has nearly caught up, and no compaction is running.
     async fn catch_up(&mut self) -> Result<(), Stop> {
         loop {
             while !self.step().await? {}
@@ -360,7 +363,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         }
     }
 
-    /// True if the rest may be left to the handover.
+    /// Returns true if the remainder is small enough for the handover.
     async fn step(&mut self) -> Result<bool, Stop> {
         self.check()?;
         self.check_room().await?;

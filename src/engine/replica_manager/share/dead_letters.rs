@@ -1,7 +1,7 @@
 //! Appends a share-partition's archiving records to the group's dead-letter topic, on any node.
 //!
-//! They are committed as archiving first, so a new leader repeats an append that may have succeeded. A batch that
-//! the topic refuses is sent again in parts, so only the letters that it refuses alone are dropped.
+//! Records are committed as archiving first, so a new leader repeats an append that may have succeeded. A batch that
+//! the topic rejects is split and resent, so only records that are rejected individually are dropped.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub enum Appended {
     Committed,
     Retry(String),
-    /// The topic will never take these letters.
+    /// The topic rejects these records permanently.
     Refused(String),
 }
 
@@ -38,7 +38,7 @@ pub enum Appended {
 struct Round<'a> {
     /// Ascending.
     ranges: Vec<Archiving>,
-    /// The letters below it are written or dropped.
+    /// Records below this offset have been written or dropped.
     settled_end: Offset,
     drop_warnings: &'a RateLimit<1, 10>,
 }
@@ -71,7 +71,7 @@ impl Hosted {
                 settled_end: offsets.start,
                 drop_warnings: &drop_warnings,
             };
-            // Boxed, so that a share-partition without letters keeps no room for it.
+            // Boxed, so that a share-partition without dead letters uses no memory for this future.
             let sent = Box::pin(self.send_letters(shard, config, &mut round)).await;
             if round.settled_end > offsets.start {
                 self.finish_archiving(shard, &round.ranges, round.settled_end);
@@ -97,7 +97,7 @@ impl Hosted {
 
     fn finish_archiving<C: ShareHost>(&self, shard: &C, ranges: &[Archiving], end: Offset) {
         self.with(shard, |it| {
-            // Records between them may have become archiving meanwhile.
+            // Records between the ranges may have become archiving meanwhile.
             for range in ranges {
                 it.window
                     .finish_archiving(range.offsets.start..range.offsets.end.min(end));
@@ -107,7 +107,7 @@ impl Hosted {
         self.wake_next(shard);
     }
 
-    /// Writes or drops as many of the first letters as fit one batch. An error is the reason for a retry.
+    /// Writes or drops as many of the next dead letters as fit one batch. An error is the reason for a retry.
     async fn send_letters<C: ShareHost>(
         &self,
         shard: &C,
@@ -127,7 +127,7 @@ impl Hosted {
             return Ok(());
         }
         let (leader, key, batch) = self.prepare_letters(shard, config, round).await?;
-        // The next one is last.
+        // A stack: the next batch to send is last.
         let mut unsent = vec![batch];
         while let Some(batch) = unsent.pop() {
             let appended = shard
@@ -155,7 +155,7 @@ impl Hosted {
         Ok(())
     }
 
-    /// The round's next letters are written, or dropped because of `refusal`.
+    /// Marks the round's next dead letters as written, or as dropped because of `refusal`.
     fn settle<C: ShareHost>(
         &self,
         shard: &C,
@@ -199,7 +199,7 @@ impl Hosted {
             Some(_) => None,
             None => create_topic(shard, &config.topic).await,
         };
-        // Somebody else may have created it, without the config.
+        // A client or another node may have created the topic, without the config.
         let image = shard.image();
         let Some(topic) = image
             .topic(&config.topic)
@@ -234,7 +234,8 @@ impl Hosted {
         Ok((leader, topic.key(index), batch))
     }
 
-    /// Empty only if compaction has removed them. Records that retention has removed soon leave the window.
+    /// Returns no records only if compaction has removed them. Records that retention has removed soon leave the
+    /// window.
     async fn read_originals<C: ShareHost>(
         &self,
         shard: &C,
@@ -253,7 +254,7 @@ impl Hosted {
     }
 }
 
-/// Returns why it has failed.
+/// Returns the reason on failure.
 async fn create_topic<C: ShareHost>(shard: &C, name: &str) -> Option<String> {
     let topic = NewTopic {
         configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],

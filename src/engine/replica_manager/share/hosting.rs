@@ -26,15 +26,16 @@ use ringmain_io::local::{Notify, Semaphore};
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_observability::share::{Counts, GroupCounters};
 
-/// What a share-partition and its task are charged to the coordinators' budget, beside their runs.
+/// The bytes charged to the coordinators' budget for a share-partition and its task, excluding its runs of record
+/// states.
 pub(super) const HOSTED_BYTES: usize = 4 << 10;
-/// Before a request to the coordinator is repeated.
+/// The backoff before a request to the coordinator is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often leadership and the log start are looked at without a request.
+/// How often leadership and the log start are checked without a request.
 const TICK: Duration = Duration::from_secs(1);
-/// A load that takes longer delays no records of other partitions.
+/// Fetches stop delaying other partitions' records for a load that takes longer than this.
 const LOAD_TIME_EXPECTED: Duration = Duration::from_millis(250);
-/// One that no member waits for is unloaded so long after its last use.
+/// A share-partition with no waiting members is unloaded this long after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 pub(super) struct Hosted {
@@ -44,9 +45,9 @@ pub(super) struct Hosted {
     pub leading_since: LeaderEpoch,
     /// `None` until it is loaded.
     pub state: RefCell<Option<Leased>>,
-    /// Why it has ended.
+    /// The reason why the share-partition has stopped.
     pub end: RefCell<Option<ShareError>>,
-    /// Its state is on another core now. It only finishes the write that acknowledgements here wait for.
+    /// Its state has moved to another core. It only finishes the write that acknowledgements on this core wait for.
     has_departed: Cell<bool>,
     /// Held from a read to its acquisition, so that members do not read the same records.
     pub reading: Semaphore,
@@ -57,10 +58,10 @@ pub(super) struct Hosted {
     pub write_time: Cell<Duration>,
     /// Members that found nothing, the longest waiting first.
     pub waiting: Subscriptions,
-    /// A write was committed, or it has ended.
+    /// Notified when a write was committed, or the share-partition has stopped.
     pub committed: Notify,
     write_requested: Notify,
-    /// Hears of the partition's next change, once [`Self::watch`] has asked for that.
+    /// Notified of the partition's next change, once [`Self::watch`] has subscribed.
     subscriber: Subscriber,
     subscription: RefCell<Option<Subscription>>,
     charge: RefCell<Charge>,
@@ -74,7 +75,7 @@ pub(super) fn isolation(config: &ShareConfig) -> Isolation {
     }
 }
 
-/// `None` while a new leader is not sure of its high watermark.
+/// Returns `None` while a new leader's high watermark is not yet reliable.
 fn known_end(replica: &Partition<impl Disk>, isolation: Isolation) -> Option<Offset> {
     replica.confirmed_high_watermark()?;
     Some(replica.visible_end(isolation))
@@ -92,7 +93,7 @@ async fn await_current_image<C: ShareHost>(shard: &C) {
 }
 
 impl Hosted {
-    /// `state` is that of another core; without one it is loaded.
+    /// `state` comes from another core; if it is `None`, the state is loaded from the coordinator.
     pub fn start<C: ShareHost>(
         shard: &Rc<C>,
         (group, key): (Text, PartitionKey),
@@ -136,7 +137,7 @@ impl Hosted {
         this
     }
 
-    /// The partition, as long as this core has led it without a break.
+    /// Returns the partition, if this core has led it continuously.
     pub fn replica<C: ShareHost>(&self, shard: &C) -> Result<Replica<C::Runtime>, PartitionError> {
         let replica = shard.leading(self.key)?;
         let is_current = replica.leading_since() == self.leading_since && !self.has_departed.get();
@@ -145,7 +146,8 @@ impl Hosted {
             .ok_or(PartitionError::NotLeader)
     }
 
-    /// Works on the loaded state, and starts what that has made due. `None` before the load and after the end.
+    /// Runs a function on the loaded state, and starts any work that it has made necessary. Returns `None` before the
+    /// load and after the share-partition has stopped.
     pub fn with<C: ShareHost, T>(
         &self,
         shard: &C,
@@ -176,7 +178,7 @@ impl Hosted {
         self.counters.add(counts);
     }
 
-    /// Releases expired locks and passes deleted records.
+    /// Releases expired locks and skips deleted records.
     pub fn expire<C: ShareHost>(
         &self,
         shard: &C,
@@ -193,7 +195,7 @@ impl Hosted {
         });
     }
 
-    /// Has the next commit to the partition wake a member.
+    /// Makes the next commit to the partition wake a member.
     pub fn watch<C: ShareHost>(&self, shard: &C) {
         if self.subscription.borrow().is_none()
             && let Ok(replica) = shard.replicas().get(self.key)
@@ -204,7 +206,7 @@ impl Hosted {
         }
     }
 
-    /// Wakes one member if there are records for it. That one wakes the next when it has acquired, or leaves.
+    /// Wakes one member if there are records for it. That member wakes the next when it has acquired, or leaves.
     pub fn wake_next<C: ShareHost>(&self, shard: &C) {
         if !self.waiting.is_empty() {
             self.watch(shard);
@@ -226,7 +228,8 @@ impl Hosted {
             .is_some_and(|(next, it)| next < it.visible_end(isolation(&config)))
     }
 
-    /// For one that waits for the coordinator: whether records may follow as soon as that responds.
+    /// Whether a share-partition that waits for the coordinator may deliver records as soon as the coordinator
+    /// responds.
     pub fn is_about_to_deliver<C: ShareHost>(&self, shard: &C) -> bool {
         let now = C::Runtime::now();
         match &*self.state.borrow() {
@@ -258,7 +261,7 @@ impl Hosted {
         self.committed.notify_all();
         self.waiting.notify_all();
         if is_refusal {
-            // The members that were woken find the reason here, and do not load it again at once.
+            // Stay registered briefly, so that woken members see the stop reason and do not reload immediately.
             C::Runtime::sleep(RETRY_PAUSE).await;
         }
         let (id, mut hosted) = (
@@ -274,13 +277,14 @@ impl Hosted {
         if self.state.borrow().is_some() {
             return Ok(());
         }
-        // Each attempt has its own, or one that arrives after a reset would let this leader write again.
+        // Each attempt has its own fence. Otherwise an attempt that arrives after a reset would let this leader write
+        // again.
         let next_fence = || Fence {
             leader_epoch: self.leading_since,
             broker_epoch: shard.replicas().own_id().map_or(0, |it| it.broker_epoch.0),
             load: shard.shares().sessions().next_id(),
         };
-        // Before the load, so that `latest` misses nothing that is produced meanwhile.
+        // Read before the load, so that `latest` misses nothing that is produced meanwhile.
         let [stable_end, high_watermark] = {
             let replica = self.replica(shard)?;
             [Isolation::Committed, Isolation::HighWatermark].map(|it| known_end(&replica, it))
@@ -316,7 +320,8 @@ impl Hosted {
                 None => C::Runtime::sleep(RETRY_PAUSE).await,
             }
         };
-        // What a former leader has stored above that offset is about lost records. Others may have their offsets by now.
+        // State that a former leader stored above this leader's first offset refers to lost records, whose offsets may
+        // have been reused.
         let is_former = |it: Fence| {
             it.leader_epoch < fence.leader_epoch || it.broker_epoch != fence.broker_epoch
         };
@@ -335,7 +340,8 @@ impl Hosted {
         Ok(())
     }
 
-    /// By `share.auto.offset.reset`. `None` while a new leader's high watermark, or the object store, is behind.
+    /// Returns the initial start offset according to `share.auto.offset.reset`, or `None` while a new leader's high
+    /// watermark, or the object store, is behind.
     async fn first_start<C: ShareHost>(
         &self,
         shard: &C,
@@ -366,8 +372,8 @@ impl Hosted {
         }
     }
 
-    /// Up to four writes at a time. One that waited for its predecessor would miss the coordinator's next flush, which
-    /// begins at that moment.
+    /// Runs up to four writes concurrently. A write that waited for its predecessor would miss the coordinator's next
+    /// flush, which begins when the predecessor completes.
     async fn keep_stored<C: ShareHost>(&self, shard: &C) -> ShareError {
         let pair = || or(self.keep_writing(shard), self.keep_writing(shard));
         or(pair(), pair()).await
@@ -393,7 +399,7 @@ impl Hosted {
                 continue;
             };
             let sent_at = C::Runtime::now();
-            // Boxed, so that an idle share-partition keeps no room for it.
+            // Boxed, so that an idle share-partition uses no memory for this future.
             match Box::pin(shard.access_state(&self.group, self.key, request)).await {
                 StateResponse::Written => {
                     self.write_time
@@ -416,7 +422,7 @@ impl Hosted {
         }
     }
 
-    /// Ends with the leadership, or when nobody uses the share-partition.
+    /// Runs until leadership is lost or the share-partition is idle.
     async fn keep_up<C: ShareHost>(&self, shard: &C) -> ShareError {
         loop {
             let mut has_changed = false;
@@ -431,7 +437,7 @@ impl Hosted {
                 Err(error) => return error.into(),
             }
             self.wake_next(shard);
-            // Members that wait here do not ask, so this finds out for them if the group was reset.
+            // Waiting members send no calls, so check on their behalf whether the group was reset.
             let has_members = !self.waiting.is_empty();
             if has_members {
                 self.with(shard, |it| it.is_current(Duration::ZERO, now));
@@ -455,7 +461,7 @@ impl Hosted {
                 .filter(|it| *it >= now)
                 .min();
             let pause = due.map_or(TICK, |due| (due - now + Duration::from_millis(1)).min(TICK));
-            // Either way there is something to look at.
+            // Check again after either a change or the timeout.
             let _ = C::Runtime::timeout(pause, self.subscriber.changed()).await;
         }
     }

@@ -18,11 +18,11 @@ use ringmain_coordinator::Text;
 use ringmain_io::runtime::Runtime;
 use ringmain_protocol::share::{Acknowledgement, AcquiredRange};
 
-/// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
+/// The limit on reads of one partition in one call. If they only skip aborted records, a wakeup continues the scan.
 const READS_MAX: usize = 8;
 
-/// How long a fetch waits for the lease of the partition whose turn it is, beyond the time of a write. A slow member's
-/// acknowledgements renew only the lease of its last partition, which would get every turn.
+/// How long a fetch waits for the lease of the partition that is first in the rotation, beyond the time of a write. A
+/// slow member's acknowledgements renew only the lease of its last partition, which would otherwise always be served.
 const TURN_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Locks records of the partitions, in their order and within one budget.
@@ -30,17 +30,17 @@ const TURN_PATIENCE: Duration = Duration::from_millis(250);
 pub struct Acquire {
     pub group: Text,
     pub demand: Demand,
-    /// If set, nothing is locked: the call only finds out whether so many bytes are available.
+    /// If set, nothing is locked: the call only checks whether this many bytes are available.
     pub bytes_min: Option<usize>,
     /// The response's first batch may exceed it.
     pub bytes_max: usize,
-    /// The memory that the response has. Not even a first batch may exceed it.
+    /// The memory reserved for the response. Not even a first batch may exceed it.
     pub reserved_bytes: usize,
-    /// A partition keeps its turn, so the later ones are not asked.
+    /// A partition keeps its place in the rotation, so later partitions are skipped.
     pub is_held_up: bool,
     /// When the request arrived, or was last woken by new records.
     pub asked_at: Duration,
-    /// The group may have been reset just before.
+    /// When a partition was last added to the session. The group may have been reset just before.
     pub session_grown_at: Duration,
     pub session_end: SessionEnd,
 }
@@ -49,23 +49,23 @@ pub struct Acquire {
 pub struct Acquired {
     pub records: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,
-    /// What counts towards [`Acquire::bytes_min`].
+    /// The bytes that count towards [`Acquire::bytes_min`].
     pub measured_bytes: usize,
-    /// There may be records as soon as the coordinator or the object store has answered.
+    /// There may be records as soon as the coordinator or the object store has responded.
     pub is_pending: bool,
-    /// It waits only for the coordinator, so a response that is not full should wait for it.
+    /// The partition waits only for the coordinator, so a response that is not full should wait for it.
     pub is_imminent: bool,
     /// The size of a first batch that exceeds [`Acquire::reserved_bytes`].
     pub needed_bytes: usize,
-    /// It has records, and only waits for its lease or for memory.
+    /// The partition has records, and waits only for its lease or for memory.
     pub keeps_turn: bool,
-    /// How long its lease is expected to take, if it waits for that.
+    /// The expected time until its lease is renewed, if it waits for that.
     pub lease_wait: Duration,
-    /// It gave no records, and will notify the member.
+    /// The partition returned no records, and will notify the member.
     pub is_watched: bool,
-    /// It has nothing more, and need not be asked again until it notifies the member.
+    /// The partition has no more records, and need not be called again until it notifies the member.
     pub is_quiet: bool,
-    /// Its next records are [suspects](is_suspect). Either they end the response, or they wait for one that is empty.
+    /// Its next records are [suspects](is_suspect). Either they end the response, or they wait for an empty response.
     pub has_suspects: bool,
 }
 
@@ -155,18 +155,18 @@ impl Acquire {
             acquired.is_watched = acquired.ranges.is_empty();
             return Ok(acquired);
         }
-        // Whatever has failed since, records that are locked must be delivered.
+        // Locked records must be delivered, even if a later step has failed.
         if !acquired.ranges.is_empty() || acquired.is_watched {
             hosted.wake_next(shard);
             return Ok(acquired);
         }
         outcome?;
-        // A watched partition counts as empty, and would lose its turn to be first in a response.
+        // A watched partition counts as empty, and would lose its chance to be first in a response.
         if acquired.has_suspects {
             return Ok(acquired);
         }
         match hosted.end.borrow().clone() {
-            // It was reset, and the next call loads it again.
+            // The share-partition was reset, and the next call reloads it.
             Some(ShareError::Acknowledge(_)) => {
                 notifier.notify();
             }
@@ -186,7 +186,7 @@ impl Acquire {
         acquired: &mut Acquired,
     ) -> Result<(), ShareError> {
         let _reading = hosted.reading.acquire(1).await;
-        // Before the log's end is looked at, so that no commit is missed.
+        // Subscribe before reading the log end, so that no commit is missed.
         hosted.watch(shard);
         let mut demand = self.demand;
         // Without memory the window does not grow. Its records are still redelivered.
@@ -202,7 +202,7 @@ impl Acquire {
                 &full
             }
         };
-        // Behind the batches that records were acquired from. The response's batches must ascend.
+        // The end of the batches that records were acquired from. The response's batches must be in ascending order.
         let mut sent_end: Option<Offset> = None;
         for _ in 0..READS_MAX {
             let replica = hosted.replica(shard)?;
@@ -237,7 +237,8 @@ impl Acquire {
                 return Ok(());
             }
             if let Some(enough) = self.bytes_min {
-                // The queue would wake it for the records that are there, so it waits for commits.
+                // The queue would wake the member for the existing records, so the member subscribes to commits
+                // instead.
                 replica.subscribe(notifier.clone());
                 acquired.is_watched = true;
                 acquired.measured_bytes =
@@ -312,7 +313,7 @@ impl Acquire {
     }
 }
 
-/// Applies acknowledgements at once, and replies when they are committed.
+/// Applies acknowledgements immediately, and replies when they are committed.
 #[derive(Clone)]
 pub struct Acknowledge(pub Text, pub Holder);
 

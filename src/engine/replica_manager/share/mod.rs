@@ -1,6 +1,6 @@
 //! The share-partitions that this shard leads: `partition::share` with a clock, the log and the coordinators.
 //!
-//! Reading order: [`members`] (what they ask), `hosting` (one share-partition's task), `reads`, `dead_letters`.
+//! Reading order: [`members`] (the members' calls), `hosting` (one share-partition's task), `reads`, `dead_letters`.
 //!
 //! A share-partition is loaded by its first fetch from a new leader, and follows its partition to another core.
 
@@ -31,7 +31,7 @@ use ringmain_coordinator::{MemoryBudget, Text};
 
 pub use dead_letters::Appended;
 
-/// All shards of a node have the same.
+/// Shared by all shards of a node.
 pub type SharedSessions = Arc<Mutex<Sessions>>;
 
 #[derive(Debug, Clone, thiserror::Error)]
@@ -54,10 +54,10 @@ pub enum ShareError {
 type ConfigsByGroup = HashMap<Option<Text>, Rc<ShareConfig>>;
 
 pub struct Shares {
-    /// That of the core's coordinators.
+    /// Shared with the core's coordinators.
     budget: Rc<MemoryBudget>,
     hosted: RefCell<BTreeMap<(Text, PartitionKey), Rc<Hosted>>>,
-    /// For one version of the image.
+    /// Cached for one image version.
     configs: RefCell<(i64, ConfigsByGroup)>,
     kept_budget: reads::KeptBudget,
     pub sessions: OnceCell<SharedSessions>,
@@ -77,7 +77,7 @@ impl Shares {
         }
     }
 
-    /// Must not be held across a wait.
+    /// The guard must not be held across an await.
     pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
         lock(self.sessions.get_or_init(Default::default))
     }
@@ -87,15 +87,15 @@ impl Shares {
     }
 }
 
-/// What share-partitions need of their core, and its ways to other nodes.
+/// The interface from share-partitions to their core and to other nodes.
 pub trait ShareHost: Core {
     /// A batch of dead letters has to fit a message between nodes.
     const DEAD_LETTER_BYTES_MAX: usize;
 
     fn shares(&self) -> &Shares;
-    /// The replica, if it leads and is not cut off.
+    /// Returns the replica, if it leads and is not cut off.
     fn leading(&self, key: PartitionKey) -> Result<Replica<Self::Runtime>, PartitionError>;
-    /// Asks the group's coordinator.
+    /// Loads or writes the state at the group's coordinator.
     async fn access_state(
         &self,
         group: &Text,

@@ -1,5 +1,5 @@
-//! A share-partition's reads of its log. Members take a few hundred records at a time, so the rest of a read is kept
-//! for the next one, and reads from the disk go ahead.
+//! A share-partition's log reads. Members take a few hundred records at a time, so the rest of a read is cached for the
+//! next fetch, and disk reads use read-ahead.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,10 +22,10 @@ use ringmain_storage::{AbortedTransaction, BatchView};
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 4 << 20;
-/// A read from the disk is for so many fetches, and has at least [`READ_AHEAD_BYTES_MIN`].
+/// A disk read covers this many fetches, and at least [`READ_AHEAD_BYTES_MIN`].
 const READ_AHEAD_FETCHES: usize = 4;
 const READ_AHEAD_BYTES_MIN: usize = 1 << 20;
-/// What the share-partitions of a core keep. Beyond it each fetch reads for itself.
+/// The cache limit for all share-partitions of a core. Beyond it, each fetch does its own read.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 
 pub(super) struct KeptBudget(Rc<MemoryBudget>);
@@ -44,7 +44,7 @@ pub(super) struct Reads {
     is_cold: Cell<bool>,
 }
 
-/// What a read at `from` has returned.
+/// The result of a read at `from`.
 pub(super) struct Found {
     pub batches: Batches,
     pub has_more: bool,
@@ -52,7 +52,7 @@ pub(super) struct Found {
     reads_committed: bool,
 }
 
-/// What is left of a fetch's limits.
+/// The remainder of a fetch's limits.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted {
     pub records: usize,
@@ -68,7 +68,7 @@ pub(super) struct ReadBatches {
 }
 
 impl Reads {
-    /// Drops the kept batches if they are of no use from `next` on.
+    /// Drops the cached batches if they are of no use from `next` on.
     pub fn advance(&self, next: Offset, config: &ShareConfig) {
         self.kept.borrow_mut().take_if(|(it, _)| {
             it.batches.end() <= Some(next) || it.reads_committed != config.reads_committed
@@ -81,7 +81,7 @@ impl Reads {
 }
 
 impl Hosted {
-    /// Batches that begin at `from` or before it. They may exceed what is wanted.
+    /// Returns batches that begin at or before `from`. They may exceed the requested limits.
     pub async fn find_batches<C: ShareHost>(
         &self,
         shard: &C,
@@ -92,7 +92,7 @@ impl Hosted {
         let (reads, budget) = (&self.reads, &shard.shares().kept_budget.0);
         reads.advance(from, config);
         let kept = reads.kept.borrow().as_ref().map(|(it, _)| Rc::clone(it));
-        // A redelivery from below the kept batches does not displace them.
+        // A redelivery from below the cached batches does not evict them.
         let may_keep = kept.is_none();
         if let Some(kept) = kept.filter(|it| it.from <= from) {
             return Ok(kept);
@@ -142,7 +142,7 @@ impl Hosted {
         bytes.map_or(enough, |it| it as usize)
     }
 
-    /// Whole batches in memory, from either tier.
+    /// Reads whole batches into memory, from either tier.
     pub async fn read<C: ShareHost>(
         &self,
         shard: &C,

@@ -1,4 +1,4 @@
-//! From a listener's socket to a connection that is served: limits, TLS, broker or client, log-in.
+//! Accepts connections: applies limits, runs TLS, distinguishes brokers from clients, and authenticates.
 
 use std::io;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ use ringmain_io::workers::{self, Lane};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::quota::buckets::CONNECTION_DELAY_MAX;
 
-/// On the inter-broker listener, a connection that sends nothing for so long is a client's.
+/// On the inter-broker listener, a connection that sends nothing for this long is treated as a client.
 const UNDECIDED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One listener on one core. All listeners share the limits of `connections`.
@@ -34,9 +34,9 @@ pub(in crate::shard) struct Acceptor<S> {
     pub(super) connections: Rc<Connections<S>>,
     pub(super) service: Rc<S>,
     pub(super) security: Arc<ListenerSecurity>,
-    /// Of the connections that have not shown who they are yet.
+    /// Admission control for connections that have not authenticated yet.
     pub(super) admission: Arc<Admission>,
-    /// Held by the TLS handshake that is the next to go to the workers.
+    /// Held by the next TLS handshake to go to the workers.
     next_handshake: Semaphore,
     login_budget: RequestBudget,
     console: Option<Rc<ConsoleServer<S>>>,
@@ -65,7 +65,7 @@ impl<S: Service<File>> Acceptor<S> {
     }
 
     pub async fn run(self: Rc<Self>, listener: Listener) {
-        /// After a failure such as EMFILE: time for connections to close.
+        /// Gives connections time to close after a failure such as EMFILE.
         const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
         let (acceptors, this) = (self.connections.shard.acceptors(), Rc::downgrade(&self));
         acceptors.register(self.security.name(), this);
@@ -77,7 +77,7 @@ impl<S: Service<File>> Acceptor<S> {
                     if !self.pass_on(&socket, turn).await {
                         Rc::clone(&self).open(Rc::new(socket), None).await;
                     }
-                    // Others have their turn while a thousand connect.
+                    // Let other tasks run during a connection storm.
                     executor::yield_if_needed().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => {}
@@ -95,8 +95,8 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Begins to serve a socket that nothing was read from. Waits while the limits ask for it. `guest` has accepted it
-    /// for this core, its host.
+    /// Starts serving a socket that has not been read from. Waits while the connection limits require it. `guest` is
+    /// the packed core that accepted the socket for this host core.
     pub(super) async fn open(self: Rc<Self>, socket: Rc<Socket>, guest: Option<ShardId>) {
         if self.takes_peers {
             let ticket = self.admit(&socket).await;
@@ -116,7 +116,7 @@ impl<S: Service<File>> Acceptor<S> {
             .await
     }
 
-    /// The clients' limits must not keep a broker out, so a client that they would keep waiting is closed.
+    /// The client limits must not lock a broker out, so a client that they would keep waiting is closed.
     async fn accept_peer_or_client(
         self: Rc<Self>,
         socket: Rc<Socket>,
@@ -139,7 +139,7 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Tells a broker or a console from a client by the first byte. Returns the connection if it is a client's.
+    /// Distinguishes a broker or a console from a client by the first byte. Returns the connection if it is a client's.
     async fn accept_unless_client(
         &self,
         socket: &Rc<Socket>,
@@ -147,7 +147,7 @@ impl<S: Service<File>> Acceptor<S> {
     ) -> Option<Established> {
         let (shard, places) = (&self.connections.shard, &self.connections.places);
         let _place = places.take();
-        // Before the handshake, whose cost these limits are to bound. Without TLS, they apply to clients only.
+        // Checked before the handshake, whose cost these limits bound. Without TLS, they apply to clients only.
         let _permit = if self.security.protocol().has_tls() {
             let permit = places
                 .connection_quotas
@@ -183,7 +183,7 @@ impl<S: Service<File>> Acceptor<S> {
         None
     }
 
-    /// Waits while the connection limits of the node or the listener ask for it.
+    /// Waits while the connection limits of the node or the listener require it.
     async fn accept_client(
         self: Rc<Self>,
         socket: Rc<Socket>,
@@ -225,13 +225,13 @@ impl<S: Service<File>> Acceptor<S> {
                     (None, here) => Affinity::new(here, monotonic_now()),
                 },
             };
-            // A task of its own, so that the connection keeps no room for the log-in's state.
+            // A separate task, so that the connection's future does not retain memory for the login state.
             executor::spawn_local(self.serve(client)).detach();
         })
         .detach();
     }
 
-    /// TLS and SASL, where the listener has them. `None` if the connection has to be closed.
+    /// Runs TLS and SASL, if the listener has them. Returns `None` if the connection has to be closed.
     async fn log_in(
         &self,
         socket: &Rc<Socket>,
@@ -304,7 +304,7 @@ impl<S: Service<File>> Acceptor<S> {
         let buckets = shard.security().quota_buckets();
         let Some(delay) = buckets.admit_connection(address, rate, Instant::now()) else {
             shard.metrics().connection_rejected();
-            // Slows a client that would connect again at once.
+            // Slows down a client that would reconnect immediately.
             executor::sleep(CONNECTION_DELAY_MAX).await;
             return Err(OverRate);
         };

@@ -34,7 +34,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shards' ends of their channels with the node's console.
 #[derive(Clone)]
 pub struct ConsoleLink {
-    /// The index of the listener whose addresses the console is told in metadata.
+    /// The index of the listener whose addresses the console gets in metadata.
     pub listener: usize,
     /// Non-blocking ends of socket pairs. Whichever shard receives one serves it.
     pub connections: flume::Receiver<(OwnedFd, User)>,
@@ -43,11 +43,11 @@ pub struct ConsoleLink {
     pub registry: Option<Arc<RegistryLink>>,
 }
 
-/// A query of another node for the main thread, and where its response goes. Both are JSON.
+/// Another node's query for the main thread, and the sender for its response. Both are JSON.
 pub type StatsQuery = (String, flume::Sender<Result<String, String>>);
 
-/// Consoles bound their own connections, and are exempt from the clients' connection limits: they are needed most when
-/// those are reached.
+/// Consoles bound their own connections, and are exempt from the client connection limits, because they are needed most
+/// when those limits are reached.
 pub(in crate::shard) struct ConsoleServer<S> {
     pub connections: Rc<Connections<S>>,
     pub service: Rc<S>,
@@ -83,7 +83,7 @@ impl<S: Service<File>> ConsoleServer<S> {
         }
     }
 
-    /// Admits a connection on the inter-broker listener that began like a console's.
+    /// Admits a connection on the inter-broker listener whose first byte marks it as a console's.
     pub async fn accept_remote(self: Rc<Self>, established: Established) {
         let (shard, mut transport) = (&self.connections.shard, established.transport);
         let admitted = admit(shard, &mut transport, &established.principal);
@@ -184,7 +184,7 @@ fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String>
             image.cluster_id()
         ));
     }
-    // Whoever may alter ACLs can grant itself any right, so it gains none by acting as somebody else.
+    // A principal that may alter ACLs can grant itself any permission, so it gains nothing by impersonation.
     if matches!(hello.purpose, Purpose::Kafka(_) | Purpose::Registry)
         && !shard
             .security()

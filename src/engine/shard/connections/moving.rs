@@ -1,11 +1,11 @@
-//! Serves a client's connection after its log-in, and moves it to the core that [`Affinity`] names.
+//! Serves a client's connection after authentication, and moves it to the core that [`Affinity`] selects.
 //!
-//! The old core stops reading between two requests and sends all responses. Only then does the new core read on, so
-//! requests keep their order. The connection keeps its place in the node's limits throughout. A core that cannot take
-//! it sends it back, and one that has stopped drops it, which closes it.
+//! The old core stops reading between two requests and sends all responses. Only then does the new core resume reading,
+//! so requests keep their order. The connection keeps its permits from the node's limits throughout. A core that cannot
+//! take the connection sends it back; a stopped core drops it, which closes it.
 //!
-//! Every core accepts on every listener. One that a listener may not use, because of the core pools, passes the socket
-//! on before anything is read from it. So does a packed core, to its host.
+//! Every core accepts on every listener. A core outside the listener's core pool forwards the socket before reading
+//! from it. A packed core likewise forwards it to its host core.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ use ringmain_observability::request_log;
 
 /// A connection that has logged in, on the core that serves it.
 pub(super) struct Client<S> {
-    /// Among the open connections of this core.
+    /// The key among this core's open connections.
     pub id: u64,
     pub reader: FrameReader,
     pub context: ConnectionContext,
@@ -42,12 +42,13 @@ pub(super) struct Client<S> {
     pub affinity: Affinity,
 }
 
-/// A connection between two cores.
+/// A connection in transit between two cores.
 pub(super) struct Moving {
     listener: String,
-    /// Where it goes if it is refused. `None` on that way back.
+    /// The core to return to if the connection is refused. `None` while it is returning.
     fallback: Option<ShardId>,
-    /// It may not stay where it was, so it is never refused. Its client opens new fetch sessions if need be.
+    /// The connection may not stay on its old core, so it is never refused. Its client opens new fetch sessions if
+    /// necessary.
     is_evicted: bool,
     reader: DetachedReader,
     principal: String,
@@ -58,7 +59,7 @@ pub(super) struct Moving {
     slot: Slot,
 }
 
-/// What a move needs that may be unavailable, in which case the connection stays.
+/// The resources for a move. If any is unavailable, the connection stays.
 struct Departure {
     to: ShardId,
     descriptor: OwnedFd,
@@ -71,7 +72,7 @@ pub(super) trait Adopt {
     /// Returns the connection if it is refused.
     fn adopt(self: Rc<Self>, moving: Box<Moving>) -> Option<Box<Moving>>;
 
-    /// As [`Acceptor::open`]. False if the guest has to keep it.
+    /// As [`Acceptor::open`]. Returns false if the packed core has to keep the socket.
     fn open_passed(self: Rc<Self>, socket: Socket, guest: Option<ShardId>) -> Pending<bool>;
 }
 
@@ -90,8 +91,9 @@ impl Acceptors {
 }
 
 impl<S: Service<File>> Acceptor<S> {
-    /// True if another core has taken the socket: this one's host. If this is not one of the listener's cores, the one
-    /// that `turn` picks stands for it. Waits for that core, so that its limits slow this one's accepting.
+    /// Forwards the socket to this core's host core, and returns true if another core has taken it. If this core is
+    /// outside the listener's pool, `turn` picks a core of the pool to stand in for it. Waits for the other core, so
+    /// that its limits also slow this core's accepts.
     pub(super) async fn pass_on(&self, socket: &Socket, turn: usize) -> bool {
         let (shard, listener) = (&self.connections.shard, self.security.name());
         let layout = shard.layout();
@@ -100,7 +102,8 @@ impl<S: Service<File>> Acceptor<S> {
             _ if layout.pool_of_shard(shard.id()) == pool => shard.id(),
             shards => shards[turn % shards.len()],
         };
-        // At the limit, a core makes room by closing its most silent connections, and a host has the least silent ones.
+        // At the limit, a core closes its idlest connections to admit new ones, and a host core has the most active
+        // ones.
         let may_move = self.connections.may_move && !self.connections.places.are_taken();
         let host = layout.host_of(own);
         (may_move && host != own && self.pass_to(host, socket, Some(own)).await)
@@ -154,12 +157,12 @@ impl<S: Service<File>> Acceptor<S> {
         let peer = socket.peer();
         match end {
             FrameError::Closed => debug!(%peer, "connection closed"),
-            // Clients end so, too: thousands of them would fill the log.
+            // Clients also disconnect this way, and thousands of them would flood the log.
             FrameError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset => {
                 debug!(%peer, "connection reset");
             }
             end @ (FrameError::Length { .. } | FrameError::NoMemory { .. }) => {
-                // Its header was never read, so its API is unknown.
+                // The request's header was never read, so its API is unknown.
                 self.connections.shard.metrics().count_error(-1);
                 request_log::invalid(peer, &end.to_string());
             }
@@ -198,13 +201,13 @@ impl<S: Service<File>> Acceptor<S> {
         affinity.end_window(at, &usage.take(), busy_percent, now)
     }
 
-    /// `None` during a re-authentication, without a free descriptor, or if the service objects.
+    /// Returns `None` during a re-authentication, without a free descriptor, or if the service refuses the move.
     fn prepare(&self, client: &Client<S>, to: ShardId) -> Option<Departure> {
         let socket = client.reader.transport().socket();
         if socket.is_shut_down() || client.session.is_authenticating() {
             return None;
         }
-        // At the limit a core makes room for a new connection by closing one of its own, so it has to keep them.
+        // At the limit, a core admits a new connection by closing one of its own, so it has to keep them.
         if self.connections.places.are_taken() {
             return None;
         }
@@ -261,7 +264,7 @@ fn send(shard: &Shard, to: ShardId, moving: Box<Moving>) {
 impl<S: Service<File>> Adopt for Acceptor<S> {
     fn open_passed(self: Rc<Self>, socket: Socket, guest: Option<ShardId>) -> Pending<bool> {
         Box::pin(async move {
-            // A storm of log-ins needs the slots of all cores.
+            // A login storm needs the admission slots of all cores.
             let is_taken = guest.is_none() || !self.admission.is_half_full();
             if is_taken {
                 self.open(Rc::new(socket), guest).await;
@@ -281,7 +284,7 @@ impl<S: Service<File>> Adopt for Acceptor<S> {
         let moving = *moving;
         let budget = connections.budget.clone();
         let reader = moving.reader.attach(connections.frame_bytes_max, budget);
-        // It fails only on an executor that is ending.
+        // This fails only on an executor that is shutting down.
         let reader = reader.ok()?;
         let socket = Rc::clone(reader.transport().socket());
         let context = ConnectionContext {

@@ -23,14 +23,14 @@ use ringmain_security::sasl::{Login, LoginError, Mechanism, ServerExchange, Serv
 
 /// What to do with a frame.
 pub enum Verdict {
-    /// The broker answers it.
+    /// Pass it to the broker.
     Serve,
     Respond(Bytes),
     /// The log-in is complete, and the client expects no response.
     Proceed,
     /// The log-in has failed: send this after the delay, then close.
     Fail(Option<(ResponseError, Bytes)>),
-    /// The client has broken the protocol, or its session has expired.
+    /// The client has violated the protocol, or its session has expired.
     Close(String),
 }
 
@@ -40,7 +40,7 @@ pub enum Handled {
     Blocks(Box<Step>),
 }
 
-/// A token, and the exchange that takes it.
+/// A token, and the exchange that processes it.
 pub struct Step {
     mechanism: Mechanism,
     exchange: Box<ServerExchange>,
@@ -89,7 +89,7 @@ pub struct SaslSession {
     listener: Arc<ListenerSecurity>,
     address: IpAddr,
     state: State,
-    /// From the first log-in on.
+    /// Set from the first login on.
     identity: Option<Identity>,
 }
 
@@ -145,8 +145,8 @@ impl SaslSession {
         matches!(self.state, State::Failed)
     }
 
-    /// For a connection that has ended. Some clients leave instead of acknowledging OAUTHBEARER's refusal: true if this
-    /// one did, which is then logged.
+    /// Called when the connection has ended. Some clients disconnect instead of acknowledging an OAUTHBEARER failure.
+    /// If this client did, logs the failure and returns true.
     pub fn audit_pending_refusal(&self) -> bool {
         let State::Exchanging {
             mechanism,
@@ -281,7 +281,7 @@ impl SaslSession {
             header,
             ..
         } = *step;
-        // The server's token and the lifetime of a session that has begun, or the message for the client.
+        // The server's token and the new session's lifetime, or the error message for the client.
         let outcome = match result {
             Ok(ServerStep::Challenge(token)) => {
                 self.state = State::Exchanging {
@@ -328,7 +328,7 @@ impl SaslSession {
             self.audit(mechanism.name(), Some(&login.principal), message);
             return Err(message.to_owned());
         }
-        // At least 1, because 0 tells the client that its session has no end.
+        // At least 1, because 0 means that the session never expires.
         let until = |end_ms: i64| {
             Duration::from_millis(end_ms.saturating_sub(TimestampMs::now().0).max(1) as u64)
         };

@@ -29,22 +29,22 @@ use ringmain_security::{ANONYMOUS, audit};
 
 pub(super) type File = <ShardDisk as ringmain_io::disk::Disk>::File;
 
-/// For the TLS handshake, and again for the SASL log-in.
+/// The timeout for the TLS handshake, and separately for the SASL login.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Separates the first response of a re-authentication from the responses before it. If Java's client decrypts both
-/// at once, it leaves this one in its buffer until its request times out.
+/// Separates the first response of a re-authentication from the preceding responses. If the Java client decrypts both
+/// at once, it leaves the later one in its buffer until its request times out.
 const REAUTHENTICATION_PAUSE: Duration = Duration::from_millis(20);
 
 /// A connection after its TLS handshake, if its listener has TLS.
 pub(crate) struct Established {
     pub transport: Transport,
-    /// According to the client's certificate.
+    /// The principal from the client's certificate.
     pub principal: Rc<str>,
 }
 
-/// `None` if the connection has failed, which has been logged. A TLS handshake waits for `turn` once the client has
-/// begun it; that wait is not the client's, and does not count against its time.
+/// Returns `None` if the connection has failed, after logging that. Once the client has begun a TLS handshake, the
+/// handshake waits for `turn`. That wait does not count against the client's timeout.
 pub(super) async fn establish(
     listener: &ListenerSecurity,
     socket: &Rc<Socket>,
@@ -68,7 +68,7 @@ pub(super) async fn establish(
     let time_left = LOGIN_TIME_MAX.saturating_sub(accepted_at.elapsed());
     turn.await;
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
-    // Boxed, so that the task of an established connection does not keep room for it.
+    // Boxed, so that the task of an established connection does not retain memory for the handshake.
     let handshake = Box::pin(async {
         let connection = rustls::ServerConnection::new(tls.config()).map_err(io::Error::other)?;
         let session = TlsSession::handshake(socket, connection.into(), lane).await?;
@@ -153,7 +153,7 @@ impl<S: Service<File>> Session<S> {
     }
 
     /// Serves one small request at a time until the client has logged in, and sets the principal. `reader` must have
-    /// the limits for that. The error is why the connection has to be closed.
+    /// the pre-login limits. An error is the reason to close the connection.
     pub async fn log_in(
         &self,
         reader: &mut FrameReader,
@@ -255,7 +255,7 @@ impl<S: Service<File>> Service<File> for Session<S> {
             Verdict::Respond(bytes) if was_logged_in => {
                 let charge = Rc::clone(charge);
                 return Started::Pending(Box::pin(async move {
-                    // In a task: this future is not polled while earlier responses wait for the socket.
+                    // Runs in a task, because this future is not polled while earlier responses wait for the socket.
                     executor::spawn_local(executor::sleep(REAUTHENTICATION_PAUSE)).await;
                     charge.trace().ready();
                     respond(bytes)

@@ -1,5 +1,5 @@
-//! Closes connections that have stopped reading, when others need the memory of their responses. The more others are
-//! held up, the sooner.
+//! Closes connections that have stopped reading, when other connections need the memory of their responses. The higher
+//! the memory pressure, the shorter the timeout.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use ringmain_base::limits::SEND_QUEUE_BYTES_MIN;
 use ringmain_io::disk::Disk;
 use ringmain_io::executor;
 
-/// While fetches get small responses. Clients give up on a request before this by default.
+/// Applies while fetch responses are reduced for lack of memory. By default, clients time out a request before this.
 const STALL_MAX_WHILE_OVER: Duration = Duration::from_secs(60);
 const STALL_MAX_WHILE_REQUESTS_WAIT: Duration = Duration::from_secs(10);
-/// The last resort against running out of memory: a flood of requests whose responses are far larger than they are, and
-/// can be neither reserved nor postponed. Those who read such responses slowly go after the second time.
+/// The last resort against running out of memory in a flood of requests whose responses are far larger than the
+/// requests, and can be neither reserved nor postponed. After `EXHAUSTED_TIME_MAX`, connections that read such
+/// responses slowly are closed too.
 const STALL_MAX_WHILE_EXHAUSTED: Duration = Duration::from_millis(500);
 const EXHAUSTED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
-    /// Frees the memory of unsent replies when it is short.
+    /// Frees the memory of unsent replies when memory is short.
     pub async fn bound_unsent(self: Rc<Self>) {
         let unsent = Rc::clone(self.shard.unsent());
         loop {
@@ -49,7 +50,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             };
             for Connection { socket, unsent, .. } in self.open.borrow().values() {
                 unsent.release_send_queue(|| socket.queued_bytes() == 0);
-                // They may be queued behind a fetch that waits for as long as its client likes.
+                // The responses may be queued behind a fetch that waits for as long as its client chooses.
                 if stall_max.is_some() && unsent.held_bytes() > held_max {
                     unsent.interrupt_fetches();
                 }
@@ -59,7 +60,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         }
     }
 
-    /// Frees up to a quarter of the memory. `freed_by` says what closing a connection frees, if it may be closed.
+    /// Frees up to a quarter of the memory. `freed_by` returns the bytes that closing a connection frees, or `None` if
+    /// it must stay open.
     fn close_largest(&self, freed_by: impl Fn(&Connection) -> Option<usize>) {
         let mut open = self.open.borrow_mut();
         let holders = open

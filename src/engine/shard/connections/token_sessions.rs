@@ -1,5 +1,5 @@
-//! Closes the connections whose delegation token has ended. A session refuses its next request by itself, but its client
-//! may send none, and wait for the response to a long fetch.
+//! Closes the connections whose delegation token has expired or was revoked. A session rejects its next request by
+//! itself, but its client may be waiting for a long fetch and send no request.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use ringmain_io::executor;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl<S: Service<File>> Connections<S> {
-    /// Any SCRAM session can become a token's, by re-authentication.
+    /// Any SCRAM session can switch to a token by re-authenticating.
     pub(super) fn watch_for_token(&self, id: u64, session: &Rc<Session<S>>) {
         if self.shard.security().token_authority().is_some() && session.can_have_token() {
             let mut sessions = self.sasl_sessions.borrow_mut();
@@ -22,7 +22,7 @@ impl<S: Service<File>> Connections<S> {
         }
     }
 
-    /// Only for a node with a secret for tokens.
+    /// Runs only on a node with a secret for tokens.
     pub(in crate::shard) async fn close_ended_token_sessions(self: Rc<Self>) {
         loop {
             executor::tick(CHECK_INTERVAL).await;

@@ -1,7 +1,7 @@
 //! Measures the lag of the groups that this shard coordinates.
 //!
-//! A round reads the committed offsets, then asks the leaders about each topic once, however many groups read it. So
-//! it is linear in offsets plus partitions.
+//! A round reads the committed offsets, then queries the leaders once per topic, however many groups read it. So its
+//! cost is linear in offsets plus partitions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -32,22 +32,22 @@ const RANGE_AGE_MAX: Duration = Duration::from_secs(8);
 #[derive(Default)]
 struct TopicRanges {
     partitions: Vec<Option<ReadableRange>>,
-    /// When each range was last known to be true.
+    /// When each range was last confirmed.
     confirmed_at: Vec<Instant>,
-    /// Partitions whose leaders have answered in this round.
+    /// The number of partitions whose leaders have responded in this round.
     answered: usize,
     /// The lag of a group that has committed nothing.
     records: u64,
 }
 
-/// As `ringmain group describe` counts: a partition without a committed offset is unread from its start.
+/// Counts as `ringmain group describe` does: a partition without a committed offset is unread from its start.
 fn unread(range: ReadableRange, committed: Option<Offset>) -> u64 {
     let from = committed.unwrap_or(range.log_start);
     u64::try_from(range.high_watermark.0.saturating_sub(from.0)).unwrap_or(0)
 }
 
 impl TopicRanges {
-    /// A partition without a leader takes no records, so its range stays true.
+    /// A partition without a leader accepts no records, so its range stays valid.
     fn begin_round(&mut self, has_leader: impl ExactSizeIterator<Item = bool>, now: Instant) {
         self.partitions.resize(has_leader.len(), None);
         self.confirmed_at.resize(has_leader.len(), now);
@@ -142,7 +142,7 @@ fn next_group(hosted: &Hosted<Groups>, last: Option<&GroupProgress>) -> Option<G
         .progress_after(last.map(|it| &it.group))
 }
 
-/// Makes `topics` hold exactly those in `read`, with what their leaders say now.
+/// Makes `topics` hold exactly the topics in `read`, with current ranges from their leaders.
 async fn refresh(
     shard: &Rc<Shard>,
     read: &HashMap<TopicId, &TopicImage>,
@@ -229,7 +229,7 @@ mod tests {
             (43, 2, true)
         );
 
-        // Without an answer, only the range of a leaderless partition is kept.
+        // Without a response, only the range of a leaderless partition is kept.
         ranges.begin_round(
             [false, true, true, true].into_iter(),
             now + 2 * RANGE_AGE_MAX,

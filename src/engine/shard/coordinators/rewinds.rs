@@ -1,4 +1,5 @@
-//! Asks each new leader that may lack committed records where its log ended, and takes this shard's groups back there.
+//! Asks each new leader that may lack committed records where its log ended, and rewinds the offsets of this shard's
+//! groups to that point.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::{Rc, Weak};
@@ -21,9 +22,9 @@ use ringmain_coordinator::machine::Takeover;
 use ringmain_io::executor;
 use ringmain_io::runtime::{RealRuntime, Runtime};
 
-/// After a round that had something to do.
+/// The pause after a round that had work.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-/// Otherwise it looks so often for coordinators that have been loaded again.
+/// When idle, the interval between checks for reloaded coordinators.
 const IDLE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The reply is `None` unless this node leads the partition in that epoch.
@@ -83,7 +84,7 @@ pub(in crate::shard) async fn keep_rewinding(shard: Rc<Shard>) {
     }
 }
 
-/// False if a leader or a coordinator was not ready.
+/// Returns false if a leader or a coordinator was not ready.
 async fn check_topics(
     shard: &Rc<Shard>,
     active: Vec<Rc<Hosted<Groups>>>,
@@ -129,12 +130,12 @@ async fn check_topics(
     is_settled
 }
 
-/// Whether no other topic has taken its name.
+/// Whether the topic's name still refers to this topic.
 fn is_current(shard: &Shard, topic: &TopicImage) -> bool {
     shard.image().topic_by_id(topic.id).is_some()
 }
 
-/// `None` unless it leads them all.
+/// Returns `None` unless `leader` leads all the partitions.
 async fn ask_leader(
     shard: &Rc<Shard>,
     leader: NodeId,

@@ -26,10 +26,10 @@ use ringmain_io::executor;
 use ringmain_protocol::pattern::{PatternError, Subject};
 use ringmain_security::acl::{self, Authorizer, Operation, ResourceType};
 
-/// How long a heartbeat waits for the refresh that it started. A later one takes up what is late.
+/// How long a heartbeat waits for the refresh that it started. A later heartbeat picks up late results.
 const REFRESH_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// Who has sent a heartbeat, on a node with an authorizer.
+/// The sender of a heartbeat, on a node with an authorizer.
 #[derive(Clone)]
 pub struct Sender {
     pub authorizer: Arc<Authorizer>,
@@ -45,7 +45,7 @@ pub(crate) struct TakeHeartbeat {
 }
 
 impl PartitionCall for TakeHeartbeat {
-    /// It waits for nothing, and must not queue behind produces.
+    /// The call never waits, and must not queue behind produces.
     const LANE: Lane = Lane::Marker;
     type Item = (PartitionKey, Box<ConsumerHeartbeat>);
     /// Whether the coordinator will reply.
@@ -73,8 +73,7 @@ impl PartitionCall for TakeHeartbeat {
 }
 
 impl Coordinators<Groups> {
-    /// Takes a request for a group of the partition. The reply goes to the caller, however long it
-    /// takes.
+    /// Handles a request for a group of the partition. The reply goes to the caller, however long it takes.
     pub fn take(&self, key: PartitionKey, from: Caller, request: Request) {
         match (request, self.hosted(key).filter(|it| it.is_active())) {
             (Request::ConsumerHeartbeat(heartbeat), Some(hosted)) => {
@@ -84,7 +83,7 @@ impl Coordinators<Groups> {
         }
     }
 
-    /// By the ACLs in force whenever they are asked.
+    /// Returns the sender's topic permissions, which use the current ACLs at each check.
     fn rights_of(&self, sender: Sender) -> TopicRights {
         let host = Rc::downgrade(&self.0);
         let holder = format!("{} {}", sender.address, sender.principal).into();

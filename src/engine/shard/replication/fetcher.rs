@@ -52,7 +52,7 @@ struct Fetcher {
     truncations: Semaphore,
     stopped: Gate,
     failures: LogLimit,
-    /// On the current connection.
+    /// Whether a response has arrived on the current connection.
     has_response: Cell<bool>,
 }
 
@@ -85,7 +85,7 @@ impl FetcherHandle {
         Self(fetcher)
     }
 
-    /// Has the fetcher look at a partition. It drops by itself those that have changed their leader, core or disk.
+    /// Makes the fetcher check a partition. The fetcher itself drops partitions whose leader, core or disk has changed.
     pub fn follow(&self, key: PartitionKey) {
         let new = || Followed {
             waker: self.0.due.waker(key),
@@ -113,7 +113,8 @@ impl Fetcher {
         while !self.stopped.is_open() {
             let started = Instant::now();
             let Err(error) = self.connect_and_fetch().await;
-            // A leader closes the connection to serve it on another core. If it is down, the next attempt tells.
+            // A leader closes the connection to serve it on another core. If the leader is down, the next attempt shows
+            // that.
             let was_served =
                 self.has_response.take() && matches!(error, PeerError::Closed | PeerError::Io(_));
             if !was_served && !self.stopped.is_open() && self.failures.allows() {
@@ -209,7 +210,7 @@ impl Fetcher {
         }
     }
 
-    /// What the leader has yet to hear about the partition.
+    /// Returns the partition's update that has not yet been sent to the leader.
     fn update_of(&self, key: PartitionKey, version: u16) -> Option<PositionUpdate> {
         let mut all = self.followed.borrow_mut();
         let Some(partition) = self
@@ -270,7 +271,7 @@ impl Fetcher {
                         | FetchOutcome::Summary(_)
                 );
                 if is_slow {
-                    // It takes several fsyncs or reads, for which the other partitions need not wait.
+                    // This takes several fsyncs or reads, for which the other partitions need not wait.
                     let (this, permit) = (Rc::clone(self), self.truncations.acquire(1).await);
                     executor::spawn_local(async move {
                         this.apply(fetched, batches).await;
@@ -278,7 +279,8 @@ impl Fetcher {
                     })
                     .detach();
                 } else if self.shard.replicas().log_dirs().has_map() {
-                    // It must not be cancelled, and the fetcher must outlive a disk that hangs and is replaced.
+                    // Runs in a task, because it must not be cancelled, and the fetcher must outlive a disk that hangs
+                    // and is replaced.
                     let (this, key) = (Rc::clone(self), fetched.key);
                     let mut applying =
                         executor::spawn_local(async move { this.apply(fetched, batches).await });

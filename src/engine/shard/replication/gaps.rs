@@ -1,4 +1,4 @@
-//! Takes a peer's request for the records of a missing segment to the partition's core.
+//! Routes a peer's request for the records of a missing segment to the partition's core.
 
 use std::rc::Rc;
 

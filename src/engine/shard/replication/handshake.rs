@@ -1,4 +1,4 @@
-//! How a connection between brokers begins: each side makes sure whom it has reached.
+//! The handshake of an inter-broker connection, in which each side verifies the other's identity.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -68,7 +68,7 @@ pub(super) async fn connect(
         let addresses = peer::look_up(endpoint).await?;
         let connected = first_success(addresses, attempt, executor::sleep).await;
         connected.map_err(|errors| {
-            // What a server has said tells more than a closed port.
+            // An error from the server is more informative than a closed port.
             let said = |error: &PeerError| !matches!(error, PeerError::Io(_));
             errors
                 .into_iter()
@@ -86,9 +86,9 @@ fn own_pool(shard: &Shard) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// Resolves when `node` has registered again since this call. A connection from before leads to its former process, which
-/// may hang at the former address with its sockets open. It also resolves when this core's pool has changed, by which
-/// `node` chooses the core that serves it.
+/// Resolves when `node` has registered again since this call, because an earlier connection leads to its former
+/// process, which may be hung with its sockets open. Also resolves when this core's pool has changed, because `node`
+/// chooses the serving core by that pool.
 pub(super) fn restarted(
     shard: &Rc<Shard>,
     node: NodeId,
@@ -113,7 +113,8 @@ pub(super) fn address_of(shard: &Shard, node: NodeId) -> String {
         .unwrap_or_default()
 }
 
-/// Admits a connection that began like a peer's, reads its hello, and passes it to the shard that is to serve it.
+/// Admits a connection whose first byte marks it as a peer's, reads its hello, and passes it to the shard that will
+/// serve it.
 pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
     let Established {
         mut transport,
@@ -188,7 +189,8 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>
         shard.peers().stopping.pass().await;
         Err(PeerError::Closed)
     };
-    // The peer connects again. While a change is being published, the accepting core's choice stands.
+    // If the serving core changes, close; the peer reconnects. While a change is being published, the accepting core's
+    // choice stands.
     let misplaced = async {
         loop {
             shard.layout_state().changed.notified().await;

@@ -1,4 +1,4 @@
-//! The partitions that a connection has to look at. Replicas on any core add themselves through a [`Waker`], so an
+//! The partitions that a connection has to process. Replicas on any core add themselves through a [`Waker`], so an
 //! append costs the same however many idle partitions share the connection.
 
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl KeyQueue {
         }))
     }
 
-    /// The oldest keys, at least one. Nothing is lost if the future is dropped.
+    /// Returns the oldest keys, at least one. Cancel-safe.
     pub async fn next(&self, count_max: usize) -> Vec<PartitionKey> {
         let first = across_threads(self.receiver.recv_async()).await;
         let entries = first

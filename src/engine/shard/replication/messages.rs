@@ -17,9 +17,9 @@ use ringmain_coordinator::records::LinkedKey;
 use ringmain_coordinator::share::state::{StateRequest, StateResponse};
 use ringmain_coordinator::transaction::TransactionError;
 
-/// A frame without batches that is larger ends its connection.
+/// The size limit of a frame without batches. A larger frame closes its connection.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// Positions or markers; further ones go into the next message.
+/// The limit on positions or markers; the rest go into the next message.
 pub(crate) const ITEMS_PER_MESSAGE_MAX: usize = 4096;
 
 /// The first frame of a connection. Its response is `Result<(), String>`.
@@ -49,7 +49,7 @@ pub enum Purpose {
 pub struct PositionUpdate {
     pub key: PartitionKey,
     pub position: Position,
-    /// Asks for one response, whenever there is something new. Otherwise it only reports progress.
+    /// If set, requests one response as soon as there is new data. Otherwise the update only reports progress.
     pub is_fetch: bool,
 }
 
@@ -57,7 +57,7 @@ pub struct PositionUpdate {
 pub struct Fetched {
     pub key: PartitionKey,
     pub response: FetchResponse,
-    /// Its share of the batches behind the message.
+    /// The size of this partition's part of the batches that follow the message.
     pub batch_bytes: u64,
 }
 
@@ -67,7 +67,7 @@ pub enum PeerRequest {
     Verify(Verify),
     Watermarks(Vec<PartitionKey>),
     LinkedOffsets(LinkedOffsets),
-    /// With the share group's id.
+    /// The string is the share group's id.
     ShareState(String, PartitionKey, StateRequest),
     /// One batch.
     DeadLetters(PartitionKey, Vec<u8>),
@@ -79,7 +79,7 @@ pub enum PeerRequest {
 }
 
 impl PeerRequest {
-    /// The first protocol version that has it.
+    /// Returns the first protocol version that has this request.
     pub fn version(&self) -> u16 {
         match self {
             Self::Markers(_) | Self::Verify(_) => 1,
@@ -110,7 +110,7 @@ pub enum PeerResponse {
     LeaderStarts(Vec<Option<LeaderStart>>),
 }
 
-/// How a replica's unbroken leadership began, and how long ago.
+/// How a replica's continuous leadership began, and how long ago.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LeaderStart {
     pub leader_epoch: LeaderEpoch,
@@ -127,13 +127,13 @@ pub struct ReadableRange {
 /// Kafka's AddPartitionsToTxn between brokers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Verify {
-    /// A coordinator of an older epoch must not answer.
+    /// A coordinator with an older epoch must refuse the request.
     pub coordinator_epoch: LeaderEpoch,
     pub transactional_id: String,
     pub producer: ProducerSession,
     pub partitions: Vec<(String, PartitionIndex)>,
     pub verify_only: bool,
-    /// Of the partitions, as their leader knows them. Release 0.2.0 and earlier neither send nor read them.
+    /// The partitions' topic ids, as their leader knows them. Release 0.2.0 and earlier neither send nor read them.
     #[serde(deserialize_with = "empty_if_absent")]
     pub topic_ids: Vec<TopicId>,
 }
@@ -142,7 +142,7 @@ fn empty_if_absent<'de, D: Deserializer<'de>>(rest: D) -> Result<Vec<TopicId>, D
     Ok(Vec::deserialize(rest).unwrap_or_default())
 }
 
-/// One for each partition of the request, or one for all.
+/// One verdict for each partition of the request, or one error for all.
 pub(crate) type Verdicts = Result<Vec<Result<(), TransactionError>>, TransactionError>;
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ use ringmain_security::node::NodeSecurity;
 pub(super) use handshake::accept_peer;
 pub(super) use upkeep::replicate;
 
-/// How long a marker or a verification may take before it is tried again.
+/// How long a marker or a verification may take before it is retried.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections from other brokers that one core serves; further ones are refused. Each core of a peer opens one, and one
 /// for each of its disks.
@@ -49,7 +49,7 @@ type LogLimit = RateLimit<1, 10>;
 #[derive(Clone)]
 pub struct ClusterLink {
     pub incarnation: Incarnation,
-    /// A change that finds it full is sent again later.
+    /// If the channel is full, the change is sent again later.
     pub isr_changes: flume::Sender<Vec<IsrChange>>,
     pub quorum_contact: Arc<SharedQuorumContact>,
     pub follower_contacts: NodeContacts,
@@ -58,29 +58,29 @@ pub struct ClusterLink {
     pub peer_listener: Option<usize>,
     pub security: Arc<NodeSecurity>,
     pub console: ConsoleLink,
-    /// Startup drops what the commit logs still have of these.
+    /// Startup drops these topics' remaining commit log entries.
     pub deleted_topics: Arc<BTreeSet<TopicId>>,
     pub log_dirs: Arc<LogDirs>,
     pub tier: Option<super::tiering::TierLink>,
     pub share_sessions: crate::replica_manager::share::SharedSessions,
 }
 
-/// One shard's relations to other brokers.
+/// One shard's state about other brokers.
 pub(super) struct Peers {
-    /// Opens when requests see an image with this process's registration. Older images may be of any age.
+    /// Opens when requests see an image with this process's registration. Earlier images may be arbitrarily stale.
     pub registered: Gate,
     pub leader_contacts: Contacts,
     pub node_leader_contacts: OnceCell<NodeContacts>,
-    /// On this core's connections.
+    /// The contacts on this core's connections.
     pub follower_contacts: Contacts,
     pub node_contacts: OnceCell<NodeContacts>,
     /// Unset on a single node.
     pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
-    /// A replica was cut off, or ceased to be, since the last round of upkeep.
+    /// Whether a replica's cut-off state has changed since the last maintenance round.
     pub has_cut_off_changed: Cell<bool>,
     /// Opens when the shard stops, which ends the connections.
     stopping: Gate,
-    /// Also rings when replicas have come from another core.
+    /// Also notified when replicas have moved here from another core.
     pub image_changed: Notify,
     places: Semaphore,
     clients: RefCell<BTreeMap<NodeId, Rc<requests::Client>>>,

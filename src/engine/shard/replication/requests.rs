@@ -27,10 +27,11 @@ use ringmain_io::local::{Gate, OneshotSender, Semaphore, oneshot};
 
 /// Requests of each kind that a connection may have in progress. Further ones fail at once, and are retried.
 const IN_PROGRESS_MAX: usize = 1024;
-/// The same for gaps, whose responses are large. A peer's core has one for each of its disks.
+/// The lower limit for gap requests, whose responses are large. A peer's core has one in progress for each of its
+/// disks.
 const GAPS_IN_PROGRESS_MAX: usize = 4;
 
-/// A shard's connection to one run of another node.
+/// A shard's connection to one incarnation of another node.
 pub(super) struct Client {
     pub broker_epoch: BrokerEpoch,
     unsent: flume::Sender<(u64, PeerRequest)>,
@@ -40,7 +41,8 @@ pub(super) struct Client {
 }
 
 impl Shard {
-    /// `None` if the node is fenced, unreachable or too slow. It may carry the request out all the same, later too.
+    /// Returns `None` if the node is fenced, unreachable or too slow. The node may still execute the request, even
+    /// later.
     pub(in crate::shard) async fn request_peer(
         self: &Rc<Self>,
         node: NodeId,
@@ -81,7 +83,7 @@ impl Shard {
 }
 
 impl Client {
-    /// Fails the requests in progress. The next one connects again.
+    /// Fails the requests in progress. The next request reconnects.
     pub fn close(&self) {
         self.closed.open();
         self.waiting.take();
@@ -135,7 +137,7 @@ impl Client {
         loop {
             let ((id, response), _) = reader.next::<(u64, PeerResponse)>().await?;
             if let Some(waiting) = self.waiting.borrow_mut().remove(&id) {
-                // The caller may have gone.
+                // The caller may have cancelled.
                 let _ = waiting.send(response);
             }
             executor::yield_if_needed().await;

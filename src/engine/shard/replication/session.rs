@@ -1,5 +1,5 @@
-//! The leader's end of a follower core's connection. Each partition's fetch is parked on its own until there is
-//! something new. Progress is read while responses are sent.
+//! The leader's end of a follower core's connection. Each partition's fetch is parked separately until there is new
+//! data. Progress reports are read while responses are sent.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -26,9 +26,9 @@ use ringmain_io::disk::{Disk, Extent};
 use ringmain_io::executor;
 use ringmain_io::local::Gate;
 
-/// Partitions that are read for one response.
+/// The limit on partitions that are read for one response.
 const PARTITIONS_PER_RESPONSE_MAX: usize = 256;
-/// Parked fetches of partitions that this node does not know yet. Beyond it, the connection is closed.
+/// The limit on parked fetches of partitions that this node does not know yet. Beyond it, the connection is closed.
 const UNKNOWN_PARTITIONS_MAX: usize = 16_384;
 
 #[derive(Clone)]
@@ -113,7 +113,7 @@ impl Session<'_> {
         } else if let Some(fetch) = parked.get_mut(&key)
             && fetch.position.is_same_fetch(&position)
         {
-            // The owner may learn of its leadership only after this progress, and before the fetch.
+            // The owner may learn of its leadership only after this progress report, but before it serves the fetch.
             fetch.position = position;
         }
     }
@@ -201,7 +201,7 @@ impl PartitionCall for RecordProgress {
         let (image, now) = (shard.image(), monotonic_now());
         for PositionUpdate { key, position, .. } in &updates {
             if let Ok(partition) = shard.replicas().get(*key) {
-                // The response to the follower's fetch says what is wrong.
+                // The response to the follower's fetch reports the error.
                 let _ = partition.record_progress(FollowerMessage {
                     from: self.0,
                     position,
@@ -216,7 +216,7 @@ impl PartitionCall for RecordProgress {
     fn stopping() {}
 }
 
-/// Reads for parked fetches. `None` is the reply for one that stays parked, and will be woken.
+/// Reads for parked fetches. The reply is `None` for a fetch that stays parked and will be woken.
 #[derive(Clone, Copy)]
 pub(super) struct Serve {
     from: ReplicaId,
@@ -261,7 +261,8 @@ impl PartitionCall for Serve {
                     }
                     Ok(partition) => {
                         if position.need == Need::Summary {
-                            // The follower would give overdue producers a whole idle time more.
+                            // Expire first, or the follower would keep overdue producers for another full expiration
+                            // period.
                             let expiration_ms = shard.replicas().config().producer_id_expiration_ms;
                             partition.expire_producers(TimestampMs::now(), expiration_ms);
                         }

@@ -1,4 +1,4 @@
-//! What the shards tell their node about their replicas, for heartbeats and metrics.
+//! The replica status that the shards report to their node, for heartbeats and metrics.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use crate::shard::messages::PartitionKey;
 use ringmain_base::NodeId;
 use ringmain_cluster::reports::ReplicaReport;
 
-/// A replicated partition whose flush takes longer stops its node's heartbeats, so that others take over. One of several
-/// disks fails by its own timeout instead.
+/// If a replicated partition's flush takes longer, the node stops its heartbeats, so that other nodes take over. With
+/// several disks, the disk fails by its own timeout instead.
 const FLUSH_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaStatus {
     pub report: ReplicaReport,
     pub has_stuck_flush: bool,
-    /// Of the followers of the partitions that this node leads. Those that have all records may be left out.
+    /// The lag of the followers of the partitions that this node leads. Followers that have all records may be omitted.
     pub lag: Vec<ReplicaLag>,
 }
 
@@ -23,7 +23,7 @@ pub struct ReplicaStatus {
 pub struct ReplicaLag {
     pub key: PartitionKey,
     pub follower: NodeId,
-    /// From what the follower has reported as flushed to the leader's LEO.
+    /// The records between the follower's reported flushed offset and the leader's LEO.
     pub records: u64,
 }
 

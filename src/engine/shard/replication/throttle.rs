@@ -23,16 +23,17 @@ use ringmain_config::throttles::Throttles;
 use ringmain_io::executor;
 use ringmain_io::local::Notify;
 
-/// The longest wait for a response or for quota before the state is checked again. Unused quota lasts as long.
+/// The longest wait for a response or for quota before the state is checked again. Unused quota also expires after this
+/// time.
 const INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Charged for a fetch until its size is known, so that the connections do not all start at once.
 const DEPOSIT_BYTES: f64 = 1_048_576.0;
 
-/// One grant in so many goes round the waiting partitions, so that a busy one cannot starve them.
+/// One grant in this many is round-robin over the waiting partitions, so that a busy partition cannot starve them.
 const ROUND_ROBIN_SHARE: u64 = 4;
 
-/// A process runs one node.
+/// Static, because a process runs one node.
 pub(super) static LEADER: Quota =
     Quota::new(|it| it.leader, "leader.replication.throttled.replicas");
 pub(super) static FOLLOWER: Quota =
@@ -58,7 +59,7 @@ impl Quota {
     }
 }
 
-/// Takes the deposit, or says when to try again.
+/// Takes the deposit, or returns when to retry.
 fn take_deposit(bucket: &mut TokenBucket, rate: f64, now: Duration) -> Result<(), Duration> {
     match bucket.charge(0, Some(rate), now) {
         _ if rate == 0.0 => return Err(INTERVAL),
@@ -68,7 +69,7 @@ fn take_deposit(bucket: &mut TokenBucket, rate: f64, now: Duration) -> Result<()
     Ok(())
 }
 
-/// Returns the deposit when dropped.
+/// Refunds the deposit when dropped.
 struct Deposit(&'static Quota);
 
 impl Drop for Deposit {
@@ -77,7 +78,7 @@ impl Drop for Deposit {
     }
 }
 
-/// The fetches that wait. A replica that has fallen out of its ISR goes before those being added.
+/// The waiting fetches. A replica that has fallen out of its ISR has priority over replicas that are being added.
 #[derive(Default)]
 struct Queue {
     wakers: BTreeMap<(bool, PartitionKey), Waker>,
@@ -154,7 +155,7 @@ impl Throttle {
         }
     }
 
-    /// Whether the fetch may go ahead. If not, `waker` is woken when it should ask again.
+    /// Whether the fetch may proceed. If not, `waker` is woken when the fetch should retry.
     pub fn admits(&self, key: PartitionKey, position: &Position, waker: &Waker) -> bool {
         // Producers wait for a follower that is about to join the ISR.
         let has_caught_up = position
@@ -215,7 +216,7 @@ impl Throttle {
         };
         self.granted.set(Some(key));
         waker.wake();
-        // The leader parks a fetch for which it has nothing.
+        // The leader parks a fetch for which it has no data, so there may be no response.
         let _ = executor::timeout(INTERVAL, self.answered.notified()).await;
     }
 

@@ -1,4 +1,4 @@
-//! Runs the replicas' regular round, with a fetcher for each leader that they follow and each of their disks.
+//! Runs the replicas' periodic round, with a fetcher for each leader that they follow and each of their disks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,7 +33,8 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
     loop {
         let image_changed = shard.peers().image_changed.notified();
         let image = shard.image();
-        // No replica notices these by itself. While its leader is silent, a follower stays in the round.
+        // Idle replicas do not notice a lost quorum or a silent leader by themselves. While its leader is silent, a
+        // follower stays in the round.
         let mut silent = shard.replicas().followed_leaders();
         silent.retain(|leader| !shard.hears_leader(*leader));
         if shard.has_lost_quorum() || silent.iter().any(|it| !were_silent.contains(it)) {
@@ -70,7 +71,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             log_cut_off(&shard, cut_off);
         }
         if !isr_changes.is_empty() {
-            // Leaders repeat what gets no result.
+            // Leaders resend changes that get no result.
             let _ = link.isr_changes.try_send(isr_changes);
         }
         or(image_changed, executor::tick(TICK)).await;

@@ -1,4 +1,4 @@
-//! What members ask of the cores that lead their partitions.
+//! Calls from share group members to the cores that lead their partitions.
 
 use std::rc::Rc;
 
@@ -30,7 +30,7 @@ impl PartitionCall for Acquire {
     }
 }
 
-/// A member was notified of records, and leaves them to the next.
+/// Passes a member's unused notification of records on to the next member.
 #[derive(Clone)]
 pub(crate) struct PassOn(pub Text);
 

@@ -21,7 +21,8 @@ impl Shard {
         self.call_share_coordinator(group, true, decide).await
     }
 
-    /// The same for what changes nothing, which is answered even while the coordinator's log takes no records.
+    /// Like [`Self::coordinate_share`], but read-only, so it is served even while the coordinator's log refuses
+    /// appends.
     pub(crate) async fn inspect_share<T: Send + 'static>(
         &self,
         group: &Text,

@@ -1,4 +1,4 @@
-//! The shard as the host of `replica_manager::share`: [`calls`] from other cores, the way to the `coordinator` and to
+//! The shard's side of `replica_manager::share`: [`calls`] from other cores, access to the `coordinator` and to
 //! dead-letter topics, and [`sessions`].
 
 pub(crate) mod calls;
@@ -61,7 +61,7 @@ impl ShareHost for Shard {
 }
 
 impl Shard {
-    /// On the node that leads the dead-letter topic's partition.
+    /// Runs on the node that leads the dead-letter topic's partition.
     pub(super) async fn append_dead_letters(&self, key: PartitionKey, batch: &[u8]) -> Appended {
         let call = Produce {
             transactional_id: None,

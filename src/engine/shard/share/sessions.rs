@@ -9,7 +9,7 @@ use crate::shard::core::Shard;
 use ringmain_coordinator::Text;
 use ringmain_io::executor;
 
-/// Is dropped with its connection, and ends its sessions then.
+/// Dropped with its connection, which closes the connection's share sessions.
 struct Connection {
     id: u64,
     shard: Weak<Shard>,
@@ -44,7 +44,7 @@ impl Drop for Connection {
             return;
         };
         let ended = shard.shares().sessions().disconnect(self.id);
-        // As a job, because the executor itself may be ending. Its locks end with it then.
+        // Runs as a job, because the executor itself may be shutting down, in which case its locks disappear with it.
         let _ = shard.run_on(shard.id(), move |shard| {
             let shard = Rc::clone(shard);
             executor::spawn_local(async move {

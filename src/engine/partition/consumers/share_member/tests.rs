@@ -1,4 +1,4 @@
-//! Members and a model of their partitions' owners take steps in an order that a seed decides.
+//! Runs members against a model of their partitions' owners, in a seeded random order.
 
 use std::net::Ipv4Addr;
 
@@ -43,7 +43,7 @@ struct Member {
     watch: MemberWatch,
     state: State,
     unasked: Vec<Slot>,
-    /// Also stands for the image version.
+    /// The slot that the member may not read. Also serves as the image version.
     refused: Slot,
 }
 
@@ -76,7 +76,7 @@ impl Member {
                     address: Ipv4Addr::LOCALHOST.into(),
                 };
                 self.watch.begin_fetch();
-                // Another core may get in between.
+                // Another core may interleave here.
                 if random.percent(10) {
                     owners[0].records += 1;
                     owners[0].wake_next();
@@ -139,7 +139,7 @@ fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
             }
             // A move, an election or a deletion ends the share-partition.
             5 => owner.queue = Subscriptions::default(),
-            // The time is over, or the connection has gone.
+            // The fetch times out, or the connection closes.
             event @ 6..10 => {
                 passed_on.extend(member.watch.end_fetch());
                 member.state = State::Away;
@@ -151,7 +151,7 @@ fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
             _ => member.step(&mut owners, &mut passed_on, random),
         }
     }
-    // What is under way ends, and no new fetch begins.
+    // Finish the work in progress, without starting new fetches.
     loop {
         passed_on
             .drain(..)

@@ -12,7 +12,7 @@ struct Model {
     start: i64,
     durable: i64,
     batches: Vec<Bytes>,
-    /// Of each offset from 0 to the log end.
+    /// The epoch of each offset from 0 to the log end.
     epochs: Vec<i32>,
 }
 
@@ -30,7 +30,7 @@ impl Model {
         cut
     }
 
-    /// Returns the prefix that the partition has.
+    /// Checks the partition against the model, and returns the prefix of the model that the partition has.
     async fn check(&self, partition: &Part) -> Outcome<Self> {
         let (start, end) = (partition.log_start().0, partition.log_end().0);
         if start != self.start || !(self.durable..=self.end()).contains(&end) {
@@ -81,7 +81,7 @@ impl Model {
 struct Workload {
     random: SimRandom,
     epoch: i32,
-    /// Otherwise the log is compacted and loses its front.
+    /// If false, the log is compacted and its start advances.
     has_transactions: bool,
     model: Model,
     /// The result of an atomic change that is in progress.
@@ -136,7 +136,7 @@ impl Workload {
         around.map_or(offset, |it| it.last_offset().0 + 1)
     }
 
-    /// Runs `change` beside a checkpoint, a read and a compaction.
+    /// Runs `change` concurrently with a checkpoint, a read and a compaction.
     async fn change(
         &mut self,
         node: &Node,

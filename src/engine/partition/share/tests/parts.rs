@@ -244,7 +244,7 @@ fn dead_letters_have_kafkas_headers_and_a_copy_if_it_fits() {
     );
 }
 
-/// For the offsets 1 to 3.
+/// The dead letters for offsets 1 to 3.
 fn three_letters(originals: [Vec<u8>; 2]) -> LetterBatch {
     let letters = Letters {
         group: "g".into(),

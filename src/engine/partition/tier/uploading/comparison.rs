@@ -22,7 +22,8 @@ struct Cursor {
 }
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
-    /// Whether the local log goes on from the end of `newest`, which has all its records from the tier end up to there.
+    /// Whether the local log continues from the end of `newest`, and `newest` has all the log's records from the tier
+    /// end up to that point.
     pub(super) async fn continues(&self, newest: &Manifest) -> Result<bool, String> {
         let (replica, local_start) = (self.replica, self.replica.log_start());
         let from = replica

@@ -1,6 +1,6 @@
-//! The store is ahead of the metadata, after a quorum's recovery or a restored backup, or through another writer. Going
-//! on from the image would delete what was uploaded since, so a leader first looks for such uploads, and takes them over
-//! or stops.
+//! The object store can be ahead of the metadata after a quorum recovery, after a restore, or because of another
+//! writer. Continuing from the image would delete the later uploads, so a leader first looks for such uploads, and
+//! either adopts them or stops.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
-    /// True if it has committed something, or must look again.
+    /// Returns true if it committed something, or if the check must be repeated.
     pub(super) async fn recover_commits(&self) -> Result<bool, String> {
         let (replica, store) = (self.replica, self.host.store());
         if replica.with_tiered(|it| it.knows_all_commits) == Some(true) {
@@ -31,7 +31,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         if is_claimed && !self.lacks_records() {
             return self.discard_unlisted(listing).await.map(|()| true);
         }
-        // Uploads without a manifest are only attempts, unless something is known to be lost.
+        // Uploads without a manifest are only uncommitted attempts, unless something is known to be lost.
         let (newest, has_more) = if self.is_named_lost() || self.lacks_records() {
             let rebuild = Rebuild {
                 store,
@@ -76,13 +76,13 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         self.replica.tier()?.manifest
     }
 
-    /// Whether the image's manifest is missing, damaged or denied.
+    /// Whether the image's manifest is missing, damaged or inaccessible.
     pub(super) fn is_named_lost(&self) -> bool {
         let lost = self.replica.with_tiered(|it| it.lost_manifest).flatten();
         lost.is_some() && lost == self.named()
     }
 
-    /// Whether the local log begins behind the tier end.
+    /// Whether the local log starts after the tier end.
     fn lacks_records(&self) -> bool {
         self.replica.tier().map(|it| it.end.offset) < Some(self.replica.log_start())
     }

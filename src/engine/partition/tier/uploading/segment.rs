@@ -1,4 +1,4 @@
-//! The upload of one closed segment: its batches are checked and indexed on their way to the store.
+//! Uploads one closed segment, validating and indexing its batches on the way to the object store.
 
 use bytes::Bytes;
 
@@ -18,12 +18,12 @@ use ringmain_io::runtime::Runtime;
 use ringmain_io::scheduler::IoClass;
 use ringmain_storage::{BatchView, DerivedState};
 
-/// What the core reads and checks between two pauses.
+/// The bytes that the core reads and validates between two yields.
 const READ_BYTES: u64 = 256 << 10;
-/// Smaller pieces of the log are joined.
+/// Smaller pieces of the log are copied into one buffer.
 const UNCOPIED_BYTES_MIN: usize = 8 << 10;
 
-/// An object, as far as it is uploaded.
+/// The state of the object being uploaded.
 struct Scan {
     next: Offset,
     meta: Meta,
@@ -102,14 +102,14 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                     .collect(),
                 producers: Vec::new(),
             },
-            // It keeps only the producers that have not expired.
+            // The snapshot keeps only the producers that have not expired.
             producers: replayed.without_producers(H::Runtime::timestamp()),
             epochs,
             has_untimed: false,
         }
     }
 
-    /// Through the log, since the backlog may have the only copy.
+    /// Reads through the log, since the backlog may have the only copy.
     pub(super) async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
         let found = self
             .replica

@@ -75,14 +75,15 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         replica.with_tiered(|it| {
             it.sweep_at = spared.map_or(next_at, |(_, until)| until.min(next_at));
             it.needs_manifest = garbage.has_uncommitted;
-            // They may be another writer's.
+            // Uncommitted objects may be another writer's.
             it.knows_all_commits &= !garbage.has_uncommitted;
         });
         Ok(())
     }
 
-    /// Takes out what an origin has written behind the restored end. If it has finished an upload there, takes out all its
-    /// keys and returns its cluster id. All its keys also stay while the restored end may not be read.
+    /// Removes from `deletable` the keys that an origin cluster has written after the restored end. If the origin has
+    /// finished an upload there, removes all its keys and returns its cluster id. All its keys are also spared while
+    /// access to the restored end is denied.
     async fn spare_later_uploads(
         &self,
         deletable: &mut Vec<String>,
@@ -121,7 +122,8 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         Ok(other_writer)
     }
 
-    /// False if the manifest must be written again. An error if all its objects are gone too, as with the wrong store.
+    /// Returns false if the manifest must be written again. Fails if all its objects are gone too, as with the wrong
+    /// object store.
     async fn is_stored(&self, manifest: &Manifest) -> Result<bool, StoreError> {
         let store = self.host.store();
         let loss = match store.get_manifest(&self.place, manifest.stamp).await {
