@@ -12,10 +12,11 @@ const PURGE_DELAY: mi_option_t = 15;
 const SMALL_NODE_PURGE_DELAY_MS: c_long = 10;
 const SMALL_NODE_BYTES: u64 = 2 << 30;
 
-/// On a small node, has freed memory returned to the kernel soon. A large one saves the page faults.
+/// On a small node, makes the allocator return freed memory to the kernel sooner. A large node retains it to avoid page
+/// faults.
 pub fn fit_to(memory_bytes: u64) {
     if memory_bytes < SMALL_NODE_BYTES {
-        // SAFETY: it stores a number that is valid for this option, and that others read anew at each use.
+        // SAFETY: the call stores a value that is valid for this option, and the allocator rereads it at each use.
         unsafe { mi_option_set(PURGE_DELAY, SMALL_NODE_PURGE_DELAY_MS) };
     }
 }

@@ -1,4 +1,4 @@
-//! Chooses the process's I/O backend, once: io_uring, or epoll with thread pools where no ring can be had.
+//! Chooses the process's I/O backend, once: io_uring, or epoll with thread pools if io_uring is unavailable.
 
 use std::sync::OnceLock;
 
@@ -11,7 +11,7 @@ static CHOSEN: OnceLock<IoBackend> = OnceLock::new();
 #[derive(Debug)]
 pub struct Choice {
     pub backend: IoBackend,
-    /// Why an automatic choice is not io_uring.
+    /// Why the automatic choice is not io_uring.
     pub obstacle: Option<ProbeError>,
 }
 
@@ -25,10 +25,11 @@ impl Choice {
     }
 }
 
-/// Decides for a process with so many executors. `None` prefers io_uring. Call it before anything asks for [`current`].
+/// Chooses the backend for a process with `executors` executors. `None` prefers io_uring. Must be called before
+/// [`current`].
 ///
 /// # Errors
-/// io_uring is required and cannot be had.
+/// io_uring is required but unavailable.
 pub fn choose(required: Option<IoBackend>, executors: usize) -> Result<Choice, ProbeError> {
     super::memlock::plan(executors);
     let (backend, obstacle) = match required {
@@ -40,13 +41,13 @@ pub fn choose(required: Option<IoBackend>, executors: usize) -> Result<Choice, P
     Ok(Choice { backend, obstacle })
 }
 
-/// Whether so many executors could run on io_uring. It chooses nothing.
+/// Checks whether this many executors could run on io_uring, without choosing a backend.
 pub fn probe_for(executors: usize) -> Result<(), ProbeError> {
     super::memlock::plan(executors);
     probe::probe_io_uring()
 }
 
-/// The backend of new executors. A process that has not chosen gets the automatic one.
+/// Returns the backend for new executors. If [`choose`] was not called, it is chosen automatically.
 pub fn current() -> IoBackend {
     *CHOSEN.get_or_init(|| automatic().0)
 }

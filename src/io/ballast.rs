@@ -3,10 +3,10 @@
 //!
 //! | part | is freed |
 //! |---|---|
-//! | working space | as far as less than that is free |
+//! | working space | as needed to keep that much space free |
 //! | startup space | by a startup on a full disk, and in steps by a deletion that finds no space |
 //!
-//! The file grows back when there is space. Calls that return an I/O result block.
+//! The file grows back when there is space. Functions that return an I/O result are blocking.
 
 use std::fs::File;
 use std::io;
@@ -23,14 +23,14 @@ use ringmain_base::sync::lock;
 /// The file's size is a multiple of this.
 pub const STEP_BYTES: u64 = 256 << 10;
 
-/// Each part has so much for small files, or one part in so many of the file system where that is less.
+/// Each part has a base size for small files: this many bytes, or 1/`BASE_PART` of the file system if that is less.
 const BASE_BYTES_MAX: u64 = 8 << 20;
 const BASE_PART: u64 = 64;
 
-/// What the cores need adds at most one part in so many of the file system to each.
+/// The cores' needs add at most 1/`NEED_PART` of the file system to each part.
 const NEED_PART: u64 = 8;
 
-/// What a core needs beyond the base.
+/// The space that a core needs beyond the base size.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Need {
     pub startup_bytes: u64,
@@ -41,7 +41,7 @@ pub struct Need {
 #[derive(Debug)]
 pub struct Ballast {
     path: PathBuf,
-    /// By core; `None` until it has started.
+    /// Indexed by core; `None` until the core has started.
     needs: Mutex<Vec<Option<Need>>>,
     resizing: Mutex<()>,
 }
@@ -59,7 +59,7 @@ impl Ballast {
         lock(&self.needs)[core] = Some(need);
     }
 
-    /// Follows the free space and the needs. Does nothing while a core is still starting.
+    /// Resizes the file to match the free space and the cores' needs. Does nothing while a core is still starting.
     pub fn adjust(&self) -> io::Result<()> {
         let need = lock(&self.needs)
             .iter()
@@ -70,7 +70,7 @@ impl Ballast {
                 })
             });
         let Some(need) = need else { return Ok(()) };
-        // Writing it out must not hold the disk's helper thread for long.
+        // Without fallocate the file must be written, which must not occupy the disk's helper thread for long.
         let growth_max = if FALLOCATE.was_refused() {
             BASE_BYTES_MAX
         } else {
@@ -82,7 +82,7 @@ impl Ballast {
         .map(drop)
     }
 
-    /// For a deletion that has found no space. False if only the least that a startup needs is left.
+    /// Frees space for a deletion that found none. Returns false if only the minimum for a startup is left.
     pub fn release(&self, bytes: u64) -> io::Result<bool> {
         self.resize(|held_bytes, space| {
             let kept_bytes = held_bytes.min(base_bytes(space) / 2);
@@ -90,7 +90,7 @@ impl Ballast {
         })
     }
 
-    /// Frees all of it, unless as much is free anyway. True if it did.
+    /// Frees the whole file, unless that much space is already free. Returns whether it did.
     pub fn release_for_startup(&self) -> io::Result<bool> {
         self.resize(|held_bytes, space| match space.free_bytes < held_bytes {
             true => 0,
@@ -122,7 +122,7 @@ impl Ballast {
             // ext4 reuses freed blocks only after a commit of its journal.
             file.sync_all()?;
         } else if let Err(error) = reserve(&file, held_bytes, size_bytes) {
-            // It may have got a part.
+            // The allocation may have partly succeeded.
             file.set_len(held_bytes)?;
             return Err(error);
         }
@@ -130,7 +130,7 @@ impl Ballast {
     }
 }
 
-/// Takes the space between two positions, which are whole steps.
+/// Allocates the space between two positions, which are multiples of [`STEP_BYTES`].
 fn reserve(file: &File, start: u64, end: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::empty(), start, end - start).map_err(io::Error::from) {
         Err(error) if FALLOCATE.is_refusal(&error) => {}
@@ -153,7 +153,7 @@ fn base_bytes(space: Space) -> u64 {
     (space.total_bytes / BASE_PART).clamp(2 * STEP_BYTES, BASE_BYTES_MAX)
 }
 
-/// The size that the file is to have.
+/// Returns the file's target size.
 fn adjusted(held_bytes: u64, space: Space, need: Need) -> u64 {
     let part = |bytes: u64| base_bytes(space) + bytes.min(space.total_bytes / NEED_PART);
     let (startup_bytes, working_bytes) = (part(need.startup_bytes), part(need.working_bytes));
@@ -163,7 +163,7 @@ fn adjusted(held_bytes: u64, space: Space, need: Need) -> u64 {
         whole_bytes = whole_bytes.max(held_bytes);
     }
     let beside_working_space = (held_bytes + space.free_bytes).saturating_sub(working_bytes);
-    // Growth leaves the last blocks to whoever is writing a small file.
+    // Growth leaves the last free blocks for small files that are being written.
     let reachable_bytes = held_bytes + space.free_bytes.saturating_sub(STEP_BYTES);
     beside_working_space.clamp(startup_bytes.min(reachable_bytes), whole_bytes)
 }

@@ -1,8 +1,9 @@
-//! What a device does with the calls that the storage makes: direct sequential writes and reads of
-//! several sizes and depths, durable writes one at a time. For `ringmain bench disk`.
-//! [`sweep`] finds the highest rates that it sustains.
+//! Measures a device under the storage engine's I/O patterns, for `ringmain bench disk`: direct sequential writes and
+//! reads at several sizes and queue depths, and durable writes one at a time. [`sweep`] finds the highest sustained
+//! rates.
 //!
-//! A bare ring, or without io_uring a thread for each call in flight: what is found are the device's limits, not ours.
+//! It uses a bare ring, or without io_uring one thread per call in flight, so the results are the device's limits and
+//! not the broker's.
 #![allow(unsafe_code)]
 
 mod memory;
@@ -25,7 +26,7 @@ use memory::{Block, Memory};
 use queue::Queue;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
-/// How the whole file is written and read: what devices do best.
+/// The I/O size and queue depth for the whole-file passes, at which devices are fastest.
 pub const WHOLE_FILE: Pieces = Pieces {
     piece_bytes: 1 << 20,
     depth: 16,
@@ -35,28 +36,27 @@ pub const PIECE_BYTES_MAX: usize = 4 << 20;
 pub const DEPTH_MAX: usize = 128;
 /// Sizes of the writes that are flushed one at a time, in bytes.
 pub const FLUSHED_WRITE_BYTES: [usize; 4] = [4 << 10, 16 << 10, 128 << 10, 1 << 20];
-/// The part of the file that flushed writes go round, in bytes: written before.
+/// The size of the prewritten region that flushed writes cycle through, in bytes.
 const FLUSHED_REGION_BYTES: u64 = 64 << 20;
 /// The smallest scratch file, in bytes.
 pub const FILE_BYTES_MIN: u64 = FLUSHED_REGION_BYTES;
 
-/// How a sequential transfer is cut.
+/// The I/O size and queue depth of a sequential transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pieces {
     /// Size of one write or read: blocks of 4 KiB, up to [`PIECE_BYTES_MAX`].
     pub piece_bytes: usize,
-    /// How many are in flight, from 1 to [`DEPTH_MAX`].
+    /// The queue depth, from 1 to [`DEPTH_MAX`].
     pub depth: usize,
 }
 
-/// What to measure.
 #[derive(Debug, Clone)]
 pub struct DiskPlan {
     /// An existing directory; a temporary file is made there and removed.
     pub dir: PathBuf,
     /// How much is written and read sequentially, in bytes.
     pub sequential_bytes: u64,
-    /// Other ways to cut it, each tried for `time_per_size`.
+    /// Further I/O sizes and depths, each measured for `time_per_size`.
     pub pieces: Vec<Pieces>,
     /// How long each size of flushed writes is tried.
     pub time_per_size: Duration,
@@ -64,7 +64,6 @@ pub struct DiskPlan {
     pub core: usize,
 }
 
-/// What was found.
 #[derive(Debug)]
 pub struct DiskFigures {
     pub write: Transfer,
@@ -81,7 +80,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// Of transfers that ran one after the other.
+    /// Adds up transfers that ran one after the other.
     pub fn sum(parts: &[Self]) -> Self {
         Self {
             bytes: parts.iter().map(|it| it.bytes).sum(),
@@ -103,10 +102,10 @@ pub struct FlushedWrites {
     pub latency: Histogram<u64>,
 }
 
-/// A file for direct I/O that has no name: it goes with the process, however that ends.
+/// An unnamed file for direct I/O. It disappears however the process ends.
 pub struct Scratch {
     file: File,
-    /// Only these are read: a file system answers for unwritten extents without the device.
+    /// Only this prefix is read, because a file system serves unwritten extents without using the device.
     written_bytes: u64,
 }
 
@@ -220,14 +219,14 @@ pub enum Access {
     DurableWrite,
 }
 
-/// What a sequential transfer goes over.
+/// The range and duration of a sequential transfer.
 struct Span {
     access: Access,
-    /// Of the file, which was written before it is read. The transfer wraps around there.
+    /// The written size of the file, at which the transfer wraps around.
     file_bytes: u64,
     /// The position of the first piece.
     start: u64,
-    /// The transfer ends at the first of these two, but fills the queue at least once.
+    /// The transfer ends at `bytes_max` or `time`, whichever comes first, but fills the queue at least once.
     bytes_max: u64,
     time: Duration,
     /// Whether plain writes end with an fsync, which counts towards their time.
@@ -236,7 +235,7 @@ struct Span {
 
 /// A file open for direct I/O, and a queue.
 struct Device {
-    // Dropped before the file and before any memory that an operation names: nothing is in flight then.
+    // Dropped before the file and before any memory that an operation references. Nothing is in flight by then.
     queue: Queue,
     file: File,
     honours_dsync: bool,
@@ -262,7 +261,7 @@ fn create_and_unlink(dir: &Path) -> io::Result<File> {
         .create_new(true)
         .custom_flags(libc::O_DIRECT)
         .open(&path);
-    // A file system without direct I/O makes the file and refuses to open it.
+    // A file system without direct I/O creates the file, but fails to open it.
     let removed = fs::remove_file(&path);
     let file = file?;
     removed?;
@@ -279,7 +278,7 @@ impl Device {
         })
     }
 
-    /// Writes or reads one piece behind the other. `memory` holds a queue depth of pieces.
+    /// Writes or reads pieces sequentially. `memory` holds a queue depth of pieces.
     fn transfer(
         &mut self,
         pieces: Pieces,
@@ -372,7 +371,7 @@ impl Device {
 
     fn flush(&mut self) -> io::Result<()> {
         let call = Call::SyncData(self.file.as_raw_fd());
-        // SAFETY: the call names no memory.
+        // SAFETY: the call references no memory.
         check(unsafe { self.run(call) }, 0)
     }
 
@@ -404,12 +403,12 @@ impl Device {
         }
     }
 
-    /// Carries out one operation, with none other in flight.
+    /// Runs one operation, with no other in flight.
     ///
     /// # Safety
-    /// The memory that the call names lives until this returns.
+    /// The memory that the call references must stay valid until this returns.
     unsafe fn run(&mut self, call: Call) -> i32 {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.queue.push(0, call) };
         let mut result = None;
         loop {
@@ -421,7 +420,7 @@ impl Device {
     }
 }
 
-/// A completion's result must be the number of bytes wanted.
+/// Fails unless a completion's result is the `wanted` number of bytes.
 fn check(result: i32, wanted: usize) -> io::Result<()> {
     match usize::try_from(result) {
         Err(_) => Err(io::Error::from_raw_os_error(-result)),
@@ -430,7 +429,7 @@ fn check(result: i32, wanted: usize) -> io::Result<()> {
     }
 }
 
-/// Nanoseconds up to ten minutes with three digits: beyond it, ten minutes.
+/// Returns a histogram of nanoseconds with three significant digits. Values saturate at ten minutes.
 pub fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
         .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"))

@@ -9,12 +9,12 @@ const SECTOR_BYTES: u64 = 512;
 #[derive(Debug)]
 pub struct BlockCounters(File);
 
-/// Since boot.
+/// Totals since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockCounts {
     pub read_bytes: u64,
     pub written_bytes: u64,
-    /// Before the kernel has merged them, which is how a control group counts.
+    /// Counted before the kernel merges them, as a cgroup does.
     pub writes: u64,
 }
 
@@ -27,7 +27,7 @@ impl BlockCounters {
         counters.read().map(|_| counters)
     }
 
-    /// Waits for no I/O.
+    /// Does not block on I/O.
     pub fn read(&self) -> Option<BlockCounts> {
         let mut text = [0; 512];
         let len = self.0.read_at(&mut text, 0).ok()?;

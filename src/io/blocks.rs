@@ -1,7 +1,7 @@
-//! Memory that direct writes are made from, shared with whoever else needs the bytes.
+//! Aligned memory for direct writes, which readers can share.
 //!
-//! A direct write pins its memory page by page, so that it lies in huge pages, in a region of the
-//! core's own. Small pieces, and what finds no room there, come from the heap.
+//! A direct write pins its memory page by page, so buffers come from a per-core region of huge pages. Small buffers,
+//! and those that do not fit the region, come from the heap.
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
@@ -21,19 +21,19 @@ mod streaming;
 #[cfg(test)]
 mod tests;
 
-/// What a smaller piece of memory would gain is less than what its place in the region costs.
+/// A smaller buffer would gain less from the region than its allocation there costs.
 const POOLED_BYTES_MIN: usize = 64 << 10;
 
-/// What is larger does not go through the processor's cache.
+/// Larger copies bypass the CPU cache.
 const STREAMED_BYTES_MIN: usize = 32 << 10;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
-/// Huge pages that one call gives back to the system: each takes some ten microseconds.
+/// Huge pages that one call returns to the kernel. Each takes tens of microseconds.
 const TRIMMED_AT_A_TIME: usize = 64;
 
-/// Has the kernel give this process huge pages where it asks for them, and only there: the
-/// allocator's feature `no_thp` refuses them for the whole process.
+/// Enables transparent huge pages for this process, only in ranges that request them with `madvise`. The allocator's
+/// feature `no_thp` disables them for the whole process.
 pub fn allow_advised_huge_pages() {
     const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
     const UNUSED: libc::c_ulong = 0;
@@ -51,12 +51,12 @@ pub fn allow_advised_huge_pages() {
     }
 }
 
-/// A core's memory for blocks. What it gave out may be read and dropped on any thread.
+/// A core's pool of aligned blocks. Its buffers may be read and dropped on any thread.
 pub struct BlockPool {
     bytes_max: Cell<usize>,
-    /// Made when it is first used; nothing where that failed.
+    /// Mapped on first use; `None` if that failed.
     region: RefCell<OnceCell<Option<Arc<Region>>>>,
-    /// Regions of a former size. Each is unmapped with its last block.
+    /// Regions from before a resize. Each is unmapped when its last block is freed.
     retired: RefCell<Vec<Weak<Region>>>,
 }
 
@@ -71,7 +71,7 @@ impl fmt::Debug for BlockPool {
 }
 
 impl BlockPool {
-    /// A pool of at most so many bytes of huge pages.
+    /// Creates a pool of at most `bytes_max` bytes of huge pages.
     pub fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max: Cell::new(bytes_max),
@@ -88,7 +88,7 @@ impl BlockPool {
         }
     }
 
-    /// Room for `len` bytes from the byte `skip` on, in whole blocks.
+    /// Allocates whole blocks with space for `len` bytes, starting at byte `skip`.
     pub fn buffer(&self, skip: usize, len: usize) -> BlockBuffer {
         let count = (skip + len).div_ceil(DISK_BLOCK_BYTES).max(1);
         let pooled = (count * DISK_BLOCK_BYTES >= POOLED_BYTES_MIN)
@@ -106,7 +106,7 @@ impl BlockPool {
         }
     }
 
-    /// A copy in whole blocks, with zeros up to the last one's end. Nothing where the bytes are none.
+    /// Returns a copy that is zero-padded to whole blocks, or `None` if `bytes` is empty.
     pub fn padded(&self, bytes: &[u8]) -> Option<Bytes> {
         let mut buffer = self.buffer(0, bytes.len());
         buffer.push(bytes);
@@ -114,8 +114,8 @@ impl BlockPool {
         buffer.share(0..bytes.len().next_multiple_of(DISK_BLOCK_BYTES))
     }
 
-    /// Gives huge pages that nobody uses back to the system, unless some were taken since the last
-    /// call: then more will be.
+    /// Returns unused huge pages to the kernel, unless there was an allocation since the last call, which suggests that
+    /// more will follow.
     pub fn trim(&self) {
         if let Some(Some(region)) = self.region.borrow().get() {
             region.trim();
@@ -131,7 +131,7 @@ impl BlockPool {
     }
 }
 
-/// Blocks in huge pages that their owner may write again.
+/// Blocks in huge pages that their owner may overwrite.
 pub(crate) struct HugeBlocks(PooledBlocks);
 
 thread_local! {
@@ -145,7 +145,7 @@ pub fn trim_read_pool() {
 }
 
 impl HugeBlocks {
-    /// As [`Self::new`], from a pool of its own, and from two blocks on.
+    /// Like [`Self::new`], but from the read pool. Returns `None` for less than two blocks.
     pub fn for_read(len: usize) -> Option<Self> {
         let count = Some(len / DISK_BLOCK_BYTES).filter(|it| *it > 1)?;
         READ_POOL.with(|pool| pool.take(count)).map(Self)
@@ -158,9 +158,9 @@ impl HugeBlocks {
         region.take(len / DISK_BLOCK_BYTES).map(Self)
     }
 
-    /// `len` is whole blocks. `None` where the thread's pool has no room.
+    /// `len` must be whole blocks. Returns `None` if the thread's pool is full.
     pub fn new(len: usize) -> Option<Self> {
-        /// The commit groups of both lanes.
+        /// Sized for the commit groups of both lanes.
         const POOL_BYTES: usize = 8 << 20;
         thread_local!(static POOL: BlockPool = BlockPool::new(POOL_BYTES));
         let is_pooled = len >= POOLED_BYTES_MIN;
@@ -170,7 +170,7 @@ impl HugeBlocks {
 
     pub fn bytes(&self) -> &[u8] {
         let len = self.0.count * DISK_BLOCK_BYTES;
-        // SAFETY: the blocks are its own, and an anonymous mapping is initialised.
+        // SAFETY: this value owns the blocks, and an anonymous mapping is initialised.
         unsafe { std::slice::from_raw_parts(self.0.start().as_ptr(), len) }
     }
 
@@ -187,13 +187,12 @@ impl fmt::Debug for HugeBlocks {
     }
 }
 
-/// Whole blocks that are filled from front to back. What was put there stays as it is, so that it can
-/// be shared while more comes.
+/// An append-only buffer of whole blocks. Appended bytes never change, so they can be shared while more are appended.
 pub struct BlockBuffer {
     start: NonNull<u8>,
     capacity: usize,
     memory: Arc<Memory>,
-    /// Only what is behind it is written.
+    /// Only bytes after this range are written.
     filled: Range<usize>,
 }
 
@@ -211,22 +210,22 @@ impl fmt::Debug for BlockBuffer {
 }
 
 impl BlockBuffer {
-    /// Bytes of all its blocks.
+    /// The size of all its blocks, in bytes.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// How many bytes may be put behind the others.
+    /// Returns how many bytes can still be appended.
     pub fn room(&self) -> usize {
         self.capacity - self.filled.end
     }
 
-    /// Puts the bytes behind the others. False, and nothing done, where there is no room.
+    /// Appends the bytes. Returns false, and changes nothing, if they do not fit.
     pub fn push(&mut self, bytes: &[u8]) -> bool {
         if bytes.len() > self.room() {
             return false;
         }
-        // SAFETY: there is room, and nobody has a reference to what is behind the filled part.
+        // SAFETY: the bytes fit, and no reference exists to the memory after the filled part.
         unsafe {
             let target = self.start.as_ptr().add(self.filled.end);
             if bytes.len() < STREAMED_BYTES_MIN {
@@ -243,7 +242,7 @@ impl BlockBuffer {
         self.filled.start <= range.start && range.start <= range.end && range.end <= self.filled.end
     }
 
-    /// Some of what it was filled with, by the place in its blocks.
+    /// Returns a filled range. Positions count from the start of the first block.
     pub fn get(&self, range: Range<usize>) -> Option<&[u8]> {
         self.has(&range).then(|| {
             // SAFETY: the range is filled, and is not written any more.
@@ -254,8 +253,8 @@ impl BlockBuffer {
         })
     }
 
-    /// The same, to be kept; none of it is copied. It may be written directly where it begins and ends
-    /// at a block's edge.
+    /// Like [`Self::get`], but returns shared bytes, without copying. A block-aligned range can be used for a direct
+    /// write.
     pub fn share(&self, range: Range<usize>) -> Option<Bytes> {
         let memory = Arc::clone(&self.memory);
         (self.has(&range) && !range.is_empty()).then(|| Bytes::from_owner(Filled { memory, range }))
@@ -270,7 +269,7 @@ struct Filled {
 
 impl AsRef<[u8]> for Filled {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the buffer was filled there before this was made, and is not written there again.
+        // SAFETY: the range was filled before this value was created, and is never written again.
         unsafe {
             let start = self.memory.start().as_ptr().add(self.range.start);
             std::slice::from_raw_parts(start, self.range.len())
@@ -292,32 +291,32 @@ impl Memory {
     }
 }
 
-/// Blocks of the heap; their contents are arbitrary.
+/// Heap-allocated blocks with arbitrary contents.
 #[derive(Debug)]
 pub(super) struct HeapBlocks {
     start: NonNull<u8>,
     layout: Layout,
 }
 
-// SAFETY: the memory is its own, as a vector's is.
+// SAFETY: this value owns its memory, as a vector does.
 unsafe impl Send for HeapBlocks {}
-// SAFETY: nothing is read or written by a reference to it.
+// SAFETY: nothing is read or written through a shared reference to it.
 unsafe impl Sync for HeapBlocks {}
 
 impl HeapBlocks {
-    /// At least one.
+    /// Allocates at least one block.
     pub fn new(count: usize) -> Self {
         let layout = Layout::array::<Block>(count.max(1))
             .unwrap_or_else(|_| panic!("{count} blocks are more than memory can be"));
-        // SAFETY: the layout is of one block at least.
+        // SAFETY: the layout is at least one block in size.
         let start = unsafe { alloc(layout) };
         let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout));
         Self { start, layout }
     }
 
-    /// Its owner reads only what it, or the kernel, has written.
+    /// The owner must read only bytes that it or the kernel has written.
     pub fn bytes(&self) -> &[u8] {
-        // SAFETY: the blocks are its own.
+        // SAFETY: this value owns the blocks.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.layout.size()) }
     }
 
@@ -329,7 +328,7 @@ impl HeapBlocks {
 
 impl Drop for HeapBlocks {
     fn drop(&mut self) {
-        // SAFETY: it was allocated so.
+        // SAFETY: the memory was allocated with this layout.
         unsafe { dealloc(self.start.as_ptr(), self.layout) };
     }
 }
@@ -340,7 +339,7 @@ struct Block([u8; DISK_BLOCK_BYTES]);
 const _: () = assert!(align_of::<Block>() == DISK_BLOCK_BYTES);
 const _: () = assert!(size_of::<Block>() == DISK_BLOCK_BYTES);
 
-/// Blocks of a region, given back when they are dropped.
+/// Blocks of a region, which are freed on drop.
 struct PooledBlocks {
     region: Arc<Region>,
     allocation: Allocation,
@@ -350,7 +349,7 @@ struct PooledBlocks {
 impl PooledBlocks {
     fn start(&self) -> NonNull<u8> {
         let at = self.allocation.offset as usize * DISK_BLOCK_BYTES;
-        // SAFETY: the allocator knows of the region's blocks only.
+        // SAFETY: the allocator returns only offsets within the region.
         unsafe { self.region.start.add(at) }
     }
 }
@@ -365,7 +364,7 @@ impl Drop for PooledBlocks {
     }
 }
 
-/// Mapped memory whose blocks are given out.
+/// A memory mapping from which blocks are allocated.
 struct Region {
     mapping: NonNull<u8>,
     mapped_bytes: usize,
@@ -374,7 +373,7 @@ struct Region {
     places: Mutex<Places>,
 }
 
-// SAFETY: the region gives out each block to one owner at a time; its places are locked.
+// SAFETY: each block has one owner at a time, and the allocator's state is behind a mutex.
 unsafe impl Send for Region {}
 // SAFETY: as above.
 unsafe impl Sync for Region {}
@@ -388,7 +387,7 @@ struct Places {
 
 #[derive(Default, Clone)]
 struct HugePage {
-    /// Allocations that have a part of it.
+    /// The number of allocations that overlap this page.
     users: u32,
     is_resident: bool,
 }
@@ -410,12 +409,13 @@ impl Region {
     fn new(bytes_max: usize) -> Option<Arc<Self>> {
         let len = bytes_max.checked_next_multiple_of(HUGE_PAGE_BYTES)?;
         let count = u32::try_from(len / DISK_BLOCK_BYTES).ok()?;
-        // Each leaves at most one gap behind it. Of smaller ones than this, the region refuses some while it has room.
+        // Each allocation leaves at most one gap after it. Smaller allocations than `POOLED_BYTES_MIN` can fail before
+        // the region is full.
         let allocations_max = 2 * count / (POOLED_BYTES_MIN / DISK_BLOCK_BYTES) as u32 + 2;
         let mapped_bytes = len.checked_add(HUGE_PAGE_BYTES)?;
         let access = ProtFlags::READ | ProtFlags::WRITE;
         let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
-        // SAFETY: a new mapping at a place of the kernel's choice.
+        // SAFETY: a new mapping at an address that the kernel chooses.
         let mapping = unsafe {
             rustix::mm::mmap_anonymous(std::ptr::null_mut(), mapped_bytes, access, flags).ok()?
         };
@@ -424,7 +424,7 @@ impl Region {
         let region = Self {
             mapping,
             mapped_bytes,
-            // SAFETY: the mapping has a huge page more than is used.
+            // SAFETY: the mapping is one huge page larger than the used part.
             start: unsafe { mapping.add(skip) },
             places: Mutex::new(Places {
                 allocator: Allocator::with_max_allocs(count, allocations_max),
@@ -433,8 +433,8 @@ impl Region {
             }),
         };
         let start = region.start.as_ptr().cast();
-        // Without huge pages it works too.
-        // SAFETY: the advice leaves what the memory holds as it is.
+        // Failure is harmless: the region also works without huge pages.
+        // SAFETY: the advice does not change the memory's contents.
         let _ = unsafe { rustix::mm::madvise(start, len, Advice::LinuxHugepage) };
         Some(Arc::new(region))
     }
@@ -467,7 +467,7 @@ impl Region {
         let unused = |(_, page): &(usize, &mut HugePage)| page.is_resident && page.users == 0;
         let pages = places.pages.iter_mut().enumerate();
         for (index, page) in pages.filter(unused).take(TRIMMED_AT_A_TIME) {
-            // SAFETY: the page is in the region, and while the places are locked nobody gets it.
+            // SAFETY: the page is in the region, and cannot be allocated while the lock is held.
             let result = unsafe {
                 let start = self.start.as_ptr().add(index * HUGE_PAGE_BYTES);
                 rustix::mm::madvise(start.cast(), HUGE_PAGE_BYTES, Advice::LinuxDontNeed)
@@ -479,8 +479,7 @@ impl Region {
 
 impl Drop for Region {
     fn drop(&mut self) {
-        // SAFETY: the mapping is the region's own, and nobody has blocks of it any more. What the
-        // call answers changes nothing.
+        // SAFETY: the region owns the mapping, and none of its blocks is still allocated. An error is ignored.
         let _ = unsafe { rustix::mm::munmap(self.mapping.as_ptr().cast(), self.mapped_bytes) };
     }
 }

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use procfs_core::process::{MountInfo, MountInfos};
 use procfs_core::{FromRead, ProcessCGroups};
 
-/// The tightest limits of the process's groups and of their visible ancestors. `None` is no limit, or none that can be
-/// read.
+/// The tightest limits of the process's cgroups and their visible ancestors. `None` means unlimited or unreadable.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct CgroupLimits {
     pub cpus: Option<f64>,
@@ -30,7 +29,7 @@ impl CgroupLimits {
     }
 }
 
-/// The tightest CPU quota of some process. Processes with equal ones share it.
+/// A process's tightest CPU quota. Processes whose values are equal share that quota.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CpuQuota {
     pub group: PathBuf,

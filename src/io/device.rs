@@ -5,8 +5,8 @@
 //!      |          or none does for a few seconds                                                 ^
 //!      +------------------------------------ a write fails --------------------------------------+
 //! ```
-//! A failure lasts for the life of the process: operations in flight return an error, and no other reaches the kernel.
-//! A stall only ends the reads for responses; the layers above refuse new work meanwhile. The timeout may stand still
+//! A failure is permanent for the process: operations in flight return an error, and no new one reaches the kernel. A
+//! stall only aborts reads for responses; the layers above reject new work meanwhile. The timeout may be suspended
 //! during a [`freeze`].
 //!
 //! Devices share nothing that a hung operation could hold. Each has its own threads, and on each executor its own
@@ -41,7 +41,7 @@ use descriptor::OpenDescriptors;
 use freeze::FreezeProbe;
 pub(super) use queue::{Kind, Ticket, blocking, small_flush_permit, submit};
 
-/// Shared and virtual disks pause for a second or two now and then.
+/// Shared and virtual disks occasionally pause for a second or two.
 const STALL_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Shared by all threads.
@@ -51,7 +51,7 @@ pub struct Device {
     failure: OnceLock<String>,
     /// Counts the completions that show that the device responds.
     progress: Progress,
-    /// The same without reads, which a frozen file system still serves.
+    /// Like `progress`, but without reads, which a frozen file system still serves.
     write_progress: Progress,
     changed: Notify,
     freeze_probe: Option<Arc<FreezeProbe>>,
@@ -86,12 +86,12 @@ impl Progress {
 }
 
 impl Device {
-    /// It fails when an operation takes longer than `timeout`.
+    /// Creates a device that fails when an operation takes longer than `timeout`.
     pub fn new(timeout: Duration) -> Arc<Self> {
         Self::with_freeze_probe(timeout, None)
     }
 
-    /// The same, but not while it is stalled and `probe_file` can still be read from the disk.
+    /// Like [`Self::new`], but the timeout is suspended while the device is stalled and `probe_file` is still readable.
     pub fn with_freeze_probe(timeout: Duration, probe_file: Option<PathBuf>) -> Arc<Self> {
         Arc::new(Self {
             timeout,
@@ -107,7 +107,7 @@ impl Device {
         })
     }
 
-    /// The first reason stays. True for that one.
+    /// Marks the device as failed. Only the first reason is recorded, and only that call returns true.
     pub fn fail(&self, reason: &str) -> bool {
         let is_first = self.failure.set(reason.to_owned()).is_ok();
         if is_first {
@@ -122,8 +122,8 @@ impl Device {
         self.failure.get().map(String::as_str)
     }
 
-    /// Whether operations are in flight and none has completed for [`Self::stall_time`], or a change is and no write has
-    /// for twice as long.
+    /// Whether operations are in flight and none has completed for [`Self::stall_time`], or a modification is in flight
+    /// and no write has completed for twice as long.
     pub fn is_stalled(&self) -> bool {
         self.progress.is_stalled() || self.are_writes_stalled()
     }
@@ -164,8 +164,8 @@ impl Device {
             .min(self.timeout / 2)
     }
 
-    /// Runs blocking work for a thread that is no executor. It may take long, so the device fails only if meanwhile
-    /// `probe_file` cannot be touched and flushed within the timeout. The work is then left to its thread.
+    /// Runs blocking work for a non-executor thread. The work may take long, so the device fails only if `probe_file`
+    /// cannot be touched and flushed within the timeout meanwhile. The work's thread is then abandoned.
     pub fn run<T: Send + 'static>(
         &self,
         probe_file: &Path,
@@ -214,7 +214,7 @@ impl Device {
     }
 }
 
-/// Runs blocking work on a thread of its own, which is left behind if it takes longer than `timeout`. A period with a
+/// Runs blocking work on a new thread, which is abandoned if it takes longer than `timeout`. Time during a
 /// [shortage](super::shortage) does not count.
 pub fn within<T: Send + 'static>(
     timeout: Duration,
@@ -236,7 +236,7 @@ pub fn within<T: Send + 'static>(
     }
 }
 
-/// Blocks until the system grants a thread.
+/// Blocks until a thread can be spawned.
 fn start<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Receiver<T>> {
     let (sender, output) = mpsc::channel();
     // A failed spawn would drop the work, so the thread gets it through a channel.

@@ -1,9 +1,9 @@
-//! The disk as the storage engine sees it: one trait, filled by the kernel ([`real`](super::real_disk))
-//! and by a simulation ([`sim`](super::sim_disk)) that loses what was not flushed.
+//! The storage engine's disk interface. It is implemented by the kernel ([`real`](super::real_disk)) and by a
+//! simulation ([`sim`](super::sim_disk)) that loses unflushed data.
 //!
-//! Everything is direct: positions, lengths and buffers of writes are multiples of
-//! [`DISK_BLOCK_BYTES`](ringmain_base::limits::DISK_BLOCK_BYTES). Nothing here has the size limits of a system call, and
-//! nothing fails for a [shortage](super::shortage) of descriptors, memory or threads.
+//! All I/O is direct: positions, lengths and buffers of writes are multiples of
+//! [`DISK_BLOCK_BYTES`](ringmain_base::limits::DISK_BLOCK_BYTES). No operation has the size limits of a system call, or
+//! fails for a [shortage](super::shortage) of descriptors, memory or threads.
 
 use std::future::Future;
 use std::io;
@@ -20,7 +20,7 @@ use super::scheduler::Scheduler;
 use super::splice::SpliceSource;
 use ringmain_base::TimestampMs;
 
-/// Work that runs beside its starter on the same executor.
+/// A task that runs on its spawner's executor.
 pub type LocalTask = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A task that is [named](executor::TaskName) after its function.
@@ -36,21 +36,20 @@ pub type Spawn = Rc<dyn Fn(LocalTask)>;
 pub enum OpenMode {
     /// Read and write an existing file.
     Existing,
-    /// Read and write; create it where it is missing. The directory entry is durable only after
-    /// [`Disk::sync_dir`].
+    /// Read and write; create the file if it is missing. The directory entry is durable only after [`Disk::sync_dir`].
     Create,
 }
 
-/// Room on a file system, in bytes.
+/// A file system's capacity and free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     pub total_bytes: u64,
-    /// What an ordinary user may still take.
+    /// The space available to an unprivileged user.
     pub free_bytes: u64,
 }
 
 impl Space {
-    /// Of the file system that has `path`. It blocks, so a shard uses [`Disk::space`].
+    /// Queries the file system that contains `path`. Blocks, so a shard must use [`Disk::space`].
     pub fn of(path: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(path)?;
         Ok(Self {
@@ -66,7 +65,7 @@ pub trait Disk: Clone + 'static {
     type File: DiskFile;
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Self::File>;
-    /// Opens an existing file whose path no other file ever has, so that all its readers may share one descriptor.
+    /// Opens an existing file whose path is never reused, so that all its readers can share one descriptor.
     async fn open_unique(&self, path: &Path) -> io::Result<Self::File> {
         self.open(path, OpenMode::Existing).await
     }
@@ -74,7 +73,8 @@ pub trait Disk: Clone + 'static {
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Names and sizes in bytes of the plain files of a directory, in no order. Follows symbolic links.
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>>;
-    /// The same for periodic checks. A simulated disk responds at once, so that they do not change what a seed does.
+    /// Like [`Disk::list_files`], for periodic checks. A simulated disk responds immediately, so that the checks do not
+    /// change a seed's schedule.
     async fn poll_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         self.list_files(path).await
     }
@@ -84,7 +84,7 @@ pub trait Disk: Clone + 'static {
     /// Atomic replacement; durable only after [`Disk::sync_dir`] of the parent.
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     async fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes those of the files that are there.
+    /// Removes the files, ignoring those that do not exist.
     async fn remove_files(&self, paths: Vec<PathBuf>) -> io::Result<()> {
         for path in paths {
             is_gone(self.remove_file(&path).await)?;
@@ -95,9 +95,9 @@ pub trait Disk: Clone + 'static {
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Makes the directory's entries durable.
     async fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// The whole of a small file (indexes, checkpoints, snapshots).
+    /// Reads a whole small file (indexes, checkpoints, snapshots).
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// The same of several, for less than one by one.
+    /// Reads several small files, more cheaply than one by one.
     async fn read_files(&self, paths: Vec<PathBuf>) -> Vec<io::Result<Vec<u8>>> {
         let mut files = Vec::with_capacity(paths.len());
         for path in paths {
@@ -105,11 +105,11 @@ pub trait Disk: Clone + 'static {
         }
         files
     }
-    /// Writes a file whole and flushes its data; the entry is durable after [`Disk::sync_dir`].
-    /// The former contents are overwritten in place: until it resolves, a crash leaves any mixture
-    /// of both. What must be replaced whole is written beside it and renamed.
+    /// Writes a whole file and flushes its data; the entry is durable after [`Disk::sync_dir`]. The file is overwritten
+    /// in place, so a crash can leave any mixture of old and new contents. To replace a file atomically, write a
+    /// temporary file and rename it.
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
-    /// Writes any number of bytes into the open file that is at `path`, which grows no further than they reach. They are durable after
+    /// Writes unaligned bytes into the open file at `path`, extending it only to their end. They are durable after
     /// [`DiskFile::sync_data`]. No direct write of the same block may be in flight.
     async fn write_into(
         &self,
@@ -128,12 +128,12 @@ pub trait Disk: Clone + 'static {
     async fn set_modified(&self, _path: &Path, _time: TimestampMs) -> io::Result<()> {
         Ok(())
     }
-    /// Background work asks it for each piece of I/O.
+    /// Returns the scheduler from which background work gets a permit for each piece of I/O.
     fn scheduler(&self) -> Scheduler {
         Scheduler::fixed(None)
     }
-    /// Lets all tasks run that can, and all I/O of the executor that is complete be noticed, the
-    /// sockets' included.
+    /// Yields until all runnable tasks have run and the executor has processed all completed I/O, including that of
+    /// sockets.
     async fn settle(&self);
     /// Runs CPU-heavy work where it does not stall the executor. A simulation runs it in place.
     async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -147,19 +147,19 @@ pub(super) fn list_plain_files(path: &Path) -> io::Result<Vec<(String, u64)>> {
     files.filter_map(Result::transpose).collect()
 }
 
-/// Its name and size, unless it is something else.
+/// Returns the name and size, or `None` if `path` is not a regular file.
 pub(super) fn plain_file(path: &Path) -> io::Result<Option<(String, u64)>> {
     match std::fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             Ok(Some((name.into_owned(), metadata.len())))
         }
-        // Not found: a link without a target, or a file that was just removed.
+        // Not found: a dangling symlink, or a file that was just removed.
         other => is_gone(other.map(drop)).map(|()| None),
     }
 }
 
-/// What is not there need not be removed.
+/// Treats the removal of a missing file as a success.
 pub(super) fn is_gone(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -170,16 +170,16 @@ pub(super) fn is_gone(removed: io::Result<()>) -> io::Result<()> {
 /// An open file. Dropping it closes it.
 #[allow(async_fn_in_trait)]
 pub trait DiskFile: 'static {
-    /// Aligned memory that a write can be made from.
+    /// Aligned memory for a write.
     type Buffer: Deref<Target = [u8]> + std::ops::DerefMut;
-    /// Bytes that a read brought.
+    /// The result of a read.
     type Bytes: Deref<Target = [u8]>;
-    /// The same open file, to be handed to another core.
+    /// A handle to the open file that can be sent to another core.
     type Shared: Clone + Send + 'static;
 
     /// A buffer of `len` bytes, a multiple of the block size; its contents are arbitrary.
     fn allocate(&self, len: usize) -> Self::Buffer;
-    /// The same for one that is written from again and again.
+    /// Like [`allocate`](Self::allocate), for a buffer that is reused for many writes.
     fn allocate_reused(&self, len: usize) -> Self::Buffer {
         self.allocate(len)
     }
@@ -200,16 +200,16 @@ pub trait DiskFile: 'static {
         self.sync_data().await?;
         Ok(started.elapsed())
     }
-    /// Writes pieces of whole blocks, each in aligned memory
-    /// ([`BlockBuffer::share`](super::blocks::BlockBuffer::share)), one behind the other and without
-    /// copying them, however many they are. Resolves as [`write_at`](Self::write_at).
+    /// Writes any number of pieces consecutively, without copying. Each is whole blocks in aligned memory
+    /// ([`BlockBuffer::share`](super::blocks::BlockBuffer::share)). Resolves as [`write_at`](Self::write_at).
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()>;
-    /// The same through the page cache. The bytes outlive the process, and all reads see them; the device has them
-    /// after [`sync_data`](Self::sync_data) at the latest, which also reports a failure to write them back.
+    /// Like [`write_pieces_at`](Self::write_pieces_at), but through the page cache. The bytes survive a process crash
+    /// and are visible to all reads. They are durable after [`sync_data`](Self::sync_data), which also reports a failed
+    /// writeback.
     async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
         self.write_pieces_at(pieces, position).await
     }
-    /// Any position and length; fewer bytes come back only at the end of the file.
+    /// Accepts any position and length. Returns fewer bytes only at the end of the file.
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Self::Bytes>;
     /// Resolves when all writes that completed before the call, and the size, are on stable media.
     async fn sync_data(&self) -> io::Result<()>;
@@ -218,30 +218,33 @@ pub trait DiskFile: 'static {
     /// Sets the size.
     async fn truncate(&self, len: u64) -> io::Result<()>;
     async fn size(&self) -> io::Result<u64>;
-    /// Fails with [`io::ErrorKind::ResourceBusy`] while as many other files are shared as the process can afford.
+    /// Fails with [`io::ErrorKind::ResourceBusy`] while the process is at its limit of shared files.
     fn share(&self) -> io::Result<Self::Shared>;
-    /// What the kernel can splice the file from; nothing where it cannot.
+    /// Returns `None` if the kernel cannot splice from the file.
     fn splice_source(shared: &Self::Shared) -> Option<SpliceSource>;
     fn scheduler_of(_shared: &Self::Shared) -> Scheduler {
         Scheduler::fixed(None)
     }
-    /// Whether both are the same open file. A disk that cannot tell says no.
+    /// Whether both are the same open file. Returns false if the disk cannot determine that.
     fn is_same_file(_one: &Self::Shared, _other: &Self::Shared) -> bool {
         false
     }
-    /// The handle, brought to this executor.
+    /// Converts a shared handle into a file on this executor.
     fn from_shared(shared: &Self::Shared) -> io::Result<Self>
     where
         Self: Sized;
 }
 
-/// Where the bytes of a fetch lie: nothing was copied yet.
+/// The location of a fetch's bytes, which have not been copied yet.
 #[derive(Debug, Clone)]
 pub enum Extent<S> {
-    /// In memory.
     Memory(Bytes),
     /// In a file, flushed and immutable between `position` and `position + len`.
-    File { file: S, position: u64, len: u64 },
+    File {
+        file: S,
+        position: u64,
+        len: u64,
+    },
 }
 
 impl<S> Extent<S> {
@@ -264,7 +267,7 @@ impl<S> Extent<S> {
         self.len() == 0
     }
 
-    /// The bytes, read where they are in a file.
+    /// Returns the bytes, reading them from the file if necessary.
     ///
     /// # Errors
     /// The file cannot be read.

@@ -19,12 +19,12 @@ pub fn with_path(path: &Path, source: io::Error) -> io::Error {
     io::Error::new(source.kind(), PathError { path, source })
 }
 
-/// The errno of the system call that caused the error, however often that was wrapped.
+/// Returns the errno of the system call that caused the error, however deeply it is wrapped.
 pub fn errno_of(error: &io::Error) -> Option<Errno> {
     let mut cause: &(dyn Error + 'static) = error;
     loop {
         cause = match cause.downcast_ref::<io::Error>() {
-            // Its `source` would skip the error that it wraps.
+            // `io::Error::source` would skip the wrapped error.
             Some(error) => match error.get_ref() {
                 Some(wrapped) => wrapped,
                 None => return Errno::from_io_error(error),

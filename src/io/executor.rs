@@ -1,12 +1,12 @@
-//! The executor of one core: the only door to the runtime, so that it stays replaceable.
+//! The executor of one core. It is the only interface to the async runtime, so that the runtime stays replaceable.
 //!
-//! One executor is one thread, pinned to one core, with its own ring: glommio's on io_uring, or else [epoll]'s. Its settings are fixed
-//! by measurement and each is explained at its constant. Every executor carries a
-//! [heartbeat](HeartbeatPace): it bounds how long a runtime that parks although tasks are
-//! runnable can stay parked, and shows how late timers fire. A [thread beside them](watchdog) wakes
-//! the executor whose heart stands still, and tells which task keeps one from all else.
+//! An executor is one thread, pinned to one core, with its own ring: glommio's on io_uring, or else [epoll]'s. Its
+//! settings were chosen by measurement, and each is explained at its constant. Every executor has a
+//! [heartbeat](HeartbeatPace), which bounds how long the runtime can stay parked with runnable tasks, and measures how
+//! late timers fire. The [watchdog] thread wakes an executor whose heartbeat has stopped, and reports tasks that stall
+//! one.
 //!
-//! Executors are made once per process: each life of one leaks an eventfd.
+//! Executors are created once per process, because each one leaks an eventfd.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -54,26 +54,25 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-/// How long a task queue may run before other queues and the ring get their turn. The runtime's
-/// own 100 ms would make a message to a busy core wait that long; 1 ms makes the early park that
-/// the heartbeat repairs more likely.
+/// How long a task queue may run before it yields to other queues and the ring. With the runtime's default of 100 ms, a
+/// message to a busy core would wait that long. With 1 ms, the premature park that the heartbeat repairs is more
+/// likely.
 const PREEMPT_PERIOD: Duration = Duration::from_millis(10);
 
-/// What an executor needs to be told.
 #[derive(Default)]
 pub struct ExecutorSettings {
     /// The thread's name.
     pub name: String,
-    /// The core's number as the kernel counts it.
+    /// The kernel's CPU number.
     pub core: usize,
-    /// A file of the data directory. The executor fails at once unless that has direct I/O.
+    /// A file in the data directory. The executor fails immediately unless the file supports direct I/O.
     pub first_file: Option<PathBuf>,
     /// How long it polls without work before it sleeps in its ring.
     pub poll: Duration,
-    /// Told after each heartbeat, on the executor's thread.
+    /// Called after each heartbeat, on the executor's thread.
     pub on_heartbeat: Option<OnHeartbeat>,
-    /// Told of each task that keeps the executor from all else, as it is noticed and when it is over; on
-    /// a thread beside the executors, which it must not keep for long.
+    /// Called when a task stalls the executor, and again when the stall ends. Runs on the watchdog thread, so it must
+    /// return quickly.
     pub on_stall: Option<OnStall>,
 }
 
@@ -82,9 +81,9 @@ type OnHeartbeat = Box<dyn FnMut(Beat) + Send>;
 /// One heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Beat {
-    /// How long the timer was set for.
+    /// The timer's duration.
     pub period: Duration,
-    /// How much later than that it fired: the executor was stalled, or the machine was.
+    /// How late the timer fired, because the executor or the machine was stalled.
     pub late_by: Duration,
     pub usage: ExecutorUsage,
 }
@@ -117,7 +116,7 @@ pub struct ExecutorHandle<T: Send + 'static> {
 }
 
 impl<T: Send + 'static> ExecutorHandle<T> {
-    /// Blocks until the executor's future has ended, and gives its output.
+    /// Blocks until the executor's future has finished, and returns its output.
     ///
     /// # Errors
     /// The executor could not start (too little lockable memory shows only here), or one of its
@@ -130,12 +129,12 @@ impl<T: Send + 'static> ExecutorHandle<T> {
     }
 }
 
-/// Starts an executor on its core and runs there what `make` returns. Tasks that still run when
-/// that future ends are dropped.
+/// Starts an executor on its core, and runs the future that `make` returns. Tasks still running when that future
+/// finishes are dropped.
 ///
 /// # Errors
-/// The core does not exist or is not ours, or no thread could be made. What fails later, memory
-/// included, shows at [`ExecutorHandle::join`]: let the future report its own readiness.
+/// The core does not exist or is not allowed, or the thread could not be spawned. Later failures, including a lack of
+/// memory, appear at [`ExecutorHandle::join`], so the future should report its own readiness.
 pub fn spawn_pinned<G, F, T>(
     settings: ExecutorSettings,
     make: G,
@@ -219,7 +218,7 @@ fn spawn_boxed<T: Send + 'static>(
         let work = async move {
             let on_heartbeat = Rc::new(RefCell::new(on_heartbeat));
             if let Some(pulse) = pulse {
-                // It beats until the executor is gone: even its last step may park early.
+                // The heartbeat runs until the executor is gone, because even the last step may park prematurely.
                 spawn_local(beat(pulse, Rc::clone(&on_heartbeat))).detach();
             }
             if let Some(path) = first_file {
@@ -251,11 +250,11 @@ fn spawn_boxed<T: Send + 'static>(
 
 // --- heartbeat -------------------------------------------------------------------------------
 
-/// Decides how often the heart beats: a beat costs an idle core about 0.9 % at 10 ms and 0.2 % at
-/// 100 ms, so it is quick only while there is work.
+/// Chooses the heartbeat period. The heartbeat costs an idle core about 0.9 % at 10 ms and 0.2 % at 100 ms, so it is
+/// fast only while there is work.
 ///
-/// Work is counted as I/O operations and wakeups by other cores in a window of a second. A handful of them is the
-/// housekeeping of an idle broker.
+/// Work is measured as I/O operations and wakeups from other cores in a one-second window. An idle broker's
+/// housekeeping causes a few of them.
 #[derive(Debug)]
 pub struct HeartbeatPace {
     runs_at_window_start: u64,
@@ -265,9 +264,9 @@ pub struct HeartbeatPace {
 }
 
 impl HeartbeatPace {
-    /// While there was work in the last second.
+    /// The period if there was work in the last second.
     pub const PERIOD_BUSY: Duration = Duration::from_millis(10);
-    /// While there was none.
+    /// The period if there was no work in the last second.
     pub const PERIOD_IDLE: Duration = Duration::from_millis(100);
 
     const WINDOW: Duration = Duration::from_secs(1);
@@ -306,11 +305,11 @@ impl HeartbeatPace {
     }
 }
 
-/// What the runtime has counted since it was last asked. The times include waits in the ring.
+/// The runtime's statistics since the last query. The times include waits in the ring.
 struct RuntimeStats {
-    /// In tasks.
+    /// Time spent in tasks.
     busy: Duration,
-    /// In tasks and between them.
+    /// Time spent in and between tasks.
     active: Duration,
 }
 
@@ -320,7 +319,7 @@ async fn take_runtime_stats(needs_times: bool) -> RuntimeStats {
         return scheduler.take_stats();
     }
     if needs_times {
-        // The runtime adds its times up only between two runs of the tasks. A shorter timer may not wait for that.
+        // The runtime updates its totals only between two rounds of tasks. A shorter timer may fire before that.
         by_runtime(glommio::timer::sleep(Duration::from_micros(50))).await;
     }
     let stats = glommio::executor().executor_stats();
@@ -353,7 +352,7 @@ async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
         let woken = Instant::now();
         let late_by = woken.duration_since(due);
         let is_account_due = is_dormant || time.is_due(is_idle);
-        // A dormant executor has just been parked, so its times are added up.
+        // A dormant executor has just been parked, so its totals are current.
         let stats = take_runtime_stats(is_account_due && !is_dormant).await;
         time.add(stats.busy, stats.active);
         if is_account_due {
@@ -376,7 +375,7 @@ async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
 
 // --- inside an executor ----------------------------------------------------------------------
 
-/// A task of this executor. Awaiting gives its output; dropping it ends it.
+/// A task on this executor. Awaiting it returns its output; dropping it cancels it.
 #[must_use = "a dropped task ends; call `detach` to let it run"]
 pub struct Task<T>(RuntimeTask<T>);
 
@@ -386,7 +385,7 @@ enum RuntimeTask<T> {
 }
 
 impl<T: 'static> Task<T> {
-    /// Lets it run on its own until it ends or the executor does.
+    /// Lets the task run until it finishes or the executor stops.
     pub fn detach(self) {
         match self.0 {
             RuntimeTask::Glommio(task) => drop(task.detach()),
@@ -394,7 +393,7 @@ impl<T: 'static> Task<T> {
         }
     }
 
-    /// Ends the task and resolves when it has stopped; its output, if it had just finished.
+    /// Cancels the task and waits until it has stopped. Returns its output if it had already finished.
     pub async fn cancel(self) -> Option<T> {
         match self.0 {
             RuntimeTask::Glommio(task) => task.cancel().await,
@@ -414,8 +413,8 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Starts a task on this executor, [named](TaskName) after its function. Call it only inside one. The task runs
-/// until its first wait before this returns: hold no borrow that it takes, too.
+/// Spawns a task on this executor, [named](TaskName) after its function. Must be called on an executor. The task runs
+/// until it first suspends before this returns, so the caller must not hold a borrow that the task also takes.
 pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     // Boxed, so that the runtime's code for a task is compiled once for each output type.
     spawn_task(Box::pin(named(future)))
@@ -439,7 +438,7 @@ pub fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> T
     Task(RuntimeTask::Glommio(glommio::spawn_local(named(future))))
 }
 
-/// On this executor.
+/// Returns the number of tasks spawned on this executor.
 pub fn started_tasks() -> u64 {
     STARTED_TASKS.get()
 }
@@ -483,8 +482,8 @@ pub(super) fn polling_time() -> Duration {
     POLLING_TIME.get()
 }
 
-/// An operation of the runtime's own rings, or of its helper thread. Only the runtime notices its end, so that
-/// the executor sleeps nowhere else meanwhile.
+/// Wraps an operation on the runtime's own rings or helper thread. Only the runtime sees it complete, so the executor
+/// must not sleep anywhere else meanwhile.
 pub(super) async fn by_runtime<F: Future>(operation: F) -> F::Output {
     struct Counted;
     impl Drop for Counted {
@@ -497,7 +496,7 @@ pub(super) async fn by_runtime<F: Future>(operation: F) -> F::Output {
     operation.await
 }
 
-/// Whether a task waits for one [`by_runtime`].
+/// Whether a task is waiting in [`by_runtime`].
 pub(super) fn uses_runtime() -> bool {
     RUNTIME_OPERATIONS.get() > 0
 }
@@ -508,8 +507,8 @@ pub(super) fn poll_when_woken<T: 'static>(operation: impl Future<Output = T> + '
     spawn_local(operation)
 }
 
-/// Lets others run if this task has had its share of time. Long loops call it once an extent or
-/// batch: a task whose I/O is always ready never yields by itself.
+/// Yields if this task has used up its time slice. Long loops must call it once per extent or batch, because a task
+/// whose I/O is always ready never yields otherwise.
 pub async fn yield_if_needed() {
     let is_preempted = epoll::current().map(|it| it.take_preemption());
     match is_preempted {
@@ -519,8 +518,8 @@ pub async fn yield_if_needed() {
     }
 }
 
-/// Lets all runnable tasks run and the ring have its turn, whatever this task's share of time: those
-/// who wait for I/O get theirs long before [`PREEMPT_PERIOD`] is over.
+/// Yields to all runnable tasks and polls the ring, regardless of the time slice. Tasks that wait for I/O then resume
+/// long before [`PREEMPT_PERIOD`] ends.
 pub async fn yield_to_ring() {
     match super::ring::current() {
         Ok(ring) => ring.next_turn().await,
@@ -528,13 +527,12 @@ pub async fn yield_to_ring() {
     }
 }
 
-/// Lets the runtime look at its own rings, timers and messages of other threads, which it does when no
-/// task can run.
+/// Lets the runtime poll its own rings, timers and cross-thread messages, which it does only when no task is runnable.
 pub(super) async fn yield_to_runtime() {
     if !is_glommio() {
         return yield_now().await;
     }
-    // Only a task that sleeps lets the runtime get as far.
+    // The runtime gets there only if this task sleeps.
     glommio::timer::sleep(Duration::from_micros(1)).await;
 }
 
@@ -543,19 +541,18 @@ pub async fn yield_now() {
     futures_lite::future::yield_now().await;
 }
 
-/// The same; true where there were any.
+/// Like [`yield_now`]. Returns whether any other task ran.
 pub(super) async fn let_others_run() -> bool {
     let runs = running::task_runs();
     yield_now().await;
     running::task_runs() > runs + 1
 }
 
-/// The time was up first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not finished after {0:?}")]
 pub struct TimedOut(pub Duration);
 
-/// The future's output, or [`TimedOut`]; the future is dropped then.
+/// Returns the future's output, or drops the future and returns [`TimedOut`].
 pub async fn timeout<T>(
     duration: Duration,
     future: impl Future<Output = T>,
@@ -563,12 +560,12 @@ pub async fn timeout<T>(
     RealRuntime::timeout(duration, future).await
 }
 
-/// Processor time that the calling thread has used since it began.
+/// Returns the calling thread's total CPU time.
 pub fn thread_cpu_time() -> Duration {
     cpu_time(ClockId::ThreadCPUTime)
 }
 
-/// The same for all threads of the process, the kernel's workers for its rings included.
+/// Returns the CPU time of all threads of the process, including the kernel's io_uring workers.
 pub fn process_cpu_time() -> Duration {
     cpu_time(ClockId::ProcessCPUTime)
 }

@@ -36,7 +36,7 @@ impl Feature {
         }
     }
 
-    /// Whether the error of its system call means that it is missing. Warns the first time.
+    /// Whether the system call's error means that the feature is missing. Warns the first time.
     pub fn is_refusal(&self, error: &io::Error) -> bool {
         let is_refusal = errno_of(error).is_some_and(is_unsupported);
         if is_refusal {
@@ -54,13 +54,13 @@ impl Feature {
         }
     }
 
-    /// Anywhere in this process.
+    /// Whether the feature was refused anywhere in this process.
     pub fn was_refused(&self) -> bool {
         self.was_refused.load(Relaxed)
     }
 }
 
-/// What seccomp filters, emulated kernels and file systems answer to a call or a flag that they do not have.
+/// Whether `errno` is what seccomp filters, emulated kernels and file systems return for an unsupported call or flag.
 pub(super) fn is_unsupported(errno: Errno) -> bool {
     matches!(
         errno,
@@ -68,7 +68,8 @@ pub(super) fn is_unsupported(errno: Errno) -> bool {
     )
 }
 
-/// The cores that the calling thread may use, ascending. If the kernel does not tell, as many as are online.
+/// Returns the cores that the calling thread may use, ascending. If the kernel does not report them, returns as many as
+/// are online.
 pub fn allowed_cores() -> Vec<usize> {
     match core_affinity::get_core_ids() {
         Some(cores) => cores.into_iter().map(|it| it.id).collect(),
@@ -76,14 +77,15 @@ pub fn allowed_cores() -> Vec<usize> {
     }
 }
 
-/// Whether threads may choose their cores.
+/// Whether threads may set their CPU affinity.
 pub(super) fn has_affinity() -> bool {
     let kept = sched_getaffinity(None).and_then(|cores| sched_setaffinity(None, &cores));
     kept.inspect_err(|error| AFFINITY.note_refusal(error))
         .is_ok()
 }
 
-/// Confines the calling thread, and those that it starts later. Does nothing where threads may not choose their cores.
+/// Sets the CPU affinity of the calling thread, and so of those that it starts later. Does nothing if affinity is
+/// unavailable.
 pub fn confine_to(cores: &[usize]) -> io::Result<()> {
     let mut set = CpuSet::new();
     for core in cores.iter().filter(|it| **it < CpuSet::MAX_CPU) {

@@ -17,7 +17,7 @@ pub trait Folders: 'static {
 
     /// Runs storage code that only reads `dir`.
     fn with_reader<T>(dir: &Path, read: impl AsyncFnOnce(&Self::Reader) -> T) -> T;
-    /// Without the names that are not UTF-8.
+    /// Omits names that are not UTF-8.
     fn list(dir: &Path) -> io::Result<Vec<String>>;
     fn is_dir(path: &Path) -> bool;
     fn read(path: &Path) -> io::Result<Vec<u8>>;

@@ -45,7 +45,7 @@ impl<F: Future> FutureSet<F> {
         }
     }
 
-    /// The future begins with the next [`poll`](Self::poll).
+    /// The future is first polled by the next [`poll`](Self::poll).
     pub fn push(&mut self, future: F) {
         let slot = self.free.pop().unwrap_or_else(|| {
             let waker = Arc::new(SlotWaker(self.slots.len(), Arc::clone(&self.woken)));

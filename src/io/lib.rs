@@ -1,7 +1,7 @@
-//! What touches the kernel: the disk trait with its real and simulated forms, the executor. Also the one C library that
-//! is loaded at run time, [`gssapi`].
+//! The kernel interfaces: the executor, and the disk trait with its real and simulated implementations. Also the one C
+//! library that is loaded at run time, [`gssapi`].
 //!
-//! Nothing above this module names glommio.
+//! No other crate uses glommio.
 
 pub mod allocator;
 pub mod backend;

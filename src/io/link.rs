@@ -16,7 +16,7 @@ const VIRTUAL_DRIVERS: [&str; 7] = [
     "gve",
     "mana",
 ];
-/// Of a VLAN on a bridge on a bond, for example.
+/// Bounds the depth of stacked interfaces, such as a VLAN on a bridge on a bond.
 const STACKED_INTERFACES_MAX: usize = 8;
 /// Bytes of each packet: IPv4 and TCP headers with timestamps, and Ethernet's framing outside the MTU.
 const HEADER_BYTES: f64 = 52.0;
@@ -106,7 +106,7 @@ fn source_address(mut peer: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// In Mbit/s. Only hardware is believed: a veth or a tap reports 10 Gbit/s whatever it carries.
+/// Returns the speed in Mbit/s. Only hardware is trusted: a veth or a tap always reports 10 Gbit/s.
 fn speed(class: &Path, interface: &str, levels: usize) -> Option<u32> {
     let dir = class.join(interface);
     if dir.join("device").exists() {
@@ -146,7 +146,7 @@ struct InterfaceAddress {
 /// getifaddrs(3); empty if it fails.
 fn addresses() -> Vec<InterfaceAddress> {
     let mut first = std::ptr::null_mut();
-    // SAFETY: the argument is a place for the list.
+    // SAFETY: the argument is a valid out-pointer for the list.
     if unsafe { libc::getifaddrs(&raw mut first) } != 0 {
         return Vec::new();
     }
@@ -156,7 +156,7 @@ fn addresses() -> Vec<InterfaceAddress> {
     while let Some(entry) = unsafe { next.as_ref() } {
         next = entry.ifa_next;
         let socket = entry.ifa_addr;
-        // SAFETY: as above; the family tells the type of the socket address.
+        // SAFETY: as above; the family determines the type of the socket address.
         let address: IpAddr = unsafe {
             match socket.as_ref().map(|it| i32::from(it.sa_family)) {
                 Some(libc::AF_INET) => {
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn only_the_speed_of_hardware_is_believed() {
         let class = tempfile::tempdir().unwrap();
-        // Name, driver, reported speed, lower interfaces, bonding mode, and the speed that counts.
+        // Name, driver, reported speed, lower interfaces, bonding mode, and the expected speed.
         let rows = [
             ("eno1", "ixgbe", "10000", "", "", Some(10_000)),
             ("eno2", "ixgbe", "10000", "", "", Some(10_000)),

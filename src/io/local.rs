@@ -1,9 +1,8 @@
-//! Waiting between tasks of one executor: operations that are begun, a reply slot, a bell that many wait for, a
-//! gate, and permits. Nothing here knows a runtime, an atomic or a lock.
+//! Synchronization between the tasks of one executor: eagerly started futures, a oneshot channel, a notifier, a gate
+//! and a semaphore. None of them uses a runtime, an atomic or a lock.
 //!
-//! Every future may be dropped at any point: it then takes its waker with it and gives back what
-//! it had been granted. A waiter registers one waker and replaces it when polled again, so that
-//! the number of wakers is the number of waiting tasks.
+//! Every future is cancel-safe: dropping it removes its waker and releases whatever it was granted. A waiter registers
+//! one waker and replaces it on each poll, so the number of wakers equals the number of waiting tasks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,10 +19,10 @@ mod tests;
 
 // --- begun ------------------------------------------------------------------------------------
 
-/// A future that has begun.
+/// A future that has been polled once.
 pub type Begun<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Takes the first step: an operation that is begun goes on in the kernel while nobody waits for it.
+/// Polls the future once, so that its operation proceeds in the kernel before it is awaited.
 pub async fn begin<'a, T: 'a>(future: impl Future<Output = T> + 'a) -> Begun<'a, T> {
     let mut begun: Begun<'a, T> = Box::pin(future);
     match poll_once(&mut begun).await {
@@ -51,7 +50,7 @@ pub async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Out
 
 // --- oneshot ---------------------------------------------------------------------------------
 
-/// A slot for one value: the sender fills it, the receiver awaits it.
+/// Creates a channel for one value.
 pub fn oneshot<T>() -> (OneshotSender<T>, OneshotReceiver<T>) {
     let slot = Rc::new(RefCell::new(Slot {
         value: None,
@@ -79,20 +78,20 @@ pub struct Abandoned;
 pub struct OneshotSender<T>(Rc<RefCell<Slot<T>>>);
 
 impl<T> OneshotSender<T> {
-    /// Fills the slot and wakes the receiver.
+    /// Sends the value and wakes the receiver.
     ///
     /// # Errors
-    /// Gives the value back when the receiver is gone.
+    /// Returns the value if the receiver was dropped.
     pub fn send(self, value: T) -> Result<(), T> {
         let mut slot = self.0.borrow_mut();
         if !slot.receiver_alive {
             return Err(value);
         }
         slot.value = Some(value);
-        Ok(()) // Drop wakes
+        Ok(()) // `Drop` wakes the receiver
     }
 
-    /// Nobody waits any more: the work for the answer can be skipped.
+    /// Whether the receiver was dropped, so that the value need not be computed.
     pub fn is_abandoned(&self) -> bool {
         !self.0.borrow().receiver_alive
     }
@@ -133,7 +132,7 @@ impl<T> Future for OneshotReceiver<T> {
 
 impl<T> Drop for OneshotReceiver<T> {
     fn drop(&mut self) {
-        // The value is dropped outside the borrow: its own drop may reach for the sender.
+        // The value is dropped outside the borrow, because its destructor may use the sender.
         let _value = {
             let mut slot = self.0.borrow_mut();
             slot.receiver_alive = false;
@@ -145,16 +144,16 @@ impl<T> Drop for OneshotReceiver<T> {
 
 // --- Notify ----------------------------------------------------------------------------------
 
-/// A bell: [`notify_all`](Notify::notify_all) completes every [`Notified`] made before it.
+/// A broadcast notification: [`notify_all`](Notify::notify_all) completes every [`Notified`] created before it.
 ///
-/// A `Notified` counts from its creation, not from its first poll, so that a check between the
-/// two cannot miss a ring:
+/// A `Notified` is armed when it is created, not when it is first polled, so a check between the two cannot miss a
+/// notification:
 ///
 /// ```text
 /// loop {
-///     let rung = notify.notified();
+///     let notified = notify.notified();
 ///     if condition() { break; }
-///     rung.await;
+///     notified.await;
 /// }
 /// ```
 #[derive(Debug, Clone, Default)]
@@ -185,14 +184,14 @@ impl Notify {
         for waker in woken.drain() {
             waker.wake();
         }
-        // Give the allocation back to the bell, unless a woken task registered meanwhile.
+        // Reuses the allocation, unless a woken task has registered meanwhile.
         let mut waiters = self.0.waiters.borrow_mut();
         if waiters.is_empty() {
             *waiters = woken;
         }
     }
 
-    /// How many tasks wait.
+    /// Returns the number of waiting tasks.
     pub fn waiters(&self) -> usize {
         self.0.waiters.borrow().len()
     }
@@ -216,7 +215,7 @@ impl Future for Notified {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         if self.is_rung() {
-            self.key = None; // the ring took the waker out
+            self.key = None; // the notification removed the waker
             return Poll::Ready(());
         }
         let bell = self.bell.clone();
@@ -231,7 +230,7 @@ impl Future for Notified {
 
 impl Drop for Notified {
     fn drop(&mut self) {
-        // After a ring the key belongs to nobody, or already to somebody else.
+        // After a notification the key is free, or already belongs to another waiter.
         if !self.is_rung()
             && let Some(key) = self.key
         {
@@ -242,7 +241,7 @@ impl Drop for Notified {
 
 // --- Gate ------------------------------------------------------------------------------------
 
-/// A door that is open or closed; [`pass`](Gate::pass) waits while it is closed.
+/// Is open or closed; [`pass`](Gate::pass) waits while it is closed.
 #[derive(Debug, Clone)]
 pub struct Gate {
     open: Rc<Cell<bool>>,
@@ -277,7 +276,7 @@ impl Gate {
         self.closings.set(self.closings.get() + 1);
     }
 
-    /// How often it was closed.
+    /// Returns how many times the gate was closed.
     pub fn closings(&self) -> u64 {
         self.closings.get()
     }
@@ -286,7 +285,7 @@ impl Gate {
         self.open.get()
     }
 
-    /// How many tasks wait for it to open.
+    /// Returns the number of tasks waiting for the gate to open.
     pub fn waiters(&self) -> usize {
         self.moved.waiters()
     }
@@ -302,15 +301,15 @@ impl Gate {
 
 // --- Semaphore -------------------------------------------------------------------------------
 
-/// A stock of permits (bytes, requests, …), handed out in the order of asking: a large request
-/// at the front is never overtaken by small ones behind it.
+/// A FIFO semaphore for bytes, requests and the like. A large request at the front of the queue is never overtaken by
+/// smaller ones.
 #[derive(Debug, Clone)]
 pub struct Semaphore(Rc<Stock>);
 
 #[derive(Debug)]
 struct Stock {
     capacity: Cell<usize>,
-    /// Exceeds the capacity for a while after that was lowered.
+    /// Can temporarily exceed the capacity after the capacity is lowered.
     held: Cell<usize>,
     queue: RefCell<VecDeque<Rc<Waiter>>>,
 }
@@ -331,8 +330,8 @@ impl Semaphore {
         }))
     }
 
-    /// Resolves when `wanted` permits are held. A wish for more than there are in all is granted
-    /// when all are free: one oversized request passes alone instead of never.
+    /// Resolves when `wanted` permits are held. A request for more than the capacity is granted when all permits are
+    /// free, so an oversized request runs alone instead of starving.
     pub fn acquire(&self, wanted: usize) -> Acquire {
         Acquire {
             stock: self.0.clone(),
@@ -341,7 +340,7 @@ impl Semaphore {
         }
     }
 
-    /// The permits at once, or `None` when there are too few or others wait for them.
+    /// Acquires the permits immediately. Returns `None` if too few are free or other tasks are waiting.
     pub fn try_acquire(&self, wanted: usize) -> Option<Permit> {
         let wanted = wanted.min(self.capacity());
         self.0.take_now(wanted).then(|| Permit {
@@ -362,13 +361,13 @@ impl Semaphore {
         self.0.capacity.get()
     }
 
-    /// Permits that are held stay valid. If they exceed the new capacity, others wait until enough have come back.
+    /// Held permits stay valid. If they exceed the new capacity, waiters block until enough are released.
     pub fn set_capacity(&self, capacity: usize) {
         self.0.capacity.set(capacity);
         self.0.grant();
     }
 
-    /// How many tasks wait.
+    /// Returns the number of waiting tasks.
     pub fn waiters(&self) -> usize {
         self.0.queue.borrow().len()
     }
@@ -379,7 +378,7 @@ impl Stock {
         self.capacity.get().saturating_sub(self.held.get())
     }
 
-    /// A waiter may want more than a capacity that was lowered since. It then passes alone.
+    /// A waiter may want more than the capacity, if that was lowered since. It then runs alone.
     fn has_room(&self, wanted: usize) -> bool {
         wanted <= self.free() || self.held.get() == 0
     }
@@ -398,7 +397,7 @@ impl Stock {
         self.grant();
     }
 
-    /// Grants from the front of the queue as far as the free permits reach.
+    /// Grants permits to waiters in queue order, while enough are free.
     fn grant(&self) {
         loop {
             let waiter = {
@@ -467,13 +466,13 @@ impl Drop for Acquire {
             let mut queue = self.stock.queue.borrow_mut();
             queue.retain(|queued| !Rc::ptr_eq(queued, &waiter));
             drop(queue);
-            // The next one may want less than this one did.
+            // The next waiter may want fewer permits than this one.
             self.stock.grant();
         }
     }
 }
 
-/// Permits held; dropping gives them back.
+/// Held permits, which are released on drop.
 #[derive(Debug)]
 #[must_use = "a permit that is dropped at once protects nothing"]
 pub struct Permit {

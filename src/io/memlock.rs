@@ -20,8 +20,8 @@ pub(super) const RUNTIME_BUFFER_BYTES: usize = 64 << 10;
 
 const RUNTIME_RINGS: u64 = 3;
 
-/// Largest first. A smaller ring limits nothing, but costs more system calls in a burst: a full submission queue is
-/// submitted early, and the kernel keeps the completions that do not fit.
+/// Largest first. A smaller ring does not limit concurrency, but costs more system calls in a burst: a full submission
+/// queue is submitted early, and the kernel buffers the completions that overflow.
 const RING_SIZES: [RingSize; 3] = [
     RingSize::new(256, 4096),
     RingSize::new(128, 1024),
@@ -56,7 +56,7 @@ impl RingSize {
     }
 }
 
-/// With the buffers of the one executor that is starting.
+/// Includes the buffers of the one executor that is starting.
 fn total_bytes(executors: usize, size: RingSize, page_bytes: u64) -> u64 {
     let runtime = RingSize::new(RUNTIME_RING_ENTRIES, 2 * RUNTIME_RING_ENTRIES);
     let each = RUNTIME_RINGS * runtime.locked_bytes(page_bytes) + size.locked_bytes(page_bytes);
@@ -72,13 +72,13 @@ fn choose(executors: usize, limit_bytes: Option<u64>, page_bytes: u64) -> RingSi
     RING_SIZES.into_iter().find(fits).unwrap_or(smallest)
 }
 
-/// The lowest limit with which so many executors start on any kernel, in bytes.
+/// Returns the lowest limit, in bytes, with which this many executors start on any kernel.
 pub fn needed_bytes(executors: usize) -> u64 {
     let [.., smallest] = RING_SIZES;
     total_bytes(executors, smallest, page_size() as u64).max(MEMLOCK_BYTES_MIN)
 }
 
-/// Sizes the rings of so many executors to the limit, which it raises as far as allowed. Only the first call counts.
+/// Raises the limit as far as allowed, and sizes the executors' rings to fit it. Only the first call has an effect.
 pub(super) fn plan(executors: usize) {
     let size = choose(
         executors,
@@ -105,15 +105,16 @@ pub(super) fn check_room(probe: &IoUring) -> io::Result<()> {
     let page_bytes = page_size() as u64;
     let bytes = total_bytes(planned_executors(), ring_size(), page_bytes);
     let access = ProtFlags::READ | ProtFlags::WRITE;
-    // SAFETY: a new mapping. A shared one merges with no other, and so lies in no huge page, which would count as a whole.
+    // SAFETY: a new mapping. It is shared so that it merges with no other, and so is not in a huge page, which would be
+    // charged in full.
     let page = unsafe { mmap_anonymous(std::ptr::null_mut(), 1, access, MapFlags::SHARED)? };
     let buffer = libc::iovec {
         iov_base: page,
         iov_len: 1,
     };
-    // Each counts for a page, although all are the same one.
+    // Each buffer is charged one page, although all refer to the same page.
     let buffers = vec![buffer; bytes.div_ceil(page_bytes) as usize];
-    // SAFETY: no operation uses the buffers, and nothing else the mapping.
+    // SAFETY: no operation uses the buffers, and nothing else uses the mapping.
     let (registered, _) = unsafe {
         (
             probe.submitter().register_buffers(&buffers),
@@ -141,7 +142,7 @@ pub(super) fn explain(error: io::Error) -> io::Error {
     }
 }
 
-/// What to tell the operator when a ring cannot be created for ENOMEM.
+/// Returns the advice for the operator when creating a ring fails with ENOMEM.
 pub(super) fn shortage() -> String {
     let executors = planned_executors();
     let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Memlock).current else {
@@ -156,16 +157,16 @@ pub(super) fn shortage() -> String {
     )
 }
 
-/// Whether [`unregister_runtime_buffers`] is of use. Older kernels do not charge rings, so the buffers displace
-/// nothing, and they take an RCU grace period to unregister them.
+/// Whether [`unregister_runtime_buffers`] is useful. Older kernels do not charge rings, so the buffers displace
+/// nothing, and unregistering them there takes an RCU grace period.
 pub(super) fn may_charge_rings() -> bool {
     let release = rustix::system::uname();
     super::probe::parse_release(&release.release().to_string_lossy()).is_none_or(|it| it >= (6, 12))
 }
 
-/// Unlocks the buffers that glommio registered for this executor. Only its direct files would use them, and they take
-/// more locked memory than all the rings. It has no option for that and hides its descriptors, so they are found by the
-/// buffers' address. Where that fails, the buffers stay locked.
+/// Unlocks the buffers that glommio registered for this executor. Only glommio's direct files would use them, and they
+/// take more locked memory than all the rings. glommio has no option for this and hides its ring descriptors, so those
+/// are found by the buffers' address. If that fails, the buffers stay locked.
 #[allow(unsafe_code)]
 pub(super) fn unregister_runtime_buffers() {
     const IORING_UNREGISTER_BUFFERS: libc::c_uint = 1;
@@ -180,7 +181,7 @@ pub(super) fn unregister_runtime_buffers() {
             && registers(&info, address)
         {
             let no_argument = std::ptr::null::<libc::c_void>();
-            // SAFETY: the ring is this thread's, so the descriptor stays open. The call names no memory.
+            // SAFETY: the ring is this thread's, so the descriptor stays open. The call references no memory.
             unsafe {
                 libc::syscall(
                     libc::SYS_io_uring_register,

@@ -8,13 +8,13 @@ use procfs_core::FromRead;
 use procfs_core::process::{MountInfo, MountInfos};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 
-/// Its number in `/proc/self/mountinfo`.
+/// Returns the id of the path's mount in `/proc/self/mountinfo`.
 pub fn mount_id(path: &Path) -> io::Result<u64> {
     Ok(rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
 }
 
-/// Whether a direct write with `RWF_DSYNC` is known to be as durable as one followed by an fsync. On FUSE, for one, the flag
-/// causes no fsync. Unlike `fstatfs`, this never waits for a file server.
+/// Whether a direct write with `RWF_DSYNC` is known to be as durable as one followed by an fsync. On FUSE, for example,
+/// the flag causes no fsync. Unlike `fstatfs`, this never waits for a file server.
 pub(crate) fn honours_dsync(file: BorrowedFd<'_>) -> bool {
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
     let mount = || {
@@ -28,7 +28,7 @@ pub(crate) fn honours_dsync(file: BorrowedFd<'_>) -> bool {
     mount().is_some_and(|it| matches!(it.fs_type.as_str(), "ext4" | "xfs" | "btrfs" | "tmpfs"))
 }
 
-/// Why a power cut loses what was fsynced on a mount of this process, if it does.
+/// Returns why a power loss would lose fsynced data on this mount, or `None` if it would not.
 pub fn why_not_durable(mount_id: u64) -> Option<&'static str> {
     let mounts = MountInfos::from_file("/proc/self/mountinfo").ok()?.0;
     let mount = mounts
@@ -38,7 +38,7 @@ pub fn why_not_durable(mount_id: u64) -> Option<&'static str> {
         .or(lacks_barriers(mount).then_some("mounted without write barriers"))
 }
 
-/// `mounts` are all that are visible, oldest first.
+/// `mounts` must be all visible mounts, oldest first.
 pub fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'static str> {
     let is_in_memory = |mount: &MountInfo| matches!(mount.fs_type.as_str(), "tmpfs" | "ramfs");
     if is_in_memory(mount) {

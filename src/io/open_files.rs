@@ -1,19 +1,18 @@
-//! How the files that the process may open are shared out, so that no kind of them takes what another
-//! needs.
+//! Divides the process's descriptor limit among kinds of files, so that no kind starves another.
 
 use ringmain_base::limits::{
     OPEN_CONNECTIONS_MIN, OPEN_SEGMENTS_PER_PROCESS_MAX, OTHER_FILES_PER_CORE,
     OTHER_FILES_PER_PROCESS, SMALL_FLUSHES_AT_A_TIME_MAX,
 };
 
-/// A segment has one for direct I/O, and may have one for the page cache.
+/// A segment has one descriptor for direct I/O, and may have one for the page cache.
 const DESCRIPTORS_PER_SEGMENT: usize = 2;
 
 const CONTROL_CONNECTIONS_MIN: usize = 256;
 const CONTROL_CONNECTIONS_MAX: usize = 1024;
 
-/// The connections of admin HTTP, and also those of the controller listener that have not logged in. `limit` is the
-/// process's, `None` for "unlimited".
+/// Returns the connection limit of admin HTTP, which also applies to unauthenticated connections on the controller
+/// listener. `limit` is the process's descriptor limit, `None` for "unlimited".
 pub fn control_connections_max(limit: Option<u64>) -> usize {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     let limit = limit.unwrap_or(usize::MAX);
@@ -33,7 +32,8 @@ pub(crate) fn shared_files_max(limit: Option<u64>) -> usize {
     limit.unwrap_or(usize::MAX) / 24
 }
 
-/// The folders and small files that one executor may hold open on a disk, to flush them: a sixteenth of the limit for all.
+/// The folders and small files that one executor may hold open on a disk, to flush them. All executors together get a
+/// sixteenth of the limit.
 pub(crate) fn small_flushes_max() -> usize {
     let limit = process_limit().and_then(|limit| usize::try_from(limit).ok());
     let share = limit.unwrap_or(usize::MAX) / 16 / crate::memlock::planned_executors();
@@ -49,14 +49,14 @@ pub struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// The segments that the cores' caches keep open, beside those of responses.
+    /// The segments that the cores' caches may keep open, excluding those held by responses.
     pub fn cached_segments_max(&self) -> usize {
         self.segments_max.min(3 * shared_files_max(process_limit()))
     }
 
-    /// Shares out the process's limit, `None` for "unlimited".
+    /// Divides the process's limit, `None` for "unlimited".
     pub fn share_out(limit: Option<u64>, core_count: usize) -> Self {
-        // Reserving the minimum too would leave a process with a low limit no room for clients.
+        // Reserving the minimum too would leave no descriptors for clients under a low limit.
         let control = 2 * control_connections_max(limit).saturating_sub(CONTROL_CONNECTIONS_MIN);
         let limit = limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)

@@ -1,9 +1,8 @@
-//! Pipes that bytes of files pass through on their way to a socket, kept for reuse by each
-//! executor.
+//! A per-executor pool of pipes for splicing files to sockets.
 //!
-//! The kernel grants an ordinary user a number of pages for pipes (`fs.pipe-user-pages-soft`,
-//! 16,384 by default), and beyond it neither enlarges a pipe nor gives a new one more than two
-//! pages. So pipes are few, and who gets none copies the bytes instead.
+//! The kernel limits an unprivileged user's pipe pages (`fs.pipe-user-pages-soft`, 16,384 by default). Beyond the limit
+//! it does not enlarge pipes, and gives a new one only two pages. So pipes are few, and a response that gets none
+//! copies its bytes instead.
 
 use std::cell::{Cell, RefCell};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -23,7 +22,7 @@ thread_local! {
     static IDLE: RefCell<Vec<Pipe>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An empty pipe of [`PIPE_BYTES`]. Dropping it closes it, with what is in it.
+/// An empty pipe of [`PIPE_BYTES`]. Dropping it closes it and discards its contents.
 #[derive(Debug)]
 pub struct Pipe(Rc<Ends>);
 
@@ -34,11 +33,11 @@ struct Ends {
     _share: Share,
 }
 
-/// The end that bytes are read from. The pipe stays open as long as it.
+/// The read end, which keeps the pipe open.
 #[derive(Debug, Clone)]
 pub struct PipeReader(Rc<Ends>);
 
-/// The end that bytes are written to. The pipe stays open as long as it.
+/// The write end, which keeps the pipe open.
 #[derive(Debug, Clone)]
 pub struct PipeWriter(Rc<Ends>);
 
@@ -55,8 +54,8 @@ impl AsFd for PipeWriter {
 }
 
 impl Pipe {
-    /// A pipe of this executor; nothing where too many are in use, or the kernel gives none of the
-    /// full size.
+    /// Takes a pipe from this executor's pool, or opens one. Returns `None` if too many are in use, or if the kernel
+    /// refuses the full size.
     pub fn take() -> Option<Self> {
         let idle = IDLE.with_borrow_mut(Vec::pop);
         idle.or_else(Self::open)
@@ -71,7 +70,7 @@ impl Pipe {
 
     fn open() -> Option<Self> {
         let share = Share::take()?;
-        // Where the pipe is full, a splice in the ring is to wait and not to fail.
+        // Blocking, so that a splice in the ring waits on a full pipe instead of failing.
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).ok()?;
         let granted_bytes = fcntl_setpipe_size(&writer, PIPE_BYTES).ok()?;
         (granted_bytes >= PIPE_BYTES).then(|| {
@@ -91,10 +90,10 @@ impl Pipe {
         PipeWriter(self.0.clone())
     }
 
-    /// Keeps the pipe for the next user. The caller knows that it is empty; one of which that is
-    /// not certain is dropped instead.
+    /// Returns the pipe to the pool. The caller must be sure that it is empty, and otherwise drop it.
     pub fn put_back(self) {
-        // Idle pipes get half of the process's at most: executors that have none must be able to open some.
+        // Pipes are pooled only while at most half of the process's limit is open, so that other executors can still
+        // open some.
         let are_spare = PIPES_OF_PROCESS.load(Ordering::Relaxed) <= PIPES_PER_PROCESS_MAX / 2;
         IDLE.with_borrow_mut(|idle| {
             if are_spare && idle.len() < IDLE_PIPES_PER_EXECUTOR_MAX {

@@ -4,7 +4,7 @@
 const SLICE_NS: u64 = 100_000;
 
 /// Gives the calling thread, and those that it starts, a low priority and the shortest time slice. Linux lets even a
-/// thread of low priority finish its slice of several milliseconds, and takes another length from 6.12 on.
+/// low-priority thread finish its slice of several milliseconds; a custom length is accepted from 6.12 on.
 pub fn run_in_background(niceness: i32) {
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,

@@ -1,4 +1,4 @@
-//! What the machine must offer, asked once at start: each lack is one line that says what to do.
+//! Startup checks of the machine's capabilities. Each failure is a one-line message with its remedy.
 
 use std::fs;
 use std::io;
@@ -83,7 +83,7 @@ pub enum ProbeError {
 /// (whose soft limit is raised to the hard one where that helps).
 ///
 /// # Errors
-/// The first lack found.
+/// The first missing capability.
 pub fn probe_io_uring() -> Result<(), ProbeError> {
     // First, since the kernel may charge the probe's own ring.
     let has_memlock = check_memlock();
@@ -119,7 +119,7 @@ fn check_memlock() -> Result<(), ProbeError> {
     }
 }
 
-/// Makes a ring and asks it for every operation that the broker uses.
+/// Creates a ring and checks that it supports every operation that the broker uses.
 ///
 /// # Errors
 /// The kernel has no io_uring, does not allow it, or lacks operations.
@@ -176,7 +176,7 @@ fn explain_setup(source: io::Error) -> ProbeError {
             let value = fs::read_to_string("/proc/sys/kernel/io_uring_disabled")
                 .map(|text| text.trim().to_owned())
                 .unwrap_or_default();
-            // Without the file, or with 0, something else forbids it: a seccomp filter.
+            // If the file is missing or contains 0, the cause is a seccomp filter.
             if value.is_empty() || value == "0" {
                 ProbeError::IoUringForbidden
             } else {
@@ -189,8 +189,8 @@ fn explain_setup(source: io::Error) -> ProbeError {
     }
 }
 
-/// Raises the soft limit of open files to the hard one; the limit afterwards, `None` for
-/// "unlimited". A refusal leaves the limit as it is.
+/// Raises the soft limit of open files to the hard limit. Returns the resulting limit, `None` for "unlimited". If the
+/// kernel refuses, the limit is unchanged.
 pub fn raise_open_files_limit() -> Option<u64> {
     raise_to_hard_limit(Resource::Nofile, u64::MAX)
 }

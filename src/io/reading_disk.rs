@@ -1,5 +1,5 @@
-//! The disk trait with plain system calls and without a single change: for looking at files outside
-//! of an executor. Its futures are ready at once.
+//! A read-only disk that uses blocking system calls, for inspecting files outside an executor. Its futures are always
+//! ready.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,7 @@ use super::disk::{Disk, DiskFile, OpenMode, Space, list_plain_files};
 use super::shortage::retry_blocking;
 use super::splice::SpliceSource;
 
-/// Every change is refused as on a read-only file system; flushes have nothing to do.
+/// Rejects every modification, as a read-only file system does. Flushes do nothing.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadingDisk;
 
@@ -35,7 +35,7 @@ impl Disk for ReadingDisk {
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in retry_blocking(|| std::fs::read_dir(path))? {
-            // A name that is not UTF-8 is none of ours.
+            // The broker creates only UTF-8 names.
             names.extend(entry?.file_name().into_string().ok());
         }
         Ok(names)
@@ -80,7 +80,7 @@ impl Disk for ReadingDisk {
         refused()
     }
 
-    /// Nothing else runs.
+    /// There are no other tasks to wait for.
     async fn settle(&self) {}
 }
 
@@ -102,7 +102,7 @@ impl DiskFile for ReadingFile {
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Self::Bytes> {
-        // The file's size bounds what is allocated, whatever was asked.
+        // The file's size bounds the allocation, whatever `len` is.
         let left = self.0.metadata()?.len().saturating_sub(position);
         let mut bytes = vec![0; len.min(usize::try_from(left).unwrap_or(usize::MAX))];
         let mut filled = 0;

@@ -36,14 +36,14 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
-/// How often a removal looks for room that has more large files than may wait for their end.
+/// How often a removal retries while the queue of large files to free is full.
 const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(100);
 
 /// Work on many files continues in a new call after this time. So the device's timeout applies to each file, not to their
 /// sum, and other work gets the helper thread in between.
 const TIME_SLICE: Duration = Duration::from_millis(250);
 
-/// The machine's file systems, from inside one executor.
+/// The machine's file systems, as used from one executor.
 #[derive(Debug, Clone, Default)]
 pub struct RealDisk {
     device: Option<Arc<Device>>,
@@ -60,12 +60,12 @@ impl RealDisk {
         Ok(Self::probed_elsewhere())
     }
 
-    /// The same without the check.
+    /// Like [`Self::new`], without the check.
     pub fn probed_elsewhere() -> Self {
         Self::default()
     }
 
-    /// One whose operations fail with `device`, and wait for no other.
+    /// Creates a disk whose operations fail when `device` does, and never wait for another device.
     pub(crate) fn on(device: Option<Arc<Device>>) -> Self {
         Self { device }
     }
@@ -74,7 +74,7 @@ impl RealDisk {
         self.device.as_ref()
     }
 
-    /// Runs blocking work that may change files on this disk, and again after a [shortage].
+    /// Runs blocking work that may change files on this disk, and retries it after a [shortage].
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl Fn() -> io::Result<T> + Send + Sync + 'static,
@@ -131,7 +131,7 @@ impl RealDisk {
 fn list_paths(dir: &Path) -> io::Result<Arc<[PathBuf]>> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let descriptor = rustix::fs::open(dir, flags, rustix::fs::Mode::empty())?;
-    // Only its owner may ask for that.
+    // Only the directory's owner may set this flag.
     let _ = rustix::fs::fcntl_setfl(&descriptor, OFlags::NOATIME);
     let mut paths = Vec::new();
     for entry in rustix::fs::Dir::new(descriptor)? {
@@ -195,7 +195,7 @@ impl Disk for RealDisk {
         self.blocking(Kind::Change, move || {
             let replaced = Removed::open(&to);
             std::fs::rename(&from, &to).map_err(|error| with_path(&from, error))?;
-            // Without room its space goes at once.
+            // If the queue is full, the space is freed immediately.
             let _ = replaced.map(|file| this.free(file));
             Ok(())
         })
@@ -287,7 +287,7 @@ impl Disk for RealDisk {
 
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
         let _permit = device::small_flush_permit(self.device()).await?;
-        // An fsync that has failed is repeated only together with its write.
+        // A failed fsync is retried only together with its write.
         let written = shortage::retry(async || {
             let (owned, contents) = (path.to_owned(), contents.to_vec());
             let write = move || write_whole(&owned, &contents);
@@ -349,7 +349,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Runs blocking work on a helper thread, and again after a [shortage].
+/// Runs blocking work on a helper thread, and retries it after a [shortage].
 async fn repeatable<T: Send + 'static>(
     device: Option<&Arc<Device>>,
     kind: Kind,
@@ -363,7 +363,7 @@ async fn repeatable<T: Send + 'static>(
     .await
 }
 
-/// The results for the first paths, as far as it gets in a [`TIME_SLICE`] or before a shortage. Blocks.
+/// Returns the results for a prefix of the paths, stopping after a [`TIME_SLICE`] or at a shortage. Blocks.
 fn look_up_some<T>(
     paths: &[PathBuf],
     look_up: fn(&Path) -> io::Result<T>,

@@ -1,26 +1,24 @@
-//! An executor's ring for what is frequent: sockets, direct reads, writes, flushes, splices.
+//! An executor's ring for frequent operations: sockets, direct reads, writes, flushes, splices.
 //!
 //! ```text
 //!   task --entry--> submission queue --turn--> kernel --turn--> completion queue --wake--> task
 //! ```
 //!
-//! The runtime has rings of its own, each round of which costs several system calls. So the tasks'
-//! operations go here, and a task of the executor, the [driver], takes *turns*: one system call
-//! hands over the entries made since the last turn and brings the completions. While there is work the
-//! driver takes its turns among the other tasks.
+//! The runtime has its own rings, but each round of them costs several system calls. So the tasks' operations use this
+//! ring. A task of the executor, the [driver], polls it in *turns*: one system call submits the entries queued since
+//! the last turn and reaps the completions. While there is work, the driver alternates with the other tasks.
 //!
-//! When no task can run, the whole executor [waits](Ring::wait) in this ring, with one system call. The
-//! runtime gets to look at what only it sees when there is an operation of its own. Timers, and
-//! tasks that [another thread](across_threads) wakes, come with a turn, like completions. Only an executor that has
-//! nothing to do for a while sleeps in the runtime, which reads the ring's eventfd.
+//! When no task is runnable, the whole executor [waits](Ring::wait) in this ring, with one system call. The runtime
+//! polls its own event sources when it has an operation in flight. Timers, and tasks that [another
+//! thread](across_threads) wakes, are handled in each turn, like completions. Only an executor that has been idle for a
+//! while sleeps in the runtime, which reads the ring's eventfd.
 //!
-//! Without io_uring, [epoll] and threads stand in for the kernel's queues behind the same [reactor] trait.
+//! Without io_uring, [epoll] and threads replace the kernel's queues behind the same [reactor] trait.
 //!
-//! An operation may be dropped at any point. What the kernel may touch (memory, descriptors) is
-//! owned by the operation; dropped before its end, the operation is cancelled and leaves all that
-//! to the ring, which frees it at the completion and not before.
+//! An operation may be dropped at any point. It owns the memory and descriptors that the kernel may access. If it is
+//! dropped early, it is cancelled and passes them to the ring, which frees them only at the completion.
 //!
-//! The ring is made when it is first used. It ends with its executor: see [`end`].
+//! The ring is created on first use, and shut down with its executor: see [`end`].
 #![allow(unsafe_code)]
 
 mod bell;
@@ -61,14 +59,13 @@ pub use memory::{StableBytes, StableBytesMut};
 pub(super) use reactor::DiskQueue;
 pub use watch::Watch;
 
-/// Operations in flight. More wait for their turn.
+/// The most operations in flight. Further ones wait.
 const OPERATIONS_MAX: u32 = 256;
 
-/// How long an executor without work waits in its ring. Then it sleeps in the runtime, which notices everything.
+/// How long an idle executor waits in its ring. Then it sleeps in the runtime, which sees all event sources.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// How long the ring's end waits for operations that it has cancelled. The memory of those that
-/// are not over then is never freed.
+/// How long shutdown waits for cancelled operations. The memory of those still in flight after that is leaked.
 const END_WAIT: Duration = Duration::from_secs(2);
 
 thread_local! {
@@ -76,10 +73,10 @@ thread_local! {
     static HAS_ENDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The ring of this executor. Call it only inside one.
+/// Returns this executor's ring. Must be called on an executor.
 ///
 /// # Errors
-/// The ring cannot be made: no descriptors or no memory are left, or the executor is ending.
+/// The ring cannot be created: descriptors or memory are exhausted, or the executor is shutting down.
 pub fn current() -> io::Result<Rc<Ring>> {
     if HAS_ENDED.get() {
         return Err(io::Error::other("the executor is ending"));
@@ -89,12 +86,12 @@ pub fn current() -> io::Result<Rc<Ring>> {
         return Ok(ring);
     }
     let ring = driver::start_on_glommio()?;
-    // The former one belonged to an executor that this thread ran before.
+    // Any previous ring belonged to an earlier executor on this thread.
     let _former = CURRENT.replace(Some(Rc::clone(&ring)));
     Ok(ring)
 }
 
-/// What went through the ring of this executor; nothing where it has none.
+/// Returns the counters of this executor's ring, or zeros if it has none.
 pub fn usage() -> RingUsage {
     CURRENT.with_borrow(|ring| ring.as_ref().map(|ring| ring.usage()).unwrap_or_default())
 }
@@ -104,7 +101,7 @@ pub fn wakeups() -> u64 {
     CURRENT.with_borrow(|ring| ring.as_ref().map_or(0, |ring| ring.bell.wakeups()))
 }
 
-/// How long this executor waited in its ring, with all its tasks.
+/// Returns the total time that this executor has waited in its ring.
 pub fn waited() -> Duration {
     CURRENT.with_borrow(|ring| {
         ring.as_ref()
@@ -113,15 +110,15 @@ pub fn waited() -> Duration {
     })
 }
 
-/// Ends the ring of this executor, if there is one: tasks that wait for it are dropped, and what
-/// they had in flight is cancelled. Called when the executor's work is done.
+/// Shuts down this executor's ring, if any: tasks that wait for it are dropped, and their operations are cancelled.
+/// Called when the executor's work is done.
 pub(super) async fn end() {
     const PAUSE: Duration = Duration::from_millis(1);
 
     HAS_ENDED.set(true);
     let Some(ring) = CURRENT.take() else { return };
-    // A task that waits for the ring keeps the ring, which has the task's waker: without its
-    // wakers, nothing keeps such a task.
+    // A waiting task holds the ring, which holds the task's waker. Dropping the wakers breaks that cycle and frees the
+    // task.
     let wakers = ring.state.borrow_mut().take_wakers();
     // Outside of the borrow: a task may be dropped with its waker.
     drop(wakers);
@@ -131,7 +128,7 @@ pub(super) async fn end() {
         executor::sleep(PAUSE).await;
     }
     ring.ends.set(true);
-    // On epoll the driver is no task, and ends with the executor.
+    // On epoll the driver is not a task, and ends with the executor.
     while ring.is_driven.get() && executor::is_glommio() {
         let ended = ring.driver_ended.notified();
         ring.wake_driver();
@@ -139,29 +136,29 @@ pub(super) async fn end() {
     }
 }
 
-/// See the module.
+/// See the module documentation.
 pub struct Ring {
     state: RefCell<State>,
     permits: RefCell<Semaphore>,
-    /// What the [devices](Ring::add_device) may have in flight together.
+    /// The most operations that all [devices](Ring::add_device) together may have in flight.
     device_operations: Cell<u32>,
     flushes: Cell<u64>,
     bell: Arc<Bell>,
     /// How long the executor waited in the kernel for completions.
     waited: Cell<Duration>,
-    /// Rings for the driver while it sleeps.
+    /// Wakes the driver while it sleeps.
     entered: Notify,
     driver_sleeps: Cell<bool>,
-    /// Rings after each turn.
+    /// Notified after each turn.
     turned: Notify,
-    /// The executor is ending: the driver is to end too.
+    /// The executor is shutting down, so the driver must stop.
     ends: Cell<bool>,
     is_driven: Cell<bool>,
     driver_ended: Notify,
 }
 
 impl Ring {
-    /// The caller drives it.
+    /// The caller must drive the ring.
     fn new(reactor: Box<dyn Reactor>, bell: Arc<Bell>) -> Rc<Self> {
         Rc::new(Self {
             state: RefCell::new(State::new(reactor)),
@@ -179,13 +176,13 @@ impl Ring {
         })
     }
 
-    /// Operations that the kernel has, abandoned ones included; watches are none.
+    /// Returns the number of operations in flight, including abandoned ones and excluding watches.
     pub fn in_flight(&self) -> usize {
         let permits = self.permits.borrow();
         permits.capacity() - permits.free()
     }
 
-    /// Makes room for a device that keeps at most so many operations in flight, and may never complete them.
+    /// Adds capacity for a device that has at most `operations` in flight, and may never complete them.
     pub(super) fn add_device(&self, operations: u32) -> DiskQueue {
         self.device_operations.update(|all| all + operations);
         let all = self.device_operations.get();
@@ -204,8 +201,8 @@ impl Ring {
         }
     }
 
-    /// Waits with the whole executor until something completes, another thread rings the bell or a timer is `due`; false
-    /// where none of it happened within `limit`.
+    /// Blocks the executor until an operation completes, another thread wakes it, or the timer deadline `due` passes.
+    /// Returns false if none of these happened within `limit`.
     fn wait(&self, due: Option<Instant>, limit: Duration) -> bool {
         let began = Instant::now();
         let due = due.map(|due| due.saturating_duration_since(began));
@@ -216,7 +213,7 @@ impl Ring {
         is_woken || time_max < limit
     }
 
-    /// Resolves after the next turn: all that can run now has run before it.
+    /// Resolves after the next turn, by which time all currently runnable tasks have run.
     pub async fn next_turn(&self) {
         let turned = self.turned.notified();
         self.wake_driver();
@@ -229,11 +226,11 @@ impl Ring {
         }
     }
 
-    /// Hands over entries, and takes completions and the wake-ups of other threads; true where there was any of it.
+    /// Submits entries, and processes completions and cross-thread wakeups. Returns whether there were any.
     fn turn(&self) -> bool {
         let mut found = self.state.borrow_mut().turn();
         self.bell.take_woken(&mut found.wakers);
-        // Outside of the borrow: both may reach for the ring.
+        // Outside the borrow, because destructors and wakers may use the ring.
         drop(found.garbage);
         let has_waiters = self.turned.waiters() > 0;
         let has_work = found.has_submitted || has_waiters || !found.wakers.is_empty();
@@ -251,8 +248,8 @@ impl Ring {
     /// Starts `call` and resolves to its result and to `kept`.
     ///
     /// # Safety
-    /// `kept` owns all descriptors and all memory that the call names, and neither changes its
-    /// place when `kept` is moved.
+    /// `kept` must own all descriptors and memory that the call references, and their addresses must not change when
+    /// `kept` is moved.
     async unsafe fn run<T: 'static>(
         self: &Rc<Self>,
         call: Call,
@@ -261,7 +258,7 @@ impl Ring {
     ) -> (io::Result<usize>, T) {
         let permit = self.permits.borrow().acquire(1);
         let permit = permit.await;
-        // SAFETY: the operation has `kept` until the completion, or leaves it to the ring.
+        // SAFETY: the operation holds `kept` until the completion, or passes it to the ring.
         let key = unsafe { self.state.borrow_mut().start(call, disk) };
         self.wake_driver();
         Operation {
@@ -272,8 +269,7 @@ impl Ring {
         .await
     }
 
-    /// Leaves an operation to the ring, which cancels it and keeps `kept` until the kernel has let it
-    /// go.
+    /// Cancels an operation. The ring holds `kept` until the kernel has completed it.
     fn abandon(&self, key: usize, kept: impl std::any::Any) {
         self.state.borrow_mut().abandon(key, Box::new(kept));
         self.wake_driver();
@@ -284,11 +280,11 @@ impl Ring {
 struct Operation<T: 'static> {
     ring: Rc<Ring>,
     key: usize,
-    /// What the kernel may touch; nothing when the operation is over.
+    /// The resources that the kernel may access; `None` once the operation has completed.
     kept: Option<(T, Permit)>,
 }
 
-// What it keeps is moved with it, never pinned: memory that the kernel knows is on the heap.
+// The resources are never pinned, because the memory that the kernel references is on the heap.
 impl<T> Unpin for Operation<T> {}
 
 impl<T: 'static> Future for Operation<T> {

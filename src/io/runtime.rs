@@ -27,7 +27,7 @@ pub trait Runtime: 'static {
     fn instant() -> Instant;
     /// The wall clock.
     fn timestamp() -> TimestampMs;
-    /// The task runs at once, until it first waits.
+    /// The task runs immediately, until it first suspends.
     fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Self::Task<T>;
     /// Starts detached tasks, also from destructors.
     fn spawner() -> Spawn;
@@ -46,7 +46,7 @@ pub trait Runtime: 'static {
         disk: &Self::Disk,
         resize: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T>;
-    /// Ends the process with a last line.
+    /// Logs a final message and exits the process.
     fn exit(message: &str) -> !;
 
     async fn timeout<T>(
@@ -61,7 +61,7 @@ pub trait Runtime: 'static {
     }
 }
 
-/// Awaiting gives its output, and dropping ends it.
+/// Awaiting a task returns its output, and dropping it cancels it.
 pub trait Task<T>: Future<Output = T> + Unpin + 'static {
     fn detach(self);
 }

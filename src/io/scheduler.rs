@@ -1,8 +1,9 @@
 //! One I/O scheduler for each disk, which all cores share. It keeps background I/O from delaying small appends.
 //!
-//! Commits bypass it, and report how long they took. Background work asks for a [`Turn`] for each piece of I/O, and holds
-//! it until that is complete. Without small commits, every turn begins at once. Beside them, [`window`] decides how much
-//! may be in flight, and [`rules`] whose turn it is. Urgent work, which somebody waits for, is only counted.
+//! Commits bypass it, and report their latency. Background work acquires a permit, a [`Turn`], for each piece of I/O,
+//! and holds it until the I/O completes. Without small commits, every permit is granted immediately. With them,
+//! [`window`] decides how much may be in flight, and [`rules`] which piece goes next. Urgent work, which other work
+//! waits for, is only counted.
 //!
 //! It also learns the limits of a cloud [`volume`] from the stalls of appends, and advises the commit logs.
 
@@ -31,7 +32,7 @@ use rules::{Piece, Rules, Running, Start, Ticket};
 pub use volume::{Advice, Append};
 pub use window::PIECE_BYTES;
 
-/// How often a waiting piece asks whether it has become urgent.
+/// How often a waiting piece checks whether it has become urgent.
 const URGENCY_INTERVAL: Duration = Duration::from_millis(20);
 
 const YIELD_TIME_MAX: Duration = Duration::from_millis(300);
@@ -39,11 +40,11 @@ const YIELD_TIME_MAX: Duration = Duration::from_millis(300);
 /// A thread reads its clocks for appends at most once in this time.
 const AWAKE_TIME_AGE_MAX: Duration = Duration::from_millis(1);
 
-/// That of a node with one disk, which has no [`Device`].
+/// The scheduler of a node with one disk, which has no [`Device`].
 static ONLY_DISK: LazyLock<Shared> = LazyLock::new(Shared::default);
 static SHARES: OnceLock<Shares> = OnceLock::new();
 
-/// For all disks of the process. Only the first call counts.
+/// Sets the shares for all disks of the process. Only the first call has an effect.
 pub fn configure(shares: Shares) {
     SHARES.get_or_init(|| shares);
 }
@@ -65,7 +66,7 @@ struct State {
     rules: Rules,
     bells: BTreeMap<Ticket, Arc<Notify>>,
     device: Option<BlockCounters>,
-    /// This process's bytes and writes, which stand in for the counters of a device.
+    /// This process's bytes and writes, used if there are no device counters.
     written: [u64; 2],
     had_slow_append: bool,
 }
@@ -95,7 +96,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Afterwards wakes the piece that is next.
+    /// Applies `change` under the lock, then wakes the next piece.
     fn change<T>(&self, change: impl FnOnce(&mut State, Duration) -> T) -> T {
         let mut state = self.lock();
         let now = self.origin.elapsed();
@@ -107,7 +108,7 @@ impl Shared {
         result
     }
 
-    /// An append never waits for the lock: if another core has it, one event is not counted.
+    /// Records an event without blocking the append. If another core holds the lock, the event is dropped.
     fn tell(&self, event: impl FnOnce(&mut State, Duration)) {
         if let Ok(mut state) = self.state.try_lock() {
             event(&mut state, self.origin.elapsed());
@@ -128,7 +129,7 @@ impl Shared {
     }
 }
 
-/// For how long this thread has run or waited for a CPU.
+/// Returns how long this thread has run or waited for a CPU.
 fn awake_time() -> Duration {
     thread_local! {
         static LAST: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
@@ -141,7 +142,8 @@ fn awake_time() -> Duration {
     reading.1
 }
 
-/// An append in flight. A thread that is short of CPU sees it end late, which says nothing about the disk.
+/// Times an append in flight. A thread that is short of CPU sees the completion late, which must not count against the
+/// disk.
 #[must_use]
 pub struct AppendWatch {
     scheduler: Scheduler,
@@ -149,7 +151,7 @@ pub struct AppendWatch {
 }
 
 impl AppendWatch {
-    /// So many bytes, with records in them, took so long. For a group, that includes its fsync.
+    /// Records that an append of `bytes` took `took`. For a commit group, that includes its fsync.
     pub fn end(self, append: Append, bytes: usize, took: Duration) {
         let Some(shared) = self.scheduler.shared() else {
             return;
@@ -172,7 +174,7 @@ impl AppendWatch {
     }
 }
 
-/// A handle to a disk's scheduler. The default is that of a node's only disk.
+/// A handle to a disk's scheduler. The default refers to a node's only disk.
 #[derive(Debug, Clone, Default)]
 pub struct Scheduler(Kind);
 
@@ -181,7 +183,7 @@ enum Kind {
     #[default]
     OnlyDisk,
     Device(Arc<Device>),
-    /// With its piece size.
+    /// Holds the piece size.
     Fixed(Option<usize>),
 }
 
@@ -196,8 +198,8 @@ impl Scheduler {
         Self(device.cloned().map_or(Kind::OnlyDisk, Kind::Device))
     }
 
-    /// One that makes nobody wait and reads no clock. With `piece_bytes`, it behaves as a limited volume on which small
-    /// commits never end.
+    /// Returns a scheduler that never waits and reads no clock. With `piece_bytes`, it behaves like a limited volume
+    /// under continuous small commits.
     pub fn fixed(piece_bytes: Option<usize>) -> Self {
         Self(Kind::Fixed(piece_bytes))
     }
@@ -210,7 +212,7 @@ impl Scheduler {
         }
     }
 
-    /// Has it read the counters of the device below `dir`. `limits` are those that settings state.
+    /// Starts using the counters of the block device below `dir`. `limits` are the configured limits.
     pub fn attach(&self, dir: &Path, limits: [Option<u64>; 2]) {
         if let Some(shared) = self.shared() {
             let (device, mut state) = (BlockCounters::below(dir), shared.lock());
@@ -229,7 +231,7 @@ impl Scheduler {
         }
     }
 
-    /// For all writes to the disk, scheduled or not.
+    /// Must be called for every write to the disk, scheduled or not.
     pub fn note_written(&self, bytes: usize) {
         if let Some(shared) = self.shared() {
             shared.tell(|state, _| {
@@ -239,21 +241,21 @@ impl Scheduler {
         }
     }
 
-    /// A commit log has no free file, because its segments are behind.
+    /// Records that a commit log has no free file, because its segments are behind.
     pub fn note_full_log(&self) {
         if let Some(shared) = self.shared() {
             shared.lock().rules.volume.note_full_log();
         }
     }
 
-    /// Between the steps of work that is spread over time. A fixed scheduler does not wait.
+    /// Sleeps between the steps of throttled work. A fixed scheduler does not wait.
     pub async fn pause(&self, time: Duration) {
         if self.shared().is_some() {
             executor::sleep(time).await;
         }
     }
 
-    /// Due once a second, so that the advice follows a load that has ended.
+    /// Must be called once a second, so that the advice is updated after a load has ended.
     pub fn tick(&self) {
         if let Some(shared) = self.shared() {
             shared.tell(|state, now| shared.sample_if_due(state, now));
@@ -274,7 +276,7 @@ impl Scheduler {
         }
     }
 
-    /// Resolves when a lane may write a small group, with the time to be passed for its next one.
+    /// Resolves when a lane may write a small commit group. Returns the `last` to pass for its next group.
     pub async fn group_turn(&self, last: Duration) -> Duration {
         let interval = self.advice().group_interval;
         let Some(shared) = self.shared().filter(|_| !interval.is_zero()) else {
@@ -302,7 +304,7 @@ impl Scheduler {
         (self.shared()).map_or_else(VolumeUse::default, |it| it.lock().rules.volume.usage())
     }
 
-    /// The most that one background write should have, in whole blocks. `None` without small commits.
+    /// Returns the maximum size of one background write, in whole blocks. `None` without small commits.
     pub fn piece_bytes(&self) -> Option<usize> {
         match (&self.0, self.shared()) {
             (Kind::Fixed(bytes), _) => *bytes,
@@ -313,7 +315,8 @@ impl Scheduler {
         }
     }
 
-    /// The same for a read. `None` also while large reads do not delay the commits.
+    /// Returns the maximum size of one background read. `None` without small commits, or while large reads do not delay
+    /// them.
     pub fn read_bytes_max(&self) -> Option<usize> {
         match self.shared() {
             Some(it) => it.lock().rules.read_bytes_max(it.origin.elapsed()),
@@ -327,13 +330,13 @@ impl Scheduler {
         self.shared().map(usage).unwrap_or_default()
     }
 
-    /// The most bytes of background writes that were in flight at once beside small commits.
+    /// Returns the peak bytes of background writes in flight during small commits.
     pub fn peak_write_bytes(&self) -> u64 {
         self.shared()
             .map_or(0, |it| it.lock().rules.peak_write_bytes())
     }
 
-    /// `is_urgent` says whether somebody waits for the work.
+    /// `is_urgent` returns whether other work is waiting for this work.
     pub fn account<'a>(
         &self,
         class: IoClass,
@@ -346,13 +349,15 @@ impl Scheduler {
         }
     }
 
-    /// A reply gives up at a stall, and everything at a failure; the operation then says so.
+    /// Whether the device is stalled or failed. Pieces then stop waiting, and the operation reports the error: a
+    /// reply's read at a stall, and any operation at a failure.
     fn is_troubled(&self) -> bool {
         matches!(&self.0, Kind::Device(it) if it.is_stalled() || it.failure().is_some())
     }
 }
 
-/// One job's use of a disk. Its waits and its turns must be polled until they end, since other cores wait behind them.
+/// One job's use of a disk. The caller must keep polling while it waits for or holds a permit, because other cores wait
+/// behind it.
 #[derive(Clone)]
 pub struct Account<'a> {
     scheduler: Scheduler,
@@ -361,7 +366,7 @@ pub struct Account<'a> {
 }
 
 impl Account<'_> {
-    /// For work that no scheduler knows of.
+    /// Returns an account that bypasses all schedulers.
     pub fn unscheduled() -> Self {
         Scheduler::fixed(None).account(IoClass::Recycling, &|| true)
     }
@@ -389,14 +394,14 @@ impl Account<'_> {
         self.turn(0, true).await
     }
 
-    /// A turn that begins at once, and for which nobody waits. So it may be left unpolled.
+    /// Returns a permit immediately. No other piece waits for it, so its holder need not be polled.
     pub fn bypass(&self, bytes: usize, is_write: bool) -> Turn {
         let piece = self.piece(bytes, is_write);
         let start = |it: &Shared| it.change(|state, now| state.rules.bypass(now, piece));
         self.begun(self.scheduler.shared().map(start))
     }
 
-    /// [`write`](Self::write) for a thread that is no executor. Nothing interrupts its sleep, so that is short.
+    /// [`write`](Self::write) for a non-executor thread. Its sleep cannot be interrupted, so it is kept short.
     pub(crate) fn write_blocking(&self, bytes: usize) -> Turn {
         let sleep = async |pause: Duration| std::thread::sleep(pause.min(Duration::from_millis(1)));
         futures_lite::future::block_on(self.wait(bytes, true, sleep))
@@ -460,7 +465,7 @@ impl Account<'_> {
     }
 }
 
-/// A place in the queue, which ends with this.
+/// A queue entry, which is removed on drop.
 struct Place<'a> {
     shared: &'a Shared,
     ticket: Ticket,
@@ -475,13 +480,13 @@ impl Drop for Place<'_> {
     }
 }
 
-/// A piece of I/O counts as in flight until this is dropped.
+/// A permit for one piece of I/O, which counts as in flight until this is dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct Turn(Option<(Scheduler, Running)>);
 
 impl Turn {
-    /// False if it has begun at once, for an idle disk or for urgent work.
+    /// False if the permit bypassed the queue, for an uncontended disk or for urgent work.
     pub fn is_scheduled(&self) -> bool {
         self.0.as_ref().is_some_and(|it| it.1.is_scheduled)
     }

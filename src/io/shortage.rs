@@ -1,7 +1,7 @@
 //! Waiting until the system has file descriptors, memory or threads again.
 //!
-//! A call that fails for lack of those says nothing about the disk, so the layers above never see its error: the call is
-//! repeated until it has another result. Between attempts it is not in flight, so its device's timeout does not run.
+//! A call that fails for lack of these says nothing about the disk, so the layers above never see its error: the call
+//! is retried until it has another result. Between attempts it is not in flight, so its device's timeout does not run.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -33,8 +33,8 @@ pub fn is_out_of_files(error: &io::Error) -> bool {
     matches!(errno_of(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Whether there was no thread for the call. io_uring cancels an operation for which it cannot start a worker; we cancel
-/// only those that nobody waits for.
+/// Whether the call failed for lack of a thread. io_uring cancels an operation for which it cannot start a worker; the
+/// broker itself cancels only abandoned operations.
 pub(crate) fn was_not_started(error: &io::Error) -> bool {
     matches!(errno_of(error), Some(Errno::AGAIN | Errno::CANCELED))
 }
@@ -44,7 +44,7 @@ pub(crate) async fn retry<T>(attempt: impl AsyncFn() -> io::Result<T>) -> io::Re
     retry_if(is_shortage, attempt).await
 }
 
-/// The same for a call that may be repeated only after some of those errors.
+/// Like [`retry`], for a call that may be retried only after some of those errors.
 pub(crate) async fn retry_if<T>(
     may_repeat: impl Fn(&io::Error) -> bool,
     attempt: impl AsyncFn() -> io::Result<T>,
@@ -71,12 +71,12 @@ pub fn retry_blocking<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Resu
     }
 }
 
-/// Of the whole process. While it grows, work that takes long may be waiting here and not for a disk.
+/// Returns the process-wide count. While it grows, slow work may be waiting for resources and not for a disk.
 pub(crate) fn failed_attempts() -> u64 {
     FAILED_ATTEMPTS.load(Relaxed)
 }
 
-/// Has the caches of all cores close their files.
+/// Asks the caches of all cores to close their files.
 pub fn ask_for_files() {
     FILES_WANTED.notify_waiters();
 }

@@ -1,17 +1,17 @@
-//! A disk in memory for tests, deterministic by its seed. It keeps what a program sees apart from
-//! what would survive a power loss:
+//! An in-memory disk for tests, deterministic for a seed. It tracks what a program sees separately from what would
+//! survive a power loss:
 //!
-//! - every sector of a write that no completed flush covers may be lost or kept, each for itself;
-//! - a flush empties the device's cache: it also covers what was complete of other files, where that
-//!   overwrote blocks that were written and flushed with their own file before;
-//! - a block that was reserved and written may read as it was, zeros, until a flush of its own file:
-//!   its bytes reach the device with any flush, that they count does not;
-//! - a size that was not flushed (by writing, reserving or truncating) may revert;
-//! - a directory's changes that no [`sync_dir`](Disk::sync_dir) covers may be lost, in any subset;
-//! - an operation takes a random number of turns, so operations in flight complete in any order.
+//! - each sector of a write that no completed flush covers may be lost or kept, independently;
+//! - a flush empties the device's cache, so it also covers completed writes of other files, if they overwrote blocks
+//!   that were already written and flushed with their own file;
+//! - a write to a preallocated block may read as zeros until its own file is flushed: any flush takes its data to the
+//!   device, but not the metadata that marks the block as written;
+//! - an unflushed size change (by a write, preallocation or truncation) may revert;
+//! - any subset of a directory's changes that no [`sync_dir`](Disk::sync_dir) covers may be lost;
+//! - an operation yields a random number of times, so operations in flight complete in any order.
 //!
-//! It can fail or crash at the n-th operation, fail reads from the n-th on, fill up, and lie about
-//! flushes. Two writes in flight that touch the same block are a bug of the caller's, and panic.
+//! It can fail or crash at the n-th operation, fail reads from the n-th on, fill up, and lie about flushes. Two writes
+//! in flight to the same block are a bug in the caller, and panic.
 //!
 //! It has the kernel's limits on the pieces and bytes of one write, and on the length of a name.
 
@@ -41,13 +41,13 @@ mod image;
 #[cfg(test)]
 mod tests;
 
-/// What an error says of a read that fails on demand.
+/// The message of an injected read error.
 pub const UNREADABLE: &str = "injected: unreadable";
 
-/// The most turns that an operation takes.
+/// The most times that an operation yields.
 const DELAY_TURNS_MAX: u64 = 3;
 
-/// A small generator whose sequence is fixed by its seed for good (SplitMix64).
+/// A small generator (SplitMix64) whose sequence for a seed never changes.
 #[derive(Debug, Clone)]
 pub struct SimRandom(SplitMix64);
 
@@ -60,7 +60,7 @@ impl SimRandom {
         self.0.next_u64()
     }
 
-    /// Below `bound`, which is not zero.
+    /// Returns a number below `bound`, which must not be zero.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next_u64() % bound
     }
@@ -70,7 +70,7 @@ impl SimRandom {
     }
 }
 
-/// The disk. Clones are the same disk.
+/// Clones refer to the same disk.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
     state: Arc<Mutex<SimState>>,
@@ -118,7 +118,7 @@ impl SimDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Operations that changed something or flushed, so far.
+    /// Returns the number of modifications and flushes so far.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
@@ -129,7 +129,7 @@ impl SimDisk {
         self.lock().crash_at = Some(operation);
     }
 
-    /// Has background work use pieces of this size, as it does beside small commits.
+    /// Makes background work use pieces of this size, as it does during small commits.
     pub fn set_piece_bytes(&self, bytes: Option<usize>) {
         self.lock().piece_bytes = bytes;
     }
@@ -164,18 +164,17 @@ impl SimDisk {
         self.lock().open_files_peak
     }
 
-    /// So many reads of files and of directories fail, from the `first`-th on, as they do from a
-    /// bad sector.
+    /// Makes `count` reads of files and directories fail, from the `first`-th on, as on a bad sector.
     pub fn fail_reads(&self, first: u64, count: u64) {
         self.lock().failing_reads = first..first.saturating_add(count);
     }
 
-    /// A flush covers its own file alone, as where each file is on a device of its own.
+    /// Makes a flush cover only its own file, as if each file were on its own device.
     pub fn flush_each_file_alone(&self) {
         self.lock().flushes_reach_others = false;
     }
 
-    /// Files that would be larger together fail to grow.
+    /// Limits the total size of all files.
     pub fn set_capacity(&self, capacity_bytes: Option<u64>) {
         self.lock().capacity_bytes = capacity_bytes;
     }
@@ -192,14 +191,13 @@ impl SimDisk {
         self.lock().free_bytes = bytes;
     }
 
-    /// What all files take, in bytes, as [`set_capacity`](Self::set_capacity) counts.
+    /// Returns the total size of all files, as counted for [`set_capacity`](Self::set_capacity).
     pub fn used_bytes(&self) -> u64 {
         self.lock().used_bytes()
     }
 
-    /// Writes are called complete while they are still in flight, until the next flush has begun: so
-    /// it looks to the disk when a program flushes before its writes have completed. For tests of
-    /// the tests.
+    /// Reports writes as complete while they stay in flight until the next flush has begun. This models a program that
+    /// flushes before its writes have completed. Used to test the tests.
     pub fn complete_writes_early(&self) {
         self.lock().writes_lie = true;
     }
@@ -224,12 +222,12 @@ impl SimDisk {
         self.lock().fetched_bytes.clear();
     }
 
-    /// Flushes claim success and make nothing durable: for tests of the tests.
+    /// Makes flushes report success without making anything durable. Used to test the tests.
     pub fn lie_about_flushes(&self) {
         self.lock().flushes_lie = true;
     }
 
-    /// The disk after the power came back. What was not durable survives in part, by `seed`.
+    /// Returns the disk after a power loss. `seed` selects which non-durable data survives.
     pub fn crash(&self, seed: u64) -> Self {
         let mut state = self.lock();
         state.crashed = true;
@@ -250,8 +248,8 @@ impl SimDisk {
         Self::with_inodes(random.next_u64(), inodes)
     }
 
-    /// The disk after the process was killed and the machine went on: nothing that completed is
-    /// lost, and what was in flight is complete or not.
+    /// Returns the disk after the process is killed but the machine keeps running. Completed operations survive, and
+    /// those in flight may or may not.
     pub fn kill(&self, seed: u64) -> Self {
         let mut state = self.lock();
         state.crashed = true;
@@ -295,7 +293,7 @@ impl SimDisk {
         disk
     }
 
-    /// Overwrites bytes of a file behind everybody's back: damage.
+    /// Corrupts bytes of a file, bypassing the disk's interface.
     ///
     /// # Errors
     /// There is no such file.
@@ -313,8 +311,8 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Counts an operation and lets it begin: `issue` records what it may do. Resolves when it has
-    /// completed on the device.
+    /// Counts and starts an operation; `issue` records its possible effects. Resolves when it has completed on the
+    /// device.
     async fn operate<T>(
         &self,
         issue: impl FnOnce(&mut SimState) -> io::Result<T>,
@@ -338,7 +336,7 @@ impl SimDisk {
         issued
     }
 
-    /// Lets time pass; never returns after a crash.
+    /// Yields `turns` times. Never returns after a crash.
     async fn pass(&self, turns: u64) {
         for _ in 0..turns {
             yield_now().await;
@@ -348,7 +346,7 @@ impl SimDisk {
         }
     }
 
-    /// Reads a file or a directory, and fails where that was asked for.
+    /// Reads a file or a directory, or returns an injected error.
     async fn read<T>(&self, read: impl FnOnce(&mut SimState) -> io::Result<T>) -> io::Result<T> {
         let fails = {
             let mut state = self.lock();
@@ -440,7 +438,6 @@ impl SimDisk {
         .await
     }
 
-    /// Finds a file, or makes it.
     async fn open_inode(&self, path: &Path, mode: OpenMode) -> io::Result<usize> {
         match (self.look(|state| state.find(path)).await, mode) {
             (Err(error), OpenMode::Create) if error.kind() == io::ErrorKind::NotFound => {
@@ -501,7 +498,7 @@ impl Disk for SimDisk {
         files_in(&mut self.lock(), path)
     }
 
-    /// Without limit: a full device is a fault that a test injects.
+    /// The space is unlimited unless a test injects a full device.
     async fn space(&self, _path: &Path) -> io::Result<Space> {
         Ok(Space {
             total_bytes: u64::MAX,
@@ -558,7 +555,7 @@ impl Disk for SimDisk {
             let (parent, name) = state.parent(path)?;
             (inode, names, parent, name)
         };
-        // One by one, as a file system has it: a crash leaves some of them.
+        // One by one, as on a real file system, so a crash can leave some of them.
         for name in names {
             self.change_dir(inode, vec![(name, None)]).await?;
         }
@@ -644,7 +641,8 @@ pub struct SimFile {
 }
 
 impl SimFile {
-    /// Reads extents as a follower gets them. It checks their CRCs, so unlike a consumer's they may be cut later.
+    /// Reads extents as a follower does. A follower checks their CRCs, so unlike a consumer's they may be truncated
+    /// later.
     #[cfg(any(test, feature = "testing"))]
     pub async fn read_as_follower(extents: Vec<super::disk::Extent<Self>>) -> io::Result<Bytes> {
         use super::disk::Extent;
@@ -694,7 +692,7 @@ impl DiskFile for SimFile {
     type Shared = SimFile;
 
     fn allocate(&self, len: usize) -> Vec<u8> {
-        // Arbitrary contents: whoever forgets to fill it shall see it.
+        // Arbitrary contents, to expose a caller that forgets to fill the buffer.
         vec![0xa5; len]
     }
 

@@ -10,15 +10,15 @@ use std::task::{Context, Wake, Waker};
 use super::disk::{LocalTask, Spawn};
 use super::sim_disk::SimRandom;
 
-/// The number that stands for the future that is run to its end.
+/// The task number of the main future.
 const MAIN: usize = usize::MAX;
 
-/// Runs tasks one step at a time. No time passes in it, and nothing wakes it from outside.
+/// Polls tasks one at a time. It has no clock and no external wakeups.
 pub struct SimExecutor {
     random: RefCell<SimRandom>,
     ready: Arc<Mutex<Vec<usize>>>,
     new_tasks: Rc<RefCell<Vec<LocalTask>>>,
-    /// By number; `None` while it runs and once it has ended.
+    /// Indexed by task number; `None` while the task runs and once it has finished.
     tasks: RefCell<Vec<Option<(LocalTask, Waker)>>>,
     main: Waker,
 }
@@ -49,14 +49,14 @@ impl SimExecutor {
         }
     }
 
-    /// What the simulated program spawns its tasks with.
+    /// Returns the spawn function for the simulated program.
     pub fn spawn(&self) -> Spawn {
         let new_tasks = self.new_tasks.clone();
         Rc::new(move |task| new_tasks.borrow_mut().push(task))
     }
 
-    /// Runs until `future` is done; nothing where no task can go on before, as after a crash of
-    /// the disk. The spawned tasks stay for the next call.
+    /// Runs until `future` is done. Returns `None` if no task can make progress before that, as after a disk crash.
+    /// Spawned tasks remain for the next call.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         let mut output = None;
         self.run_until_done(pin!(async { output = Some(future.await) }));
@@ -113,7 +113,7 @@ fn waker(task: usize, ready: &Arc<Mutex<Vec<usize>>>) -> Waker {
 }
 
 impl Drop for SimExecutor {
-    /// Tasks that never began hold what spawned them.
+    /// Breaks a reference cycle: tasks that never started hold their spawn function.
     fn drop(&mut self) {
         let new_tasks = self.new_tasks.take();
         drop(new_tasks);

@@ -29,8 +29,8 @@ pub const LISTEN_BACKLOG: i32 = 4096;
 /// Picks a free port for port 0, and finds out whether a port is taken: listeners that share a
 /// port (SO_REUSEPORT) would silently join another broker's.
 ///
-/// Blocks, for up to two seconds where the port is taken: the kernel takes the rings of a killed
-/// process apart after its end, and they hold its sockets until then.
+/// Blocks for up to two seconds if the port is taken: the kernel tears down a killed process's rings asynchronously,
+/// and they hold its sockets until then.
 pub fn probe_address(address: SocketAddr) -> io::Result<SocketAddr> {
     const PAUSE: Duration = Duration::from_millis(50);
     const TRIES: usize = 40;
@@ -51,8 +51,8 @@ pub struct BoundListener(OwnedFd);
 impl BoundListener {
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = tcp_socket(address)?;
-        // Inherited by accepted connections, whose remains would otherwise keep a restarted
-        // broker from its port.
+        // Accepted connections inherit it. Otherwise their lingering sockets would keep a restarted broker from binding
+        // its port.
         net::sockopt::set_socket_reuseaddr(&socket, true)?;
         net::sockopt::set_socket_reuseport(&socket, true)?;
         net::bind(&socket, &address)?;
@@ -85,7 +85,7 @@ impl BoundListener {
         Ok(self)
     }
 
-    /// Brings the listener to the executor that calls.
+    /// Registers the listener with the calling executor.
     ///
     /// # Errors
     /// The executor has no ring for it.
@@ -137,7 +137,7 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // The ring lets go of the socket a little later; nobody is to connect until then.
+        // The ring releases the socket a little later, and no client must connect until then.
         let _ = net::shutdown(&self.descriptor, net::Shutdown::Both);
     }
 }
@@ -149,18 +149,19 @@ pub struct Socket {
     peer: SocketAddr,
     moved_at: Cell<Instant>,
     low_water: Cell<usize>,
-    /// The reader is in the middle of something large.
+    /// The reader is in the middle of a large frame.
     expects_more: Cell<bool>,
     is_shut_down: Cell<bool>,
-    /// Bytes that had come and were not read when somebody last looked.
+    /// Bytes that were received but unread at the last check.
     unread: Cell<u64>,
     send_queue_bytes: Cell<usize>,
-    /// While the writer waits for room: the bytes in the kernel's queue at the last look, and since when.
+    /// While a write is blocked: the bytes in the kernel's send queue at the last check, and when that value was first
+    /// seen.
     blocked: Cell<Option<(Option<libc::c_int>, Instant)>>,
 }
 
 impl Socket {
-    /// Connects to another node. The caller bounds the time.
+    /// Connects to another node. The caller must apply a timeout.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         let descriptor = tcp_socket(address)?;
         match net::connect(&descriptor, &address) {
@@ -173,7 +174,7 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Has the kernel end the connection when the peer's host acknowledges nothing for `timeout`, also while idle.
+    /// Makes the kernel close the connection if the peer's host acknowledges nothing for `timeout`, even while idle.
     pub fn detect_dead_peer(&self, timeout: Duration) -> io::Result<()> {
         const PROBE_INTERVAL: Duration = Duration::from_secs(2);
         net::sockopt::set_socket_keepalive(self, true)?;
@@ -183,7 +184,7 @@ impl Socket {
         Ok(net::sockopt::set_tcp_user_timeout(self, timeout_ms)?)
     }
 
-    /// The next byte, without consuming it; `None` at the peer's end.
+    /// Returns the next byte without consuming it, or `None` at EOF.
     pub async fn peek(&self) -> io::Result<Option<u8>> {
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
@@ -197,11 +198,11 @@ impl Socket {
         }
     }
 
-    /// Brings a connected, non-blocking socket to the executor that calls.
+    /// Registers a connected, non-blocking socket with the calling executor.
     pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
         let peer = net::getpeername(&descriptor)?;
         let mut peer: SocketAddr = peer.ok_or(io::ErrorKind::NotConnected)?.try_into()?;
-        // A listener of IPv6 has clients of IPv4 too.
+        // An IPv6 listener also accepts IPv4 clients.
         peer.set_ip(peer.ip().to_canonical());
         Self::with_peer(descriptor, peer)
     }
@@ -211,7 +212,8 @@ impl Socket {
         Self::of_pair(descriptor, peer)
     }
 
-    /// The same for any stream socket, such as one end of a pair, which stands for a connection from `peer`.
+    /// Like [`Self::new`], for any stream socket, such as one end of a socket pair that represents a connection from
+    /// `peer`.
     pub fn of_pair(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
         let descriptor = Rc::new(descriptor);
         Ok(Self {
@@ -232,9 +234,9 @@ impl Socket {
         self.peer
     }
 
-    /// When bytes were last read or written, or seen to have come; at first, when the peer connected.
+    /// Returns when bytes were last read, written or seen to arrive. Initially that is when the peer connected.
     pub fn moved_at(&self) -> Instant {
-        // The reader may wait for more.
+        // Unread bytes count too, because the reader may be waiting for more.
         let unread = self.unread_bytes();
         if self.unread.replace(unread) < unread {
             self.moved_at.set(Instant::now());
@@ -242,8 +244,7 @@ impl Socket {
         self.moved_at.get()
     }
 
-    /// Reads up to `limit` bytes behind the contents of `buffer`. Zero means that the peer sent
-    /// its end. Never grows the buffer beyond `len + limit`.
+    /// Appends up to `limit` bytes to `buffer`. Returns zero at EOF. Never grows the buffer beyond `len + limit`.
     pub async fn read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
         buffer.reserve(limit);
         loop {
@@ -254,7 +255,7 @@ impl Socket {
         }
     }
 
-    /// Up to `limit` bytes, in a buffer that is not allocated while it waits. Empty at the peer's end.
+    /// Reads up to `limit` bytes, without holding a buffer while it waits. The result is empty at EOF.
     pub async fn read_chunk(&self, limit: usize) -> io::Result<BytesMut> {
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
@@ -285,13 +286,12 @@ impl Socket {
         Ok(None)
     }
 
-    /// How many bytes must be there before a waiting reader is woken; one at first. The peer's end always
-    /// wakes it.
+    /// Sets how many bytes must be available before a waiting reader is woken; initially one. EOF always wakes it.
     pub fn set_low_water(&self, bytes: usize) {
         self.set_low_water_beside(bytes, 0);
     }
 
-    /// The same, where up to `buffered` of those bytes may have been read already.
+    /// Like [`Self::set_low_water`], if up to `buffered` of those bytes may already have been read.
     pub fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
         self.expects_more.set(bytes > 1);
         let bytes = bytes.saturating_sub(buffered).max(1);
@@ -300,7 +300,8 @@ impl Socket {
         }
     }
 
-    /// Limits what the kernel takes and cannot send yet. Bytes in flight do not count, so a long link keeps its throughput.
+    /// Limits the unsent bytes that the kernel buffers. Bytes in flight do not count, so a high-latency connection
+    /// keeps its throughput.
     pub fn limit_send_queue(&self, bytes: usize) {
         if self.send_queue_bytes.replace(bytes) != bytes {
             self.advise(libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes);
@@ -311,7 +312,8 @@ impl Socket {
         self.send_queue_bytes.get()
     }
 
-    /// For how long these calls have seen the peer take no byte of a waiting write. `None` if no write waits.
+    /// Returns how long the peer has accepted no byte of a blocked write, as observed by calls of this function. `None`
+    /// if no write is blocked.
     pub fn stalled_for(&self) -> Option<Duration> {
         let (known, since) = self.blocked.get()?;
         let queued = self.queued_bytes();
@@ -322,7 +324,7 @@ impl Socket {
         Some(Duration::ZERO)
     }
 
-    /// What was written, and the peer has not acknowledged.
+    /// Returns the bytes that were written but not yet acknowledged by the peer.
     pub fn queued_bytes(&self) -> libc::c_int {
         let mut queued: libc::c_int = 0;
         // SAFETY: the kernel writes one integer (SIOCOUTQ in tcp(7)).
@@ -345,7 +347,7 @@ impl Socket {
         };
     }
 
-    /// Whether the reader is in the middle of something large, and what came is not enough to go on.
+    /// Whether the reader is in the middle of a large frame, and too few bytes have arrived to continue.
     pub fn is_short_of_bytes(&self) -> bool {
         self.expects_more.get() && self.unread_bytes() < self.low_water.get() as u64
     }
@@ -354,20 +356,21 @@ impl Socket {
         rustix::io::ioctl_fionread(&self.descriptor).unwrap_or(0)
     }
 
-    /// Resolves when the peer has sent its end, or the connection is broken. For the task that reads,
-    /// while it does not; what came before the end can be read still.
+    /// Resolves when the peer has closed its side, or the connection is broken. Only for the reading task, while it is
+    /// not reading. Data received before that can still be read.
     pub async fn ended(&self) {
         poll_fn(|context| self.watch.poll_ended(context)).await;
     }
 
-    /// Resolves when nothing can be sent any more. A peer that has only sent its end may still read. For the same task.
+    /// Resolves when sending is no longer possible; a half-closed peer may still read. Only for the reading task, while
+    /// it is not reading.
     pub async fn broken(&self) {
         if !self.is_shut_down() {
             poll_fn(|context| self.watch.poll_broken(context)).await;
         }
     }
 
-    /// Resolves when the socket's queue has room again, after a write that found none.
+    /// Resolves when the socket is writable again, after a write that would have blocked.
     pub async fn wait_for_room(&self) -> io::Result<()> {
         self.watch.note_full();
         self.blocked.set(Some((None, self.moved_at.get())));
@@ -407,7 +410,7 @@ impl Socket {
         self.try_write(&slices[..count])
     }
 
-    /// Fails with `WouldBlock` where the socket's queue is full.
+    /// Fails with `WouldBlock` if the send queue is full.
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         let mut control = SendAncillaryBuffer::default();
@@ -417,10 +420,10 @@ impl Socket {
         Ok(sent)
     }
 
-    /// Moves bytes of a pipe into the socket's queue without waiting. `more` follow soon.
+    /// Splices bytes from a pipe into the send queue without waiting. `more` means that further bytes follow soon.
     ///
     /// # Errors
-    /// `WouldBlock` where the queue is full.
+    /// `WouldBlock` if the queue is full.
     pub fn splice_from(&self, pipe: &PipeReader, len: usize, more: bool) -> io::Result<usize> {
         let mut flags = SpliceFlags::NONBLOCK | SpliceFlags::MOVE;
         flags.set(SpliceFlags::MORE, more);
@@ -435,7 +438,7 @@ impl Socket {
         let _ = net::shutdown(self.as_fd(), net::Shutdown::Both);
     }
 
-    /// By this side.
+    /// Whether this side has shut the socket down.
     pub fn is_shut_down(&self) -> bool {
         self.is_shut_down.get()
     }
@@ -455,7 +458,7 @@ struct GatherCursor<'a> {
 }
 
 impl GatherCursor<'_> {
-    /// Counts `written` bytes off and drops pieces that are done. False when nothing is left.
+    /// Advances by `written` bytes and drops finished pieces. Returns false when nothing is left.
     fn advance(&mut self, mut written: usize) -> bool {
         while let Some(first) = self.pieces.first() {
             let left = first.len() - self.skip;

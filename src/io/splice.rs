@@ -1,19 +1,18 @@
-//! From a file to a socket without a copy through user space:
+//! Zero-copy transfer from a file to a socket:
 //!
 //! ```text
 //!   file --splice in the ring--> pipe --splice inline--> socket
 //!          may wait for the device           never waits: the socket is non-blocking
 //! ```
 //!
-//! Several pipes take turns, so that the device works while the socket drains. Bytes pass through
-//! the page cache and are dropped from it behind the last reader of their partition (`shared_pages`): catching up
-//! with a large log neither fills the memory nor evicts what others need, and readers close together share one read. A reader
-//! without such company is better served by direct reads (`lone_readers`).
+//! Several pipes alternate, so that the device works while the socket drains. Bytes pass through the page cache, and
+//! are dropped from it behind the last reader of their partition (`shared_pages`). So catching up with a large log
+//! neither fills memory nor evicts other data, and nearby readers share one read. A reader that shares no pages is
+//! better served by direct reads (`lone_readers`).
 //!
-//! Most writes to segments are direct, past the page cache. Still, a cached page is never older than the write
-//! that made its bytes visible: the kernel drops the pages of a range when a direct write to it is
-//! complete, held by a pipe or not, and before that write resolves. (A pipe keeps the page that it
-//! has, whose visible bytes are the same.)
+//! Most writes to segments are direct and bypass the page cache. Still, a cached page is never older than the write
+//! that made its bytes visible: the kernel invalidates a range's pages, even those in a pipe, before a direct write to
+//! that range resolves. (A pipe keeps its old page, whose visible bytes are the same.)
 //!
 //! **Invariant:** bytes that a fetch could see never change in their file. Sockets reference spliced pages until
 //! the peer has read them, which we cannot observe. So a segment is truncated only behind its last batch, a
@@ -53,14 +52,15 @@ pub use self_test::configure;
 pub(crate) use self_test::is_enabled;
 pub use source::SpliceSource;
 
-/// More than a socket's buffers hold. A peer that has taken so much is reading, and may have more pipes for one range.
+/// More than a socket's buffers hold. A peer that has accepted this much is reading, and may use more pipes for one
+/// range.
 const PROVEN_PEER_BYTES: u64 = 8 << 20;
 
 /// The kernel reads ahead in a range of this size, even if it continues no earlier one. Only readahead gets large folios,
 /// which cost much less CPU time than single pages.
 const SEQUENTIAL_RANGE_BYTES_MIN: u64 = 8 << 20;
 
-/// Once a splice has worked, a refusal is that of one file system or socket, and other responses still try.
+/// Once a splice has worked, a refusal is specific to one file system or socket, and other responses still try.
 static FIRST_SUCCESS: Once = Once::new();
 
 /// Bytes of a file that fit a pipe.
@@ -70,19 +70,19 @@ struct Part {
     position: u64,
     len: usize,
     advice: Advice,
-    /// It is read alone, after the earlier parts of its range, since concurrent reads defeat the kernel's readahead. Other
-    /// parts are read together, to fill the disk's queue.
+    /// Whether the part is read alone, after the earlier parts of its range, because concurrent reads defeat the
+    /// kernel's readahead. Other parts are read concurrently, to fill the disk's queue.
     is_ordered: bool,
     range: Rc<Semaphore>,
 }
 
-/// A pipe with so many bytes of a part in it.
+/// A pipe, and how many bytes of a part it holds.
 type Filled = io::Result<(Pipe, usize)>;
 
-/// Sends stretches of files in the order in which they were planned. It reads ahead from the
-/// moment of the first one's turn, beyond its end too.
+/// Sends file ranges in the order in which they were planned. Read-ahead starts when the first range is sent, and
+/// continues into later ranges.
 ///
-/// Dropped in the middle, it closes the pipes that are not empty.
+/// If it is dropped midway, it closes the pipes that are not empty.
 #[derive(Default)]
 pub struct Splicer {
     planned: VecDeque<Part>,
@@ -91,7 +91,7 @@ pub struct Splicer {
 }
 
 impl Splicer {
-    /// Plans a stretch behind those that were planned before.
+    /// Appends a file range to the plan.
     pub fn plan(&mut self, source: &SpliceSource, position: u64, len: u64) {
         let block = DISK_BLOCK_BYTES as u64;
         let end = position.saturating_add(len);
@@ -102,7 +102,7 @@ impl Splicer {
         let range = Rc::new(Semaphore::new(PIPES_PER_WIDE_REPLY_MAX));
         let mut position = position;
         while position < end {
-            // A pipe holds pages: a part that begins within one has less room.
+            // A pipe holds whole pages, so a part that begins within a page must be shorter.
             let room = PIPE_BYTES as u64 - position % block;
             let len = room.min(end - position);
             self.planned.push_back(Part {
@@ -110,10 +110,10 @@ impl Splicer {
                 position,
                 len: len as usize,
                 advice: match is_sequential {
-                    // The scheduler does not see what the kernel reads ahead, which this doubles.
+                    // This advice doubles the kernel's readahead, which the scheduler cannot see.
                     true if !is_scheduled => Advice::Sequential,
                     true => Advice::Normal,
-                    // The reader may not go on.
+                    // The reader might not continue.
                     false => Advice::Random,
                 },
                 is_ordered: is_sequential || !is_long,
@@ -123,12 +123,11 @@ impl Splicer {
         }
     }
 
-    /// Sends a planned stretch of `len` bytes, the next one. Returns how many bytes of it were sent:
-    /// fewer where no pipe can be had, or the system has no splice; the rest is no longer planned then.
+    /// Sends the next planned range, of `len` bytes. Returns the number of bytes sent. That is less than `len` if no
+    /// pipe is available or the system has no splice, and the rest is then removed from the plan.
     ///
     /// # Errors
-    /// The connection broke, or the file is shorter than the stretch: the stream is in the middle
-    /// of a frame.
+    /// The connection broke, or the file is shorter than the range. The stream is then in the middle of a frame.
     pub async fn send(&mut self, socket: &Rc<Socket>, len: u64) -> io::Result<u64> {
         let start = self.sent_bytes;
         let end = start + len;
@@ -150,7 +149,7 @@ impl Splicer {
         Ok(self.sent_bytes - start)
     }
 
-    /// Starts reading what is planned as far as there are pipes.
+    /// Starts reading planned parts while pipes are available.
     fn read_ahead(&mut self) {
         if (SPLICE.was_refused() && !FIRST_SUCCESS.is_completed()) || ring::current().is_err() {
             return;
@@ -174,7 +173,7 @@ impl Splicer {
         }
     }
 
-    /// Ranges are read side by side, with the pipes that other replies can spare.
+    /// Ranges are read concurrently, with the pipes that other replies can spare.
     fn may_start(&self, part: &Part) -> bool {
         let of_range = self
             .filling
@@ -197,7 +196,8 @@ impl Splicer {
     }
 }
 
-/// Sends a part whose beginning is in the pipe. Adds to `sent_bytes` what the socket took, also before an error.
+/// Sends a part whose beginning is in the pipe. Adds the bytes that the socket accepted to `sent_bytes`, even after an
+/// error.
 async fn send_part(
     socket: &Rc<Socket>,
     mut part: Part,
@@ -223,7 +223,7 @@ async fn send_part(
     Ok(())
 }
 
-/// Brings a part of a file, or its beginning, into the empty pipe. Returns how many bytes.
+/// Splices a part of a file, or its beginning, into the empty pipe. Returns the number of bytes.
 async fn fill(part: Part, pipe: Pipe) -> Filled {
     let scheduler = Scheduler::of(part.source.descriptor.device.as_ref());
     let (len, advice) = match scheduler.read_bytes_max() {
@@ -231,7 +231,7 @@ async fn fill(part: Part, pipe: Pipe) -> Filled {
         Some(bytes) => (part.len.min(bytes), Advice::Random),
         None => (part.len, part.advice),
     };
-    // Whoever is only a little behind does not queue with those who read a lot.
+    // A reader that is only slightly behind does not queue behind bulk readers.
     let is_urgent = || (len as u64) < SPLICED_BYTES_MIN;
     let account = scheduler.account(IoClass::CatchUp, &is_urgent);
     let _turn = account.read(len).await;
@@ -270,7 +270,7 @@ async fn drain(
             Ok(sent) => {
                 left = left.saturating_sub(sent);
                 *sent_bytes += sent as u64;
-                // A fast peer's socket is always writable: let the ring and the others have a turn.
+                // A fast peer's socket is always writable, so yield to the ring and to other tasks.
                 executor::yield_to_ring().await;
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {

@@ -11,7 +11,7 @@ use budget::ThreadPermit;
 
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
-/// Its owner bounds the threads, by the jobs that it has in progress.
+/// The owner bounds the number of threads, by its number of jobs in progress.
 pub(super) struct ThreadPool {
     name: &'static str,
     nice_increment: i32,
@@ -29,8 +29,8 @@ impl ThreadPool {
         }
     }
 
-    /// Starts another thread if there are fewer than `threads_wanted`. Where the system grants none at all, the job runs
-    /// in this call.
+    /// Starts another thread if there are fewer than `threads_wanted`. If the pool has none and cannot start one, the
+    /// job runs inline.
     pub fn submit(&self, threads_wanted: usize, job: Job) {
         match self.grow(threads_wanted) {
             // Cannot fail: `self` holds a receiver.
@@ -39,7 +39,7 @@ impl ThreadPool {
         }
     }
 
-    /// True if it has a thread afterwards.
+    /// Returns whether the pool has a thread afterwards.
     pub fn grow(&self, threads_wanted: usize) -> bool {
         if self.threads.get() < threads_wanted {
             match self.spawn() {

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::thread_pool::Job;
 
-/// One may be taken for long, by a name lookup or by the wait for the shards.
+/// One thread may be occupied for long, by a DNS lookup or by the wait for the shards.
 const BLOCKING_THREADS_MIN: usize = 2;
 
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
@@ -24,7 +24,7 @@ pub fn build(builder: &mut Builder, workers: usize) -> io::Result<Runtime> {
     Ok(runtime)
 }
 
-/// An error instead of that panic, for a limit that is too low from the start.
+/// Returns an error, instead of tokio's panic, if the thread limit is too low from the start.
 fn check_threads(count: usize) -> io::Result<()> {
     let threads = start_together(count, |job| thread::Builder::new().spawn(job));
     threads

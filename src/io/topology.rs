@@ -1,4 +1,4 @@
-//! Where cores and disks are attached, as sysfs tells it.
+//! The NUMA topology of cores and disks, from sysfs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,14 +9,14 @@ use rustix::fs::{Dev, major, minor};
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_config::CoreSelection;
 
-/// Stacked devices, such as LVM on RAID on partitions, are followed so deep.
+/// The maximum depth of stacked devices, such as LVM on RAID on partitions.
 const LAYERS_MAX: usize = 8;
 
 /// The root of a sysfs.
 #[derive(Debug, Clone, Copy)]
 pub struct Topology<'a>(pub &'a Path);
 
-/// By their numbers. A core is what Linux calls a CPU: one hardware thread.
+/// Keyed by CPU number. A core is what Linux calls a CPU: one hardware thread.
 #[derive(Debug, Clone)]
 pub struct Cores(pub BTreeMap<usize, Core>);
 
@@ -142,7 +142,7 @@ impl Cores {
     }
 }
 
-/// A list as the kernel writes it. That of a node without cores is empty.
+/// Parses a sysfs CPU or node list. A node without cores has an empty list.
 pub fn parse_list(text: &str) -> Vec<usize> {
     match CoreSelection::parse(text) {
         Ok(CoreSelection::List(numbers)) => numbers,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::shortage;
 use ringmain_base::limits::{CALL_BYTES_MAX, CALL_PIECES_MAX, DISK_BLOCK_BYTES};
 
-/// Writes `len` bytes at `position`. `write` makes one call for a range of them at a position, and returns how many it has
+/// Writes `len` bytes at `position`. `write` makes one system call for a range of them, and returns the number of bytes
 /// written. After a short write, the call for the rest reports the cause.
 ///
 /// # Errors
@@ -36,7 +36,7 @@ pub(crate) async fn write_all(
     Ok(())
 }
 
-/// [`write_all`] for pieces that follow each other. `write` gets as many as one call takes.
+/// [`write_all`] for consecutive pieces. `write` gets as many as one call accepts.
 pub(crate) async fn write_all_pieces(
     pieces: &[Bytes],
     position: u64,
@@ -47,7 +47,7 @@ pub(crate) async fn write_all_pieces(
     write_all(len, position, write_range).await
 }
 
-/// The first pieces of a range of the bytes of all.
+/// Returns the pieces that cover the start of `range`, as many as one call accepts.
 fn pieces_of_call(pieces: &[Bytes], range: Range<usize>) -> Vec<Bytes> {
     let mut taken = Vec::with_capacity(pieces.len().min(CALL_PIECES_MAX));
     let mut start = 0;

@@ -21,13 +21,13 @@ const NICE_INCREMENT: i32 = 5;
 pub enum Lane {
     /// Produced batches that take a fraction of a second.
     Short,
-    /// Any other produced batch, and trying out key stores.
+    /// All other produced batches, and key store validation.
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,
     /// Clients' TLS handshakes, and their log-ins with Kerberos or a delegation token.
     Handshake,
-    /// Those that may be with other nodes.
+    /// Handshakes that may be with other nodes.
     PeerHandshake,
     /// Matching subscriptions to client metrics, and decoding what clients push.
     ClientMetrics,
@@ -59,7 +59,7 @@ thread_local! {
     });
 }
 
-/// Runs `work` on a worker thread of this executor, or on the executor where the system grants no thread.
+/// Runs `work` on a worker thread of this executor, or on the executor itself if no thread can be started.
 pub async fn run<T: Send + 'static>(lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
     let output = run_boxed(lane, Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("the output of this job")
@@ -92,7 +92,7 @@ pub fn backlog(lane: Lane) -> usize {
     LANES.with(|lanes| lanes[lane as usize].permits.waiters())
 }
 
-/// For how long this executor has had a job in progress.
+/// Returns the total time in which this executor had a job in progress.
 pub fn occupied_time() -> Duration {
     count_jobs(0);
     OCCUPANCY.get().time

@@ -1,7 +1,7 @@
 //! The buffers of a measurement: huge pages, from the allocator of the broker's own I/O buffers.
 //!
-//! A device is faster with pages that are physically adjacent, since it gets fewer segments. Whether ordinary pages
-//! are is chance, and a virtual disk's rate can double with it.
+//! A device is faster with physically contiguous pages, because it gets fewer scatter-gather segments. Ordinary pages
+//! are contiguous only by chance, which can change a virtual disk's rate by a factor of two.
 
 use std::io;
 use std::sync::LazyLock;
@@ -13,7 +13,7 @@ use super::PIECE_BYTES_MAX;
 use crate::blocks::HugeBlocks;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
-/// Aligned as direct I/O wants it.
+/// Aligned for direct I/O.
 #[derive(Clone, Copy)]
 #[repr(C, align(4096))]
 pub(super) struct Block(pub [u8; DISK_BLOCK_BYTES]);

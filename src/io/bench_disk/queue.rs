@@ -36,11 +36,11 @@ impl Queue {
     }
 
     /// # Safety
-    /// What the call names stays valid until its completion.
+    /// The descriptors and memory that the call references must stay valid until it completes.
     pub unsafe fn push(&mut self, key: usize, call: Call) {
         match self {
             Self::Uring(ring) => {
-                // SAFETY: the caller's promise.
+                // SAFETY: guaranteed by the caller.
                 let pushed = unsafe { ring.submission().push(&call.entry().user_data(key as u64)) };
                 assert!(pushed.is_ok(), "no more is in flight than the queue holds");
             }
@@ -51,7 +51,7 @@ impl Queue {
             } => {
                 let completions = completions.0.clone();
                 let job = move || {
-                    // SAFETY: the caller's promise.
+                    // SAFETY: guaranteed by the caller.
                     let _ = completions.send((key, unsafe { call.execute() }));
                 };
                 *in_flight += 1;
@@ -60,11 +60,11 @@ impl Queue {
         }
     }
 
-    /// Submits what was pushed, waits for a completion, and reports all that there are.
+    /// Submits the pushed calls, waits for a completion, and reports all available completions.
     pub fn wait(&mut self, mut report: impl FnMut(usize, i32)) {
         match self {
             Self::Uring(ring) => {
-                // The kernel refuses only for want of memory, which passes.
+                // The kernel fails this only for a temporary lack of memory.
                 while let Err(error) = ring.submit_and_wait(1) {
                     if error.kind() != io::ErrorKind::Interrupted {
                         std::thread::sleep(Duration::from_millis(1));

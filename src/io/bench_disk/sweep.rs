@@ -1,8 +1,8 @@
 //! The rates that a device sustains at its best I/O size, queue depth and number of writers.
 //!
-//! Each shape gets a short trial, and the two fastest run again in turn. These trials only choose the shape, because
-//! the fastest of many is a peak. The limit comes from one long run of that shape: all its bytes over all its time,
-//! after a lead-in that fills caches.
+//! Each shape gets a short trial, and the two fastest run again, alternating. These trials only choose the shape,
+//! because the best of many trials overstates the rate. The result comes from one long run of that shape: its total
+//! bytes over its total time, after a warm-up that fills caches.
 
 use std::io;
 use std::sync::Barrier;
@@ -18,7 +18,7 @@ use ringmain_base::limits::DISK_BLOCK_BYTES;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shape {
     pub block_bytes: usize,
-    /// Of each writer.
+    /// The queue depth per writer.
     pub depth: usize,
     pub writers: usize,
 }
@@ -41,7 +41,8 @@ const STREAMING: [Shape; 7] = [
     shape(256, 16, 4),
     shape(1024, 16, 4),
 ];
-/// Of two writers, one writes during the other's fsync. More tend to share their fsyncs and so to wait together.
+/// With two writers, one writes during the other's fsync. More writers tend to share their fsyncs, and so wait
+/// together.
 const DURABLE: [Shape; 7] = [
     shape(1024, 1, 1),
     shape(1024, 1, 4),
@@ -55,19 +56,19 @@ const FSYNCS: [Shape; 3] = [shape(4, 1, 1), shape(4, 1, 4), shape(4, 1, 16)];
 /// One at a time, so that the kernel merges none of them.
 const SMALL: [Shape; 1] = [shape(4, 1, 32)];
 
-/// So many shapes run again, for so many trials each.
+/// How many shapes run again, and for how many trials each.
 const FINALISTS: usize = 2;
 const FINAL_TRIALS: u32 = 2;
 /// The length of each long run of 4 KiB writes, in trials.
 const SMALL_RUN_TRIALS: u32 = 2;
-/// A long run is so many times as long as its lead-in.
+/// The ratio of a long run's length to its warm-up.
 const LEAD_IN_DIVISOR: u32 = 4;
-/// Of the long read and the long plain write. Only the durable write has to outlast a burst.
+/// Limits the long read and the long plain write. Only the durable write must outlast a device's burst allowance.
 const STREAMING_TIME_MAX: Duration = Duration::from_secs(10);
-/// Of any shape.
+/// The limit for every shape.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 const SHAPES: usize = 2 * STREAMING.len() + DURABLE.len() + FSYNCS.len() + SMALL.len();
-/// The long durable write is timed in so many parts.
+/// The long durable write is timed in this many parts.
 pub const WINDOWS: usize = 9;
 
 #[derive(Debug, Clone, Copy)]
@@ -83,7 +84,7 @@ pub struct SweepPlan {
 pub struct Trial {
     pub access: Access,
     pub shape: Shape,
-    /// How long the same load ran before, without counting.
+    /// The unmeasured warm-up under the same load.
     pub lead_in: Duration,
     pub transfer: Transfer,
 }
@@ -93,17 +94,17 @@ pub struct Trial {
 pub struct Sweep {
     /// The short trials, in the order in which they ran.
     pub trials: Vec<Trial>,
-    /// All that it has read and written, lead-ins included.
+    /// All bytes read and written, including warm-ups.
     pub total_bytes: u64,
     pub read: Trial,
-    /// Without any fsync, so a volatile cache may have taken it. It follows the durable write.
+    /// Has no fsync, so a volatile cache may have absorbed it. It runs after the durable write.
     pub write: Trial,
-    /// The short trials that chose the shape of `write`, before any burst was used up by a long run.
+    /// The short trials that chose the shape of `write`, before a long run used up any burst allowance.
     pub early_write: Transfer,
     pub durable_write: Trial,
-    /// Of 4 KiB writes with an fsync each.
+    /// 4 KiB writes with an fsync each.
     pub fsyncs: Trial,
-    /// Of 4 KiB, without fsyncs between them.
+    /// 4 KiB writes without fsyncs between them.
     pub small_writes: Trial,
     /// The parts of `durable_write`, in order.
     pub windows: [Transfer; WINDOWS],
@@ -142,8 +143,8 @@ impl Trial {
 }
 
 impl Scratch {
-    /// Call it after [`Scratch::measure`], which fills the file. `on_progress` gets the share that is
-    /// done, from 0 to 1.
+    /// Must be called after [`Scratch::measure`], which fills the file. `on_progress` gets the completed fraction, from
+    /// 0 to 1.
     pub fn sweep(&self, plan: SweepPlan, on_progress: &dyn Fn(f64)) -> io::Result<Sweep> {
         let mut runner = Runner {
             scratch: self,
@@ -161,14 +162,14 @@ impl Scratch {
         let small_writes = runner.best(Access::Write, &SMALL, 0)?;
         let (small_writes, _) = runner.sustain::<1>(small_writes, plan.small_time())?;
         let early_write = runner.best(Access::Write, &STREAMING, FINALISTS)?;
-        // Else the next trial would pay for what those left in the device's cache.
+        // Otherwise the next trial would pay for what the earlier ones left in the device's cache.
         self.file.sync_data()?;
         let durable_write = runner.best(Access::DurableWrite, &DURABLE, FINALISTS)?;
         let (read, _) = runner.sustain::<1>(read, plan.streaming_time())?;
         let (durable_write, windows) =
             runner.sustain::<WINDOWS>(durable_write, plan.sustain_time)?;
         let (write, _) = runner.sustain::<1>(early_write, plan.streaming_time())?;
-        // Likewise for whatever is measured next.
+        // Empties the device's cache for the next measurement too.
         self.file.sync_data()?;
         Ok(Sweep {
             trials: runner.trials,
@@ -225,7 +226,7 @@ impl Runner<'_> {
         Ok(round[0])
     }
 
-    /// Runs the shape of `chosen` for `time` after a lead-in. Returns the whole, and its parts.
+    /// Runs the shape of `chosen` for `time` after a warm-up. Returns the total and its parts.
     fn sustain<const PARTS: usize>(
         &mut self,
         chosen: Trial,

@@ -1,7 +1,7 @@
 //! Copies that do not go through the processor's cache (non-temporal stores).
 //!
-//! An ordinary store reads what it overwrites into the cache first, and drives others' bytes out of it. For
-//! memory that is written once and read much later both are in vain.
+//! An ordinary store first reads its target into the cache, which evicts other data. Both are wasted on memory that is
+//! written once and read much later.
 
 /// Copies `source` to `target`, which is not in the cache afterwards.
 ///
@@ -11,13 +11,13 @@
 pub unsafe fn copy(source: &[u8], target: *mut u8) {
     use std::arch::x86_64::{__m128i, _mm_loadu_si128, _mm_sfence, _mm_stream_si128};
 
-    /// What the processor hands to memory at a time, four words of 16 bytes.
+    /// A cache line: four words of 16 bytes.
     const LINE: usize = 64;
 
     let (head, rest) = source.split_at(target.align_offset(LINE).min(source.len()));
     let (lines, end) = rest.as_chunks::<LINE>();
-    // SAFETY: the parts of the source lie one behind the other in the target as they do in the source, and
-    // the lines begin where one of the target's does. The fence comes before anybody else sees the target.
+    // SAFETY: each part has the same offset in the target as in the source, and the lines are aligned to the target's
+    // cache lines. The fence precedes any other access to the target.
     unsafe {
         target.copy_from_nonoverlapping(head.as_ptr(), head.len());
         let mut at = target.add(head.len());
@@ -39,13 +39,13 @@ pub unsafe fn copy(source: &[u8], target: *mut u8) {
     }
 }
 
-/// As it says on x86-64; an ordinary copy here.
+/// An ordinary copy, for architectures other than x86-64.
 ///
 /// # Safety
-/// As there.
+/// `target` is valid for writes of `source.len()` bytes, and does not overlap `source`.
 #[cfg(not(target_arch = "x86_64"))]
 pub unsafe fn copy(source: &[u8], target: *mut u8) {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { target.copy_from_nonoverlapping(source.as_ptr(), source.len()) };
 }
 
@@ -59,7 +59,7 @@ mod tests {
             for len in [0, 1, 15, 63, 64, 65, 127, 128, 300] {
                 let mut target = vec![0; ROOM];
                 let piece = &source[skip / 2..skip / 2 + len];
-                // SAFETY: the target has room for `skip` and the piece.
+                // SAFETY: the target is large enough for `skip` and the piece.
                 unsafe { super::copy(piece, target.as_mut_ptr().add(skip)) };
                 assert_eq!(target[skip..skip + len], *piece, "{len} bytes at {skip}");
                 let beside = target[..skip].iter().chain(&target[skip + len..]);

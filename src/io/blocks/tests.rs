@@ -82,7 +82,7 @@ fn what_is_held_keeps_its_bytes_whatever_comes_and_goes() {
         let fill = (round % 251) as u8;
         held.push_back((fill, filled(&pool, &vec![fill; len])));
         held_bytes += len;
-        // Some more than the region has, now and then none.
+        // Holds slightly more than the region's size, and occasionally frees everything.
         let limit = if round % 100 == 0 { 0 } else { 5 * PAGE };
         while held_bytes > limit {
             let Some((fill, bytes)) = held.pop_front() else {

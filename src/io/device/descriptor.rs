@@ -1,5 +1,5 @@
-//! The open files of a device. Its failure closes them whoever holds them, such as the response to a client that does not
-//! read, so that the disk can be unmounted.
+//! The open files of a device. When the device fails they are closed, so that the disk can be unmounted, even if they
+//! are still held, for example by the response to a client that does not read.
 #![allow(unsafe_code)]
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -16,8 +16,8 @@ use ringmain_base::sync::lock;
 pub(super) struct OpenDescriptors(Mutex<Slab<Weak<Descriptor>>>);
 
 impl OpenDescriptors {
-    /// Makes each descriptor refer to something that can be neither read nor written. Its number stays taken. The result
-    /// does the work, and may hang with the device.
+    /// Returns a job that redirects each descriptor to something that can be neither read nor written. The descriptor
+    /// numbers stay allocated. The job may hang if the device does.
     pub fn revoke(&self) -> impl FnOnce() + Send + use<> {
         let open: Vec<_> = lock(&self.0).iter().map(|(_, it)| it.clone()).collect();
         move || {
@@ -40,7 +40,7 @@ pub(crate) struct Descriptor {
     /// `None` only while it is dropped.
     descriptor: Option<OwnedFd>,
     pub device: Option<Arc<Device>>,
-    /// Among the device's [`OpenDescriptors`].
+    /// The key in the device's [`OpenDescriptors`].
     key: Option<usize>,
 }
 

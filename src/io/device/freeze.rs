@@ -1,4 +1,5 @@
-//! Tells a frozen file system from a hung disk: it holds all changes, but still serves direct reads.
+//! Distinguishes a frozen file system from a hung disk. A frozen one blocks all modifications, but still serves direct
+//! reads.
 
 use std::fs::File;
 use std::io;
@@ -16,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct FreezeProbe {
-    /// A file on the disk that is not empty.
+    /// A non-empty file on the disk.
     path: PathBuf,
     is_running: AtomicBool,
     successes: AtomicU64,

@@ -18,7 +18,7 @@ use crate::open_files::small_flushes_max;
 use crate::ring::{self, DiskQueue, Files, across_threads};
 use crate::thread_pool::{Job, ThreadPool};
 
-/// Times are counted in ticks, so that a pause of the process is not taken for one of the disk.
+/// Time is counted in ticks, so that a process pause is not mistaken for a disk stall.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Operations in the ring. Each may occupy a kernel worker until the device responds.
@@ -30,11 +30,11 @@ pub(crate) enum Kind {
     Lookup,
     /// Changes files or folders, perhaps only in memory.
     Change,
-    /// A change on the path of appends, which must not wait behind the removal of files.
+    /// A modification on the append path, which must not wait behind file deletions.
     Append,
     /// A direct read.
     Read,
-    /// A read for a response, which gives up at a stall because other partitions share its connection.
+    /// A read for a response. It is aborted at a stall, because other partitions share its connection.
     Reply,
     /// A direct write or a flush.
     Write,
@@ -45,12 +45,12 @@ struct Queue {
     disk: DiskQueue,
     permits: Semaphore,
     small_flushes: Semaphore,
-    /// For [`Kind::Append`], and for the others.
+    /// One for [`Kind::Append`], and one for all other kinds.
     helpers: [Helper; 2],
     in_flight: RefCell<Slab<Started>>,
     ticks: Cell<u32>,
     is_watched: Cell<bool>,
-    /// Rings at each tick of a device that is stalled or has failed.
+    /// Notified at each tick while the device is stalled or failed.
     troubled: Notify,
 }
 
@@ -61,7 +61,7 @@ struct Started {
     is_in_ring: bool,
 }
 
-/// For how long a counter has had its value.
+/// How long a counter has had its current value.
 #[derive(Default)]
 struct Unchanged {
     value: u64,
@@ -94,11 +94,12 @@ pub(crate) struct Ticketed<F> {
 
 thread_local! {
     static QUEUES: RefCell<Vec<Rc<Queue>>> = const { RefCell::new(Vec::new()) };
-    /// Of a node with one disk.
+    /// Used on a node with only one disk.
     static SMALL_FLUSHES: Semaphore = Semaphore::new(small_flushes_max());
 }
 
-/// The right to hold a folder or a small file open until it is flushed. Its holder takes no second one.
+/// Acquires a permit to hold a directory or a small file open until it is flushed. The holder must not acquire a second
+/// one.
 pub(crate) async fn small_flush_permit(device: Option<&Arc<Device>>) -> io::Result<Permit> {
     let permit = match device {
         None => SMALL_FLUSHES.with(|permits| permits.acquire(1)),
@@ -107,7 +108,7 @@ pub(crate) async fn small_flush_permit(device: Option<&Arc<Device>>) -> io::Resu
     Ok(permit.await)
 }
 
-/// Runs an operation of the ring.
+/// Runs a ring operation.
 pub(crate) async fn submit<T>(
     device: Option<&Arc<Device>>,
     kind: Kind,
@@ -190,7 +191,7 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Drops the operation when the device fails, and fails the device when a change does.
+    /// Drops the operation if the device fails, and fails the device if a modification gets a device error.
     async fn guard<T>(
         &self,
         kind: Kind,
@@ -275,7 +276,7 @@ impl Queue {
             if progress.time.min(self.oldest(|it| it.is_in_ring)) > device.stall_time() {
                 device.stall_at(&device.progress, progress.value);
             }
-            // Longer, because a helper thread may take seconds to remove a file from a disk that works.
+            // The limit is longer, because a helper thread may take seconds to remove a file from a healthy disk.
             let is_no_read = |it: &Started| !matches!(it.kind, Kind::Read | Kind::Reply);
             if writes.time.min(self.oldest(is_no_read)) > 2 * device.stall_time() {
                 device.stall_at(&device.write_progress, writes.value);
@@ -305,7 +306,7 @@ impl Queue {
 }
 
 impl Ticket {
-    /// The ring's operations on its device.
+    /// Returns the ring's file operations for this ticket's device.
     pub fn files(&self) -> io::Result<Files> {
         let disk = self.0.as_ref().map(|(queue, ..)| queue.disk);
         Ok(Files::new(ring::current()?, disk.unwrap_or_default()))
@@ -325,7 +326,7 @@ impl Drop for Ticket {
             return;
         };
         let started = queue.in_flight.borrow_mut().remove(*key);
-        // The end of whatever caused a stall ends it.
+        // A stall ends when the operation that caused it ends.
         if queue.age(&started) > queue.device.stall_time() {
             queue.device.advance(&queue.device.write_progress);
             if started.is_in_ring {

@@ -9,7 +9,7 @@ use crate::executor::{sleep, spawn_local, timeout};
 use crate::real_disk::{RealDisk, RealFile};
 use ringmain_config::io::IoBackend;
 
-/// A read of a pipe that nobody writes hangs as one of a dead disk does.
+/// A read from a pipe that is never written hangs like a read from a dead disk.
 async fn read(device: &Arc<Device>, kind: Kind, pipe: OwnedFd) -> io::Result<usize> {
     submit(Some(device), kind, async |ticket| {
         let files = ticket.files()?;

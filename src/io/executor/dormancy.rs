@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
-/// Turns of the ring in one period that count as housekeeping.
+/// The most ring polls with work in one period that still count as housekeeping.
 const TURNS_MAX: u64 = 10;
 const QUIET_TIME_MIN: Duration = Duration::from_secs(3);
 
 thread_local! {
-    /// In this period.
+    /// Ring polls with work in this period.
     static TURNS: Cell<u64> = const { Cell::new(0) };
     static IS_DORMANT: Cell<bool> = const { Cell::new(false) };
     static HEARTBEAT: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
-/// A turn of this executor's ring has found work.
+/// Records that a poll of this executor's ring found work.
 pub(crate) fn count_turn() {
     if TURNS.replace(TURNS.get() + 1) == TURNS_MAX
         && let Some(heartbeat) = HEARTBEAT.take()
@@ -28,7 +28,7 @@ pub(crate) fn count_turn() {
     }
 }
 
-/// At this executor's last heartbeat.
+/// Whether this executor was dormant at its last heartbeat.
 pub fn is_dormant() -> bool {
     IS_DORMANT.get()
 }
@@ -47,7 +47,7 @@ impl Dormancy {
         }
     }
 
-    /// Due at each heartbeat. Returns whether the executor is dormant.
+    /// Must be called at each heartbeat. Returns whether the executor is dormant.
     pub fn update(&mut self, now: Instant) -> bool {
         let is_active = TURNS.get() > TURNS_MAX;
         if is_active {

@@ -1,4 +1,4 @@
-//! The executor of the epoll backend: `async-task`'s tasks, in rounds between the turns of the ring.
+//! The executor of the epoll backend. It runs `async-task` tasks in rounds, and polls the ring between rounds.
 //!
 //! It keeps glommio's order, on which the shards rely: a new task runs at once, woken tasks run first in, first out, and a
 //! task's panic ends the executor.
@@ -29,7 +29,7 @@ pub(super) struct Scheduler {
     inbox: Arc<Inbox>,
     preempt_period: Duration,
     slice_start: Cell<Instant>,
-    /// The last [`Self::take_stats`].
+    /// The time of the last [`Self::take_stats`].
     stats_start: Cell<Instant>,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn run(preempt_period: Duration, main: LocalFuture<()>) -> io::Result
     while !main.is_finished() {
         let is_idle = scheduler.runnable.borrow().is_empty();
         scheduler.slice_start.set(driver.turn(is_idle));
-        // After the turn, which has taken the wakeups so far. A later one keeps the next turn from sleeping.
+        // Must follow the poll, which consumed the wakeups so far. A later wakeup keeps the next poll from sleeping.
         scheduler.take_inbox();
         let count = scheduler.runnable.borrow().len();
         for task in std::iter::from_fn(|| scheduler.pop()).take(count) {
@@ -75,7 +75,7 @@ pub(super) fn run(preempt_period: Duration, main: LocalFuture<()>) -> io::Result
     Ok(())
 }
 
-/// Jobs run in their order, on one thread.
+/// Jobs run in order, on one thread.
 pub(super) fn run_blocking(job: Job) {
     HELPER.with(|helper| helper.submit(1, job));
 }
@@ -111,7 +111,7 @@ impl Scheduler {
         is_due
     }
 
-    /// It waits nowhere but in its ring, which counts that time itself.
+    /// This executor waits only in its ring, which accounts for that time itself.
     pub fn take_stats(&self) -> RuntimeStats {
         let now = Instant::now();
         let elapsed = now - self.stats_start.replace(now);

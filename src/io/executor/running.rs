@@ -1,8 +1,6 @@
-//! What an executor does at the moment, for the [watchdog](super::watchdog): the name of the task that
-//! runs.
+//! Publishes the name of an executor's running task, for the [watchdog](super::watchdog).
 //!
-//! A task is named after the function that it runs; a part of it may have a name of its own. That costs
-//! some stores for each time that a task runs.
+//! A task is named after its function, and an inner future may have its own name. This costs a few stores per poll.
 #![allow(unsafe_code)]
 
 use std::borrow::Cow;
@@ -14,10 +12,10 @@ use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-/// What a task, or a part of it, is called.
+/// The name of a task or of an inner future.
 #[derive(Debug)]
 pub enum TaskName {
-    /// After the type of its future, which has the path of its function.
+    /// Returns the future's type name, which contains its function's path.
     Function(fn() -> &'static str),
     Text(Cow<'static, str>),
 }
@@ -54,7 +52,7 @@ fn path_of(type_name: &str) -> String {
     }
 }
 
-/// A future that has its name shown while it runs; the innermost name counts.
+/// A future that publishes its name while it is polled. The innermost name wins.
 #[derive(Debug)]
 pub struct Named<F> {
     name: &'static TaskName,
@@ -77,7 +75,7 @@ impl<F: Future> Future for Named<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        // SAFETY: the future is pinned with what holds it, which never moves it out and has no `Drop`.
+        // SAFETY: the future is structurally pinned: `Named` never moves it out and has no `Drop`.
         let (name, future) = unsafe {
             let this = self.get_unchecked_mut();
             (this.name, Pin::new_unchecked(&mut this.future))
@@ -95,7 +93,7 @@ impl<F: Future> Future for Named<F> {
 /// The executor's thread writes it, the watchdog reads it.
 #[derive(Debug, Default)]
 pub struct Running {
-    /// Counts how often tasks began to run.
+    /// The number of task polls.
     runs: AtomicU64,
     /// Null while no task runs.
     name: AtomicPtr<TaskName>,
@@ -105,26 +103,26 @@ thread_local! {
     static RUNNING: Cell<Option<&'static Running>> = const { Cell::new(None) };
 }
 
-/// How often tasks of this thread's executor began to run.
+/// Returns the number of task polls on this thread's executor.
 pub fn task_runs() -> u64 {
     let running = RUNNING.get();
     running.map_or(0, |running| running.runs.load(Ordering::Relaxed))
 }
 
 impl Running {
-    /// What the calling thread's executor does from now on. It is never freed: an executor lives as long
-    /// as the process.
+    /// Creates and installs the state for the calling thread's executor. It is never freed, because an executor lives
+    /// as long as the process.
     pub fn of_this_thread() -> &'static Self {
         let running = Box::leak(Box::default());
         RUNNING.set(Some(running));
         running
     }
 
-    /// Returns what was running around it.
+    /// Returns the enclosing future's name.
     fn enter(&self, name: &'static TaskName) -> *mut TaskName {
         let outer = self.name.load(Ordering::Relaxed);
         if outer.is_null() {
-            // Nobody else writes it.
+            // Only this thread writes the counter.
             let runs = self.runs.load(Ordering::Relaxed);
             self.runs.store(runs + 1, Ordering::Relaxed);
         }
@@ -133,10 +131,10 @@ impl Running {
         outer
     }
 
-    /// The task that runs now, with a number that no other run of a task has.
+    /// Returns the running task's name, and a number that is unique to this poll.
     pub fn now(&self) -> Option<(u64, &'static TaskName)> {
         let name = self.name.load(Ordering::Acquire);
-        // SAFETY: it is null or was made of a reference that is valid for good.
+        // SAFETY: the pointer is null, or comes from a `'static` reference.
         let name = unsafe { name.as_ref() }?;
         Some((self.runs.load(Ordering::Relaxed), name))
     }

@@ -24,7 +24,7 @@ pub(super) fn cores() -> Vec<usize> {
         .collect()
 }
 
-/// Runs `make` on an executor and gives its output.
+/// Runs `make` on an executor and returns its output.
 pub fn run<F, T>(make: impl FnOnce() -> F + Send + 'static) -> T
 where
     F: Future<Output = T> + 'static,

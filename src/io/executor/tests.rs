@@ -138,7 +138,7 @@ fn a_first_file_without_direct_io_is_refused() {
 #[test]
 fn an_idle_executor_uses_next_to_no_processor() {
     let used = run(|| async {
-        // Let the heartbeat find out that nothing is to do.
+        // Lets the heartbeat detect that the executor is idle.
         sleep(Duration::from_millis(1_500)).await;
         let before = thread_cpu_time();
         sleep(Duration::from_secs(1)).await;
@@ -163,7 +163,7 @@ fn an_executor_that_polls_longer_uses_more_processor() {
         .and_then(ExecutorHandle::join)
         .expect("the executor runs")
     };
-    // Of each sleep it polls through the half, or next to nothing.
+    // The executor polls for half of each sleep, or hardly at all.
     let (long, short) = (used(Duration::from_millis(1)), used(Duration::ZERO));
     assert!(long > 2 * short, "{long:?} and {short:?}");
 }
@@ -191,7 +191,7 @@ fn the_heartbeat_reports_how_late_it_fires() {
 
 #[test]
 fn a_task_that_stalls_its_executor_is_named_while_it_does_and_after() {
-    /// Blocks its core, not only itself.
+    /// Blocks the whole executor.
     async fn wait_for_the_report(reported: mpsc::Receiver<()>) {
         reported.recv().expect("the watchdog lives");
     }
@@ -205,7 +205,7 @@ fn a_task_that_stalls_its_executor_is_named_while_it_does_and_after() {
     }));
     spawn_pinned(watched, move || async move {
         spawn_local(wait_for_the_report(reported)).await;
-        // The next look may come late, and finds the executor at something else.
+        // The watchdog's next check may be late, and find the executor in another task.
         while told.recv().expect("the executor is watched").is_over {}
         let after = loop {
             match told.try_recv() {
@@ -270,10 +270,9 @@ fn the_heart_beats_quickly_only_while_there_is_work() {
     );
 }
 
-/// Two executors pass one message to and fro through bounded mailboxes while busy threads compete
-/// for their cores: the case in which the runtime parks although tasks are runnable. The short
-/// preempt period makes it likely; without the heartbeat this hangs within seconds (see it with
-/// `RINGMAIN_TEST_NO_HEARTBEAT=1`). `RINGMAIN_LONG=1` runs it for a minute.
+/// Two executors pass a message back and forth through bounded mailboxes while busy threads compete for their cores.
+/// The runtime then parks with runnable tasks, which the short preempt period makes likely. Without the heartbeat
+/// (`RINGMAIN_TEST_NO_HEARTBEAT=1`) this hangs within seconds. `RINGMAIN_LONG=1` runs it for a minute.
 #[test]
 #[ignore = "gate, alone"]
 fn a_mailbox_between_cores_survives_contention() {

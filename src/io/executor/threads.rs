@@ -13,9 +13,8 @@ use super::{ExecutorError, LocalFuture, epoll};
 use crate::{features, memlock};
 use ringmain_config::io::IoBackend;
 
-/// The time slice of an executor's first task, which has it watched: until that has run once, nothing
-/// would end an early park. Only a thread that is kept from its core for so long between two
-/// instructions could meet one.
+/// The time slice of an executor's first task, which registers it with the watchdog. Until that task has run, nothing
+/// would end a premature park. Only a thread that is descheduled for this long could get one.
 const FIRST_PREEMPT_PERIOD: Duration = Duration::from_secs(10);
 
 /// How long glommio polls before it parks; each of its parks costs several system calls.
@@ -30,7 +29,7 @@ pub(super) enum ExecutorThread {
 }
 
 impl ExecutorThread {
-    /// Pins it to `core` if there is one, and the system lets threads choose.
+    /// Pins the thread to `core`, if one is given and the system allows CPU affinity.
     pub fn start(
         backend: IoBackend,
         name: &str,
@@ -55,7 +54,7 @@ impl ExecutorThread {
         preempt_period: Duration,
         main: Main,
     ) -> glommio::Result<Self, ()> {
-        // It looks the core up in sysfs, which a sandbox may hide.
+        // glommio looks the core up in sysfs, which a sandbox may hide.
         let topology =
             || glommio::CpuSet::online().inspect_err(|it| features::AFFINITY.note_refusal(it));
         let placement = core
@@ -83,7 +82,7 @@ impl ExecutorThread {
                 glommio::spawn_local_into(work, queue)?.await;
                 Ok(())
             })?;
-        // One at a time, so that only one has its buffers locked.
+        // Executors start one at a time, so that only one has its buffers locked.
         let _ = started.recv();
         Ok(Self::Glommio(thread))
     }

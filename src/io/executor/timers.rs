@@ -1,4 +1,4 @@
-//! The timers of an executor. Its ring's driver fires them between two turns.
+//! The timers of an executor. The ring's driver fires them between polls.
 //!
 //! The runtime's own timers serve only where there is no driver. To fire one of those the runtime has to park, which takes
 //! several system calls and interrupts every other core of the process (membarrier(2)).
@@ -18,9 +18,9 @@ thread_local! {
     static NEXT_ID: Cell<u64> = const { Cell::new(0) };
     /// All ticks of this thread are whole periods after it.
     static TICK_ORIGIN: Instant = Instant::now();
-    /// The id of the [`Timers`] that exists.
+    /// The id of the current [`Timers`].
     static DRIVER: Cell<Option<u64>> = const { Cell::new(None) };
-    /// Of a driver that sleeps in the runtime. A new first timer wakes it.
+    /// The waker of a driver that sleeps in the runtime. A new earliest timer wakes it.
     static SLEEPER: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
@@ -76,7 +76,7 @@ fn next_due() -> Option<Instant> {
     DUE.with_borrow(|due| due.first_key_value().map(|((at, _), _)| *at))
 }
 
-/// Its owner fires this thread's timers. Dropping it leaves them to the runtime.
+/// While this exists, its owner fires the thread's timers. After it is dropped, the runtime does.
 pub(crate) struct Timers(());
 
 impl Timers {
@@ -146,7 +146,7 @@ impl Timer {
     fn poll(&mut self, context: &Context<'_>) -> Poll<()> {
         let waker = context.waker().clone();
         if std::mem::replace(&mut self.is_registered, true) {
-            // Dropped outside of the borrow: a task may end with its waker.
+            // Dropped outside the borrow, because dropping a waker may drop its task.
             let former =
                 DUE.with_borrow_mut(|due| Some(std::mem::replace(due.get_mut(&self.key)?, waker)));
             return former.map_or(Poll::Ready(()), |_| Poll::Pending);

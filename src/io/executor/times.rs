@@ -1,4 +1,4 @@
-//! Where an executor's time goes: what the runtime says of its tasks, and the kernel of its thread.
+//! Accounts for an executor's time, from the runtime's task statistics and the kernel's thread statistics.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -8,16 +8,16 @@ use super::thread_cpu_time;
 use crate::workers;
 use ringmain_observability::CoreTime;
 
-/// What the kernel's scheduler says of a thread, readable from any other.
+/// A thread's scheduler statistics, readable from any thread.
 #[derive(Debug)]
 pub struct ThreadTimes(Option<File>);
 
-/// Since the thread began. Zero where the kernel does not tell.
+/// Totals since the thread started. Zero if the kernel does not report them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Scheduled {
-    /// It ran.
+    /// Time spent running.
     pub on_core: Duration,
-    /// It could have run, and others had its core.
+    /// Time spent runnable, waiting for a CPU.
     pub delayed: Duration,
 }
 
@@ -51,13 +51,14 @@ pub fn thread_delay() -> Duration {
     TIMES.with(|times| times.read().delayed)
 }
 
-/// How often the account is brought up to date. What runs at that moment is in the next part only, so
-/// that parts much shorter than this would be wrong.
+/// The interval between updates. Work that is running during an update counts only in the next interval, so much
+/// shorter intervals would be inaccurate.
 const PART_MIN: Duration = Duration::from_millis(250);
-/// An update costs an idle executor a wakeup. This is still one for each second's sample.
+/// The interval for an idle executor, where each update costs a wakeup. It still gives one update per one-second
+/// sample.
 const IDLE_PART_MIN: Duration = Duration::from_millis(850);
 
-/// The account of the executor that it is made on.
+/// The time accounting of the executor that creates it.
 #[derive(Debug)]
 pub struct TimeAccount {
     busy: Duration,
@@ -67,14 +68,13 @@ pub struct TimeAccount {
     total: CoreTime,
 }
 
-/// All since the start.
+/// Totals since the start.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     at: Instant,
-    /// Tasks ran.
+    /// Time spent in tasks.
     busy: Duration,
-    /// Tasks ran, or the runtime looked at its rings between them; without the time that it spins before
-    /// it parks.
+    /// Time spent in tasks or polling the runtime's rings between them. Excludes the spinning before a park.
     active: Duration,
     on_core: Duration,
     delayed: Duration,
@@ -91,7 +91,7 @@ impl TimeAccount {
         }
     }
 
-    /// What the runtime says happened since the last call: see [`Reading`].
+    /// Adds the runtime's times since the last call: see [`Reading`].
     pub fn add(&mut self, busy: Duration, active: Duration) {
         self.busy += busy;
         self.active += active;
@@ -101,7 +101,7 @@ impl TimeAccount {
         self.last.at.elapsed() >= if is_idle { IDLE_PART_MIN } else { PART_MIN }
     }
 
-    /// `waited` is the time in the ring since the start, which the runtime takes for work of the ring's driver.
+    /// `waited` is the total time spent waiting in the ring, which the runtime counts as work of the ring's driver.
     pub fn update(&mut self, waited: Duration) {
         let [busy, active] = [self.busy, self.active].map(|it| it.saturating_sub(waited));
         let now = Reading::now(busy, active);
@@ -128,14 +128,14 @@ impl Reading {
             at: Instant::now(),
             busy,
             active,
-            // The scheduler's own number is some milliseconds old while the thread runs.
+            // The scheduler's own figure lags by a few milliseconds while the thread runs.
             on_core: thread_cpu_time(),
             delayed: thread_delay(),
         }
     }
 }
 
-/// What happened between two readings.
+/// Divides the time between two readings into its categories.
 fn part(from: &Reading, to: &Reading) -> CoreTime {
     let grown = |of: fn(&Reading) -> Duration| of(to).saturating_sub(of(from));
     let all = to.at.duration_since(from.at);
@@ -144,8 +144,7 @@ fn part(from: &Reading, to: &Reading) -> CoreTime {
     let on_core = grown(|it| it.on_core);
     let looked = grown(|it| it.active).saturating_sub(grown(|it| it.busy));
     let polling = on_core.saturating_sub(busy).max(looked).min(idle);
-    // A thread that is neither on its core nor waiting for it sleeps. Who waited in the middle of a task
-    // was busy.
+    // A thread that is neither running nor runnable is asleep. A wait in the middle of a task counts as busy.
     let awake = on_core + grown(|it| it.delayed);
     let delayed = awake.saturating_sub(busy + polling).min(idle - polling);
     CoreTime {
@@ -203,7 +202,7 @@ mod tests {
 
     #[test]
     fn the_kernel_tells_how_long_a_thread_ran() {
-        // It counts when the thread leaves its core.
+        // The kernel updates the figure when the thread is descheduled.
         std::thread::sleep(Duration::from_millis(1));
         assert!(ThreadTimes::of_this_thread().read().on_core > Duration::ZERO);
     }

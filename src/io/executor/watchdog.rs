@@ -1,11 +1,10 @@
-//! Watches executors from a thread beside them: wakes the one whose heart stands still, and tells which task
-//! keeps an executor from all else.
+//! The watchdog thread. It wakes an executor whose heartbeat has stopped, and reports tasks that stall an executor.
 //!
-//! The runtime parks although tasks can run when its preemption timer fires before the first of them had
-//! its turn, as happens to a thread that was off its core for so long. The heartbeat's timer ends such a
-//! sleep, unless the heartbeat is itself the task that can run: then no timer is left, and an executor
-//! that nobody sends anything slept for good. Waking a task from another thread always ends the sleep.
-//! A [dormant](super::dormancy) executor's timer is far off, so it is also woken whenever it has waited long for its core.
+//! The runtime parks with runnable tasks if its preemption timer fires before the first of them has run, which happens
+//! when the thread was descheduled for that long. The heartbeat's timer ends such a park, unless the heartbeat is
+//! itself the runnable task. Then no timer is left, and an executor that receives no message would sleep forever.
+//! Waking a task from another thread always ends the park. A [dormant](super::dormancy) executor's timer is far off, so
+//! it is also woken whenever it has waited long for a CPU.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
@@ -16,14 +15,13 @@ use std::time::{Duration, Instant};
 use super::running::{Running, TaskName};
 use super::times::{Scheduled, ThreadTimes};
 
-/// Twice the pause between two beats of an idle executor. Who runs at two looks without a pause between them stalls
-/// its executor.
+/// Twice the heartbeat period of an idle executor. A task that runs through two checks without yielding is a stall.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
-/// They last longer than a dormant executor's pause between two beats.
+/// This many checks last longer than a dormant executor's heartbeat period.
 const DORMANT_LOOKS: u32 = 8;
 
-/// The last look, and the last one that came late because the whole process did not run.
+/// The time of the last check, and of the last check that was late because the whole process was paused.
 static LOOKS: Mutex<Option<(Instant, Option<Instant>)>> = Mutex::new(None);
 
 static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
@@ -36,7 +34,7 @@ struct Beats {
 
 struct Watched {
     beats: Arc<Beats>,
-    /// At the last look.
+    /// The heartbeat count at the last check.
     beats_seen: u64,
     looks_without_beat: u32,
     heart: Waker,
@@ -46,27 +44,25 @@ struct Watched {
     on_stall: Option<OnStall>,
 }
 
-/// Told of each stall when it is noticed, and again when it is over; on the watching thread, which it must
-/// not keep for long.
+/// Called when a stall is detected, and again when it ends. Runs on the watchdog thread, so it must return quickly.
 pub type OnStall = Box<dyn FnMut(Stall) + Send>;
 
-/// A task that runs without a pause, and keeps its executor from all else.
+/// A task that runs without yielding, and so blocks its executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
-    /// The path of its function, or what it does.
+    /// The path of the task's function, or a description.
     pub task: String,
-    /// How long it has run at least.
+    /// A lower bound on the stall's duration.
     pub lasted: Duration,
-    /// Of that, how long it was on its core. It waits for a device, or for another thread, in what is left
-    /// of `lasted`.
+    /// The part of `lasted` spent on the CPU. For the remainder, the task waited for a device or another thread.
     pub on_core: Duration,
-    /// Of that, how long others had its core.
+    /// The part of `lasted` spent waiting for a CPU.
     pub delayed: Duration,
     pub is_over: bool,
 }
 
-/// Starts the watch, once a process. Not to be called from an executor, to whose core the watching thread
-/// would be pinned.
+/// Starts the watchdog, once per process. Must not be called from an executor, because the thread would inherit its CPU
+/// affinity.
 pub fn start() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
@@ -77,11 +73,11 @@ pub fn start() {
     });
 }
 
-/// Whether the process did not run for a while within the last `window`. Pauses under 400 ms may go unnoticed.
+/// Whether the process was paused within the last `window`. Pauses under 400 ms may go unnoticed.
 pub fn was_paused_within(window: Duration) -> bool {
     let looks = *LOOKS.lock().unwrap_or_else(PoisonError::into_inner);
     looks.is_some_and(|(last, late)| {
-        // The caller may have resumed before the watching thread.
+        // The caller may have resumed before the watchdog thread.
         last.elapsed() > 2 * LOOK_PERIOD || late.is_some_and(|at| at.elapsed() < window)
     })
 }
@@ -131,17 +127,17 @@ fn watch_forever() {
     }
 }
 
-/// Finds stalls in what is seen of an executor at each look.
+/// Detects stalls from the periodic samples of an executor.
 #[derive(Debug, Default)]
 struct StallWatch {
-    /// The run of a task at the last look.
+    /// The number of the task poll that was running at the last check.
     run: Option<u64>,
     scheduled: Scheduled,
     stall: Option<Stall>,
 }
 
 impl StallWatch {
-    /// `elapsed` is the time since the last look. Returns what is new: a stall, or that it is over.
+    /// `elapsed` is the time since the last check. Returns a stall that has just begun or ended.
     fn look(
         &mut self,
         elapsed: Duration,
@@ -158,7 +154,7 @@ impl StallWatch {
                 ..over
             });
         };
-        // Who was held up himself, with the whole process or machine, says nothing of others.
+        // If the watchdog itself was delayed, with the whole process or machine, the sample proves nothing.
         if elapsed > 2 * LOOK_PERIOD {
             return None;
         }
@@ -177,12 +173,12 @@ impl StallWatch {
     }
 }
 
-/// An executor that is watched as long as this lives.
+/// Keeps an executor registered with the watchdog until it is dropped.
 pub struct Pulse(Arc<Beats>);
 
 impl Pulse {
-    /// To be made on the executor's thread. `heart` wakes any of its tasks; which task
-    /// [beats](Self::beat), at least twice a look, does not matter.
+    /// Must be called on the executor's thread. `heart` wakes any of its tasks. Any task may call [`beat`](Self::beat),
+    /// at least twice per check.
     pub fn new(heart: Waker, on_stall: Option<OnStall>) -> Self {
         let beats = Arc::<Beats>::default();
         let watched = Watched {
@@ -214,7 +210,7 @@ impl Drop for Pulse {
         let mut all = WATCHED.lock().unwrap_or_else(PoisonError::into_inner);
         let place = all.iter().position(|it| Arc::ptr_eq(&it.beats, &self.0));
         let watched = place.map(|place| all.swap_remove(place));
-        // Outside of the lock: whom it wakes may have a heart too.
+        // Dropped outside the lock, because dropping the waker may drop a task that has a `Pulse` too.
         drop(all);
         drop(watched);
     }
@@ -271,7 +267,7 @@ mod tests {
             delayed: looks * ms(10),
             is_over,
         };
-        // The run seen at a look, and what is told.
+        // The poll seen at each check, and the expected report.
         let table = [
             (None, None),
             (Some(1), None),

@@ -49,7 +49,7 @@ pub struct Accepted {
     pub context: Context,
     /// Such as `alice@EXAMPLE.COM`.
     pub client: String,
-    /// Empty unless the client wants the server to authenticate too.
+    /// Empty unless the client requests mutual authentication.
     pub reply: Vec<u8>,
 }
 
@@ -97,7 +97,7 @@ impl Acceptor {
         })?;
         // SAFETY: it is null, or one of the library's static OIDs.
         let mechanism = unsafe { mechanism.as_ref().map(|it| bytes_of(it)) };
-        // SAFETY: the constant points at as many bytes as it says.
+        // SAFETY: the constant's length matches its bytes.
         if status != 0 || mechanism != Some(unsafe { bytes_of(&KERBEROS) }) {
             return Err(GssError::other("the token is no Kerberos ticket"));
         }
@@ -122,13 +122,13 @@ impl Acceptor {
 /// A client's tickets.
 pub struct Initiator {
     credential: Owned,
-    /// What remains of the ticket-granting ticket.
+    /// The remaining lifetime of the ticket-granting ticket.
     pub lifetime: Duration,
 }
 
 impl Initiator {
-    /// Without a principal or a cache, it takes the system's default. Only with a keytab does it ask the KDC: for a
-    /// ticket-granting ticket, if the cache has none or one that is past half its lifetime.
+    /// Without a principal or a cache, uses the system's default. Contacts the KDC only with a keytab, to get a
+    /// ticket-granting ticket if the cached one is missing or past half its lifetime.
     pub fn acquire(
         principal: Option<&str>,
         cache: Option<&str>,
@@ -145,7 +145,8 @@ impl Initiator {
         })
     }
 
-    /// The context and its first token. Asks the KDC unless the cache has a ticket for `service`, which is `NAME@HOST`.
+    /// Returns the context and its first token. Contacts the KDC unless the cache has a ticket for `service`, which is
+    /// `NAME@HOST`.
     pub fn initiate(&self, service: &str) -> Result<(Context, Vec<u8>), GssError> {
         let library = self.credential.library;
         let name = import(library, service, &SERVICE_NAME)?;
@@ -251,7 +252,7 @@ impl Drop for Context {
     fn drop(&mut self) {
         if !self.handle.is_null() {
             let delete = self.target.library.gss_delete_sec_context;
-            // SAFETY: the handle is this value's own.
+            // SAFETY: this value owns the handle.
             unsafe { delete(&mut 0, &mut self.handle, null_mut()) };
         }
     }
@@ -285,7 +286,7 @@ impl Owned {
 impl Drop for Owned {
     fn drop(&mut self) {
         if !self.handle.is_null() {
-            // SAFETY: the handle is this value's own, and of the kind that `release` takes.
+            // SAFETY: this value owns the handle, which is of the kind that `release` takes.
             unsafe { (self.release)(&mut 0, &mut self.handle) };
         }
     }
@@ -333,9 +334,9 @@ fn input(bytes: &[u8]) -> Buffer {
 
 /// # Safety
 ///
-/// `oid` points at as many static bytes as it says.
+/// `oid` must point at `length` static bytes.
 unsafe fn bytes_of(oid: &Oid) -> &'static [u8] {
-    // SAFETY: by the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { std::slice::from_raw_parts(oid.elements, oid.length as usize) }
 }
 
@@ -412,7 +413,7 @@ fn call(
         };
         String::from_utf8_lossy(&text.to_vec()).into_owned()
     };
-    // The minor status says more, but the library also makes one up for a mechanism's 0.
+    // The minor status is more specific, but the library also invents one when a mechanism returns 0.
     let text = Some(describe(minor, MINOR_STATUS))
         .filter(|it| minor != 0 && !["", "Success", "Unknown error"].contains(&it.as_str()));
     let text = text.unwrap_or_else(|| describe(major, MAJOR_STATUS));

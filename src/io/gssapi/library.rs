@@ -40,7 +40,7 @@ pub(super) struct Store {
     pub elements: *const StoreEntry,
 }
 
-/// Room for a `krb5_creds`, which has 120 bytes. Only the library looks inside.
+/// Opaque storage for a `krb5_creds`, which has 120 bytes.
 #[repr(C)]
 #[derive(Default)]
 pub(super) struct Ticket([u64; 32]);
@@ -108,7 +108,7 @@ functions! {
 }
 
 impl Library {
-    /// Loads it at the first call, for the life of the process. After a failure, the next call tries again.
+    /// Loads the library on the first call, for the life of the process. After a failure, the next call tries again.
     pub fn get() -> Result<&'static Self, GssError> {
         static LOADED: OnceLock<Library> = OnceLock::new();
         if let Some(library) = LOADED.get() {
@@ -145,7 +145,7 @@ fn skip_destructors_at_exit() {
     unsafe { on_exit(end_process, std::ptr::null_mut()) };
 }
 
-/// For the result of `dlopen` or `dlsym`.
+/// Checks the result of `dlopen` or `dlsym`.
 fn checked(address: Handle) -> Result<Handle, String> {
     match address.is_null() {
         // SAFETY: `dlerror` returns null, or a string that lasts until this thread's next call.
@@ -160,7 +160,7 @@ fn checked(address: Handle) -> Result<Handle, String> {
 pub(super) unsafe fn text_of(text: *const c_char) -> String {
     match text.is_null() {
         true => String::new(),
-        // SAFETY: by the caller's promise.
+        // SAFETY: guaranteed by the caller.
         false => unsafe { CStr::from_ptr(text).to_string_lossy().into_owned() },
     }
 }

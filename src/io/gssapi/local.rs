@@ -1,4 +1,4 @@
-//! What Kerberos keeps on this host: its configuration, ticket caches, and files that exist only in memory.
+//! Local Kerberos state: the configuration, ticket caches, and in-memory files.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -14,8 +14,8 @@ use super::{GssError, c_string};
 
 const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
 
-/// Makes the library read `path` as its `krb5.conf`. It does nothing once the process has a second thread, because the
-/// library can be told only through the environment.
+/// Makes the library read `path` as its `krb5.conf`. Does nothing once the process has a second thread, because the
+/// path can be passed only through the environment.
 pub fn set_config(path: &Path) {
     if std::fs::read_dir("/proc/self/task").is_ok_and(|it| it.count() == 1) {
         // SAFETY: no other thread exists that could read the environment.
@@ -113,7 +113,7 @@ pub(super) fn memory_file() -> io::Result<File> {
     Ok(memfd_create("kerberos", MemfdFlags::CLOEXEC)?.into())
 }
 
-/// It stays valid if the file is renamed or removed.
+/// Returns a path that stays valid if the file is renamed or removed.
 pub(super) fn path_of(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
 }
@@ -174,7 +174,7 @@ impl Krb5 {
     ///
     /// # Safety
     ///
-    /// The three are values of the library.
+    /// The three arguments must come from the library.
     unsafe fn replace(
         &self,
         cache: Handle,
@@ -183,7 +183,7 @@ impl Krb5 {
     ) -> Result<(), GssError> {
         let (library, context, memory) = (self.library, self.context, MemoryCache::new());
         let draft = self.resolve(Some(memory.name()))?;
-        // SAFETY: by the caller's promise. A move that succeeds destroys the draft.
+        // SAFETY: guaranteed by the caller. A successful move destroys the draft.
         unsafe {
             let mut code = (library.krb5_cc_initialize)(context, draft, client);
             if code == 0 {
@@ -216,7 +216,7 @@ impl Krb5 {
 
 impl Drop for Krb5 {
     fn drop(&mut self) {
-        // SAFETY: the context is null, or this value's own.
+        // SAFETY: the context is null, or owned by this value.
         unsafe { (self.library.krb5_free_context)(self.context) };
     }
 }

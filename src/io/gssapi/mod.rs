@@ -18,7 +18,7 @@ pub use replays::ReplayCache;
 #[error("{text}")]
 pub struct GssError {
     pub kind: GssErrorKind,
-    /// The library's words. They may quote a name from a peer's token.
+    /// The library's message, which may quote a name from a peer's token.
     pub text: String,
 }
 
@@ -48,7 +48,7 @@ impl GssError {
 
     /// `code` is a `krb5_error_code`, which is also GSSAPI's minor status.
     fn of_code(code: i32, text: String) -> Self {
-        /// The library adds it to the codes of RFC 4120, 7.5.9, and numbers its own from 128 on.
+        /// The library adds this base to the codes of RFC 4120, 7.5.9, and numbers its own codes from 128.
         const BASE: i32 = -1_765_328_384;
         let kind = match code.wrapping_sub(BASE) {
             7 => GssErrorKind::UnknownService,

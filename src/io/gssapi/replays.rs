@@ -47,7 +47,7 @@ impl ReplayCache {
         self.0.sync_data()
     }
 
-    /// A cache in memory with the tokens of the file at `path`, as far as that can be read.
+    /// Returns an in-memory cache with the tokens that can be read from the file at `path`.
     pub fn copy_to_memory(path: &Path) -> io::Result<Self> {
         let mut copy = memory_file()?;
         let _ = File::open(path).and_then(|mut it| io::copy(&mut it, &mut copy));

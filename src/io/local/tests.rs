@@ -16,7 +16,7 @@ impl Wake for Counter {
     }
 }
 
-/// A task of the test: counts how often it was woken and holds wakers like a real one.
+/// A mock task that counts its wakeups and outstanding wakers.
 struct Sleeper {
     counter: Arc<Counter>,
     waker: Waker,
@@ -37,7 +37,7 @@ impl Sleeper {
         self.counter.0.load(Ordering::Relaxed)
     }
 
-    /// Wakers of this task that somebody still holds, beside our own.
+    /// Returns the number of outstanding clones of this task's waker.
     fn wakers_held(&self) -> usize {
         Arc::strong_count(&self.counter) - 2
     }
@@ -138,7 +138,7 @@ fn a_dropped_wait_takes_its_own_waker_and_no_other() {
     let mut rung = Box::pin(notify.notified());
     assert_eq!(early.poll(rung.as_mut()), Poll::Pending);
     notify.notify_all();
-    // The next waiter gets the slot that the first one had before the ring.
+    // The next waiter gets the slot that the first waiter had before the notification.
     let mut waiting = Box::pin(notify.notified());
     assert_eq!(late.poll(waiting.as_mut()), Poll::Pending);
     drop(rung);
@@ -217,8 +217,8 @@ fn a_dropped_request_returns_its_grant_and_lets_the_next_one_through() {
 }
 
 proptest! {
-    /// Whatever is asked, polled and dropped in whatever order: permits are conserved, grants
-    /// follow the queue, and at the end all permits and wakers are back.
+    /// For any order of acquires, polls and drops: permits are conserved, grants are FIFO, and all permits and wakers
+    /// are released at the end.
     #[test]
     fn permits_are_conserved(steps in prop::collection::vec((0_u8..3, 0_usize..12, 0_usize..8), 1..60)) {
         let semaphore = Semaphore::new(10);
@@ -238,7 +238,7 @@ proptest! {
                 2 if !asking.is_empty() => drop(asking.remove(which % asking.len())),
                 _ => {}
             }
-            // The first that is still waiting bars everybody behind it.
+            // The first pending waiter blocks all later ones.
             let mut barred = false;
             let mut still_asking = Vec::new();
             for mut request in asking {

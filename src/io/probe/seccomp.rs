@@ -1,4 +1,5 @@
-//! A seccomp filter may kill the caller instead of returning an error, as systemd's does by default. So a child tries first.
+//! A seccomp filter may kill the caller instead of returning an error, as systemd's does by default. So a child process
+//! tries io_uring first.
 #![allow(unsafe_code)]
 
 use rustix::io::retry_on_intr;

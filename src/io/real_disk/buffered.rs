@@ -37,7 +37,7 @@ impl BufferedSyncs {
         }
     }
 
-    /// Covers all earlier writes, so it fails for good once any fsync has.
+    /// Covers all earlier writes, so it fails permanently once any fsync has failed.
     pub async fn sync_data(&self, ticket: Ticket, file: &Arc<Descriptor>) -> io::Result<()> {
         let mut failure = Arc::clone(&self.failure).lock_owned().await;
         if let Some(errno) = *failure {
@@ -47,7 +47,8 @@ impl BufferedSyncs {
         uncancelled(async move { sync(ticket.files()?, file, &mut failure).await }).await
     }
 
-    /// Covers only its own bytes, so it may be repeated. Two calls, since a file server may never hear of RWF_DSYNC.
+    /// Covers only its own bytes, so it may be retried. Uses two calls, because RWF_DSYNC may not be passed on to a
+    /// file server.
     pub async fn write_durably(
         &self,
         ticket: Ticket,
@@ -70,7 +71,7 @@ impl BufferedSyncs {
     }
 }
 
-/// An abandoned fsync would take the report of a failure with it.
+/// Runs to completion, because a cancelled fsync would lose the report of a failure.
 async fn uncancelled<T: 'static>(
     work: impl Future<Output = io::Result<T>> + 'static,
 ) -> io::Result<T> {

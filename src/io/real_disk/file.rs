@@ -1,7 +1,7 @@
 //! A file with direct I/O through the executor's ring.
 //!
-//! Deliberately absent: glommio's `DmaFile`. Opening one looks its device up in sysfs, and panics where device 259:0
-//! is a partition, as on many NVMe hosts.
+//! glommio's `DmaFile` is not used: opening one looks its device up in sysfs, and panics if device 259:0 is a
+//! partition, as on many NVMe hosts.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -81,17 +81,17 @@ impl RealFile {
         .await
     }
 
-    /// From now on, an fsync that has failed is not repeated.
+    /// From now on, a failed fsync is not retried.
     pub(super) fn note_cached_write(&self) {
         self.file.has_cached_writes.store(true, Relaxed);
     }
 
-    /// Tells the disk's scheduler of a write.
+    /// Reports a write to the disk's scheduler.
     fn counted(&self, written: io::Result<usize>) -> io::Result<usize> {
         written.inspect(|bytes| Scheduler::of(self.device()).note_written(*bytes))
     }
 
-    /// Reads `len` aligned bytes, or up to the end of the file. Returns how many came.
+    /// Reads `len` aligned bytes, or up to the end of the file. Returns the number of bytes read.
     async fn read_aligned(&self, position: u64, len: usize) -> io::Result<(usize, RealBuffer)> {
         let size = len.next_multiple_of(DISK_BLOCK_BYTES);
         let huge = (self.read_kind == Kind::Reply).then(|| HugeBlocks::for_read(size));
@@ -108,7 +108,7 @@ impl RealFile {
             let count;
             (count, buffer) = submit(self.device(), self.read_kind, read).await?;
             done += count;
-            // A read also ends early before a bad sector. The next one then reports that.
+            // A read is also short before a bad sector. The next read then reports the error.
             if done == len || count == 0 || !done.is_multiple_of(self.file.read_alignment()) {
                 return Ok((done, buffer));
             }
@@ -131,7 +131,7 @@ pub(crate) fn check_direct_io(path: &Path) -> io::Result<()> {
 }
 
 fn bypass_page_cache(descriptor: BorrowedFd<'_>) -> io::Result<()> {
-    // Before Linux 6.6 tmpfs refuses the flag. It has no device that the cache could hide.
+    // Before Linux 6.6 tmpfs rejects the flag. That is harmless, because tmpfs has no device behind its cache.
     let is_tmpfs =
         || rustix::fs::fstatfs(descriptor).is_ok_and(|it| it.f_type == libc::TMPFS_MAGIC);
     match rustix::fs::fcntl_setfl(descriptor, OFlags::DIRECT) {
@@ -154,7 +154,7 @@ pub struct RealBuffer(Memory);
 enum Memory {
     Runtime(DmaBuffer),
     Heap(HeapBlocks),
-    /// I/O with small pages has a segment for each, which halves the rate of some disks.
+    /// I/O from small pages needs a scatter-gather segment per page, which halves the rate of some disks.
     Huge(HugeBlocks),
 }
 
@@ -181,7 +181,7 @@ impl DerefMut for RealBuffer {
 }
 
 #[allow(unsafe_code)]
-// SAFETY: the bytes are the runtime's, the heap's or a pool's, outside of the buffer's handle.
+// SAFETY: the bytes are in the runtime's, the heap's or a pool's memory, not inline in the handle.
 unsafe impl StableBytes for RealBuffer {
     fn stable_bytes(&self) -> (*const u8, usize) {
         (self.as_ptr(), self.len())
@@ -197,7 +197,7 @@ unsafe impl StableBytesMut for RealBuffer {
     }
 }
 
-/// What a direct read brought, without the bytes that alignment added.
+/// The result of a direct read, without the alignment padding.
 #[derive(Debug)]
 pub struct RealBytes {
     blocks: RealBuffer,
@@ -281,7 +281,7 @@ impl DiskFile for RealFile {
         if self.device().is_none() {
             return self.write_pieces(descriptor, pieces, position).await;
         }
-        // The ring's workers run such writes in turn if their inodes have the same hash, whichever disks they are on.
+        // The ring's workers serialize buffered writes whose inodes have the same hash, even on different disks.
         write_all_pieces(&pieces, position, async |pieces: Vec<Bytes>, at| {
             let descriptor = descriptor.clone();
             let write = move || write_pieces_now(descriptor, &pieces, at);
@@ -326,7 +326,7 @@ impl DiskFile for RealFile {
 
     async fn preallocate(&self, len: u64) -> io::Result<()> {
         if len == 0 {
-            // fallocate(2) refuses it.
+            // fallocate(2) rejects a length of zero.
             return Ok(());
         }
         let descriptor = self.descriptor();

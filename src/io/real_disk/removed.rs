@@ -4,9 +4,10 @@
 //! mounted with `discard`. This thread keeps a descriptor until all readers have closed theirs, so that no
 //! executor makes that call.
 //!
-//! Such a discard also delays every fsync. So the file shrinks in steps, which beside small commits are small and wait for the
-//! [scheduler](crate::scheduler). A step never ends within a folio: a socket can reference the page cache long after the last
-//! descriptor is closed, and truncation zeroes the cut part of a folio in place (see [`crate::splice`]).
+//! Such a discard also delays every fsync. So the file is truncated in steps, which under small commits are small and
+//! wait for the [scheduler](crate::scheduler). A step never ends within a folio: a socket can reference the page cache
+//! long after the last descriptor is closed, and truncation zeroes the cut part of a folio in place (see
+//! [`crate::splice`]).
 #![allow(unsafe_code)]
 
 use std::ffi::OsStr;
@@ -24,7 +25,7 @@ use std::time::Duration;
 use crate::scheduler::{Account, IoClass, Scheduler};
 use ringmain_base::limits::REMOVED_FILES_MAX;
 
-/// Files up to this size are freed by whoever removes them.
+/// Files up to this size are freed inline when they are removed.
 const SMALL_FILE_BYTES: u64 = 512 << 10;
 
 /// The largest folio of the page cache (`MAX_PAGECACHE_ORDER`), which is 2 MiB with pages of 4 KiB. Each is aligned to its size.
@@ -33,10 +34,10 @@ fn step_bytes() -> u64 {
     page_bytes * (page_bytes / 8).min(1 << 11)
 }
 
-/// The step without small commits, which may begin at any moment. It is whole folios too.
+/// The step size without small commits. It is bounded because they may start at any moment, and is whole folios too.
 const IDLE_STEP_BYTES: u64 = 64 << 20;
 
-/// The size of a file after its next step; `None` if the rest may go with its close.
+/// Returns a file's size after its next step, or `None` if closing the file may free the rest.
 fn next_size(size_bytes: u64, unsynced_bytes: u64, has_small_commits: bool) -> Option<u64> {
     let step_bytes = match has_small_commits {
         true => step_bytes(),
@@ -46,16 +47,17 @@ fn next_size(size_bytes: u64, unsynced_bytes: u64, has_small_commits: bool) -> O
     is_much.then_some(size_bytes.checked_sub(1)? / step_bytes * step_bytes)
 }
 
-/// With less than this part of the file system free, space is freed at once.
+/// If less than 1/`FREE_PART_MIN` of the file system is free, space is freed immediately.
 const FREE_PART_MIN: u64 = 10;
 
-/// How long a file is left alone that somebody reads.
+/// How long to wait before rechecking a file that still has a reader.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// For the files of no [device](crate::device). Each device has its own, because a close may hang with it.
+/// For files that belong to no [device](crate::device). Each device has its own thread, because a close hangs if its
+/// device does.
 pub(super) static THREAD: FreeSpaceThread = FreeSpaceThread::new();
 
-/// Started on demand; nothing where it could not be had. What is left when the process ends goes then.
+/// Started on demand; `None` if that failed. Files still queued are freed when the process exits.
 #[derive(Debug)]
 pub(crate) struct FreeSpaceThread(OnceLock<Option<Queue>>);
 
@@ -97,15 +99,14 @@ impl FreeSpaceThread {
     }
 }
 
-/// A large file that is open, so that its space stays taken when its name goes. Dropping it frees all of that at
-/// once.
+/// Holds a large file open, so that unlinking it does not free its space. Dropping it frees all the space at once.
 #[derive(Debug)]
 pub struct Removed {
     file: File,
 }
 
 impl Removed {
-    /// To be called before the name at `path` goes; nothing where no large log is there.
+    /// Must be called before `path` is unlinked. Returns `None` unless it is a large `.log` file.
     pub fn open(path: &Path) -> Option<Self> {
         if path.extension() != Some(OsStr::new("log")) {
             return None;
@@ -119,10 +120,10 @@ impl Removed {
         Some(Self { file })
     }
 
-    /// Has the space freed in the background.
+    /// Queues the file so that its space is freed in the background.
     ///
     /// # Errors
-    /// Too many files wait already: this is the file again.
+    /// Returns the file if the queue is full.
     pub(super) fn free(self, thread: &FreeSpaceThread, scheduler: Scheduler) -> Result<(), Self> {
         thread.queue().map_or(Ok(()), |it| it.push(self, scheduler))
     }
@@ -132,7 +133,7 @@ impl Removed {
         !space.is_ok_and(|it| it.f_bavail > it.f_blocks / FREE_PART_MIN)
     }
 
-    /// For a file that has no name and no other user. `unsynced_bytes` were freed since the last fsync.
+    /// The file must be unlinked and have no other user. `unsynced_bytes` were freed since the last fsync.
     fn shrink_and_close(
         self,
         account: &Account<'_>,
@@ -156,14 +157,14 @@ impl Removed {
         Ok(())
     }
 
-    /// Whether the file is somebody's copy by another name, as far as can be told.
+    /// Whether the file has another hard link. Returns true if that cannot be determined.
     fn has_a_name(&self) -> bool {
         let metadata = self.file.metadata();
         metadata.map_or(true, |file| file.nlink() > 0)
     }
 
-    /// Whether somebody else has the file open: the kernel gives this lease to a file's only user. Not to be asked
-    /// of a file with a name: if somebody opened that meanwhile, the kernel's SIGIO would end the process.
+    /// Whether the file is open elsewhere: the kernel grants a write lease only to a file's sole user. Must not be
+    /// called on a linked file, because a concurrent open would raise SIGIO and end the process.
     fn is_in_use(&self) -> io::Result<bool> {
         let taken = self.set_lease(libc::F_WRLCK);
         match taken.and_then(|()| self.set_lease(libc::F_UNLCK)) {
@@ -188,7 +189,7 @@ fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
         match (!file.has_a_name()).then(|| file.is_in_use()) {
             Some(Ok(true)) => {
                 thread::sleep(LOOK_EVERY);
-                // Without room it goes when its last reader is done.
+                // If the queue is full, the space is freed when the last reader closes the file.
                 let _ = queue.push(file, scheduler);
             }
             Some(Ok(false)) => {

@@ -1,5 +1,5 @@
-//! Open files that cross cores. A response keeps its files open until its client has read it, also after the caches have
-//! let go of them, so their number is limited here.
+//! Open files that are shared between cores. A response keeps its files open until its client has read it, even after
+//! the caches have evicted them, so their number is limited here.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,14 +18,14 @@ use crate::splice::SpliceSource;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::sync::lock;
 
-/// How many more files may get a [`RealShared`]. Cores that take the last one together overdraw it.
+/// How many more files may get a [`RealShared`]. It goes negative if cores race for the last one.
 static SHAREABLE: LazyLock<AtomicIsize> =
     LazyLock::new(|| AtomicIsize::new(shared_files_max(process_limit()).cast_signed()));
 
 /// The open files with [unique paths](crate::disk::Disk::open_unique). Locked only to open one.
 static UNIQUE: Mutex<BTreeMap<PathBuf, Weak<SharedFile>>> = Mutex::new(BTreeMap::new());
 
-/// An open file that may cross to another core: the descriptor is closed with the last clone.
+/// An open file that can be sent to another core. The descriptor is closed when the last clone is dropped.
 #[derive(Debug)]
 pub struct RealShared(pub(super) Arc<SharedFile>);
 
@@ -66,10 +66,10 @@ pub(super) struct SharedFile {
     pub buffered_syncs: Option<BufferedSyncs>,
     /// For a file with direct I/O whose file system may ignore `RWF_DSYNC`.
     commit_syncs: OnceLock<Option<BufferedSyncs>>,
-    /// Opened at the first use; nothing where that failed.
+    /// Opened on first use; `None` if that failed.
     cached: OnceLock<Option<SpliceSource>>,
     pub has_cached_writes: AtomicBool,
-    /// Its [`RealShared`]s.
+    /// The number of its [`RealShared`] handles.
     handles: AtomicUsize,
     read_alignment: OnceLock<usize>,
 }
@@ -93,7 +93,8 @@ impl SharedFile {
         (self.buffered_syncs.as_ref()).or_else(|| self.commit_syncs.get_or_init(choose).as_ref())
     }
 
-    /// What the position and length of a direct read must be multiples of. A block if the file system does not say.
+    /// Returns the required alignment of a direct read's position and length. Defaults to a block if the file system
+    /// reports none.
     pub fn read_alignment(&self) -> usize {
         *self.read_alignment.get_or_init(|| {
             // The inode of an open file is in memory, and no file server is asked.
@@ -107,7 +108,7 @@ impl SharedFile {
         })
     }
 
-    /// The file that is already open by this unique path, or else this one.
+    /// Returns the file that is already open under this unique path, or else `self`.
     pub fn deduplicate(self: Arc<Self>, path: &Path) -> Arc<Self> {
         let mut open = lock(&UNIQUE);
         if let Some(known) = open.get(path).and_then(Weak::upgrade) {
@@ -118,7 +119,7 @@ impl SharedFile {
         self
     }
 
-    /// The same file once more, without O_DIRECT, for splices from the page cache and writes into it.
+    /// Returns a second descriptor without O_DIRECT, for splices from the page cache and writes into it.
     pub fn cached(&self) -> Option<SpliceSource> {
         let open = || {
             let path = format!("/proc/self/fd/{}", self.descriptor.as_fd().as_raw_fd());

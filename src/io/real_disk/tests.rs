@@ -126,7 +126,7 @@ fn writing_a_file_again_leaves_no_former_bytes() {
     });
 }
 
-/// How often the process has the removed `large.log` of `dir` open.
+/// Counts the process's descriptors of the removed `large.log` in `dir`.
 fn removed_descriptors(dir: &Path) -> usize {
     let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
@@ -143,7 +143,7 @@ fn a_removed_file_keeps_its_bytes_while_somebody_reads_it() {
         let path = dir.join("large.log");
         std::fs::write(&path, vec![7; LEN]).unwrap();
         let reader = std::fs::File::open(&path).unwrap();
-        // Tells the size, and does not count as a reader.
+        // An O_PATH descriptor reports the size, and does not count as a reader.
         let name_only = rustix::fs::open(&path, OFlags::PATH, Mode::empty()).unwrap();
         let size_bytes = || rustix::fs::fstat(&name_only).unwrap().st_size as usize;
         disk.remove_file(&path).await.unwrap();

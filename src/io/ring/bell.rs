@@ -1,9 +1,9 @@
-//! How other threads wake the tasks of an executor.
+//! Cross-thread wakeups of an executor's tasks.
 //!
-//! A wake-up through the runtime writes its eventfd even if the executor is awake, preempts the running task, and takes
-//! a round of the runtime's system calls. So whoever lets a task wait for another thread wraps that in
+//! A wakeup through the runtime writes its eventfd even if the executor is awake, preempts the running task, and takes
+//! a round of the runtime's system calls. So a future that another thread wakes should be wrapped in
 //! [`across_threads`]. The other thread then queues the task's waker here, and the ring's driver wakes it at its next
-//! turn. Only a driver that sleeps is signalled, once.
+//! turn. Only a sleeping driver is signalled, and only once.
 //!
 //! **Invariant:** while a waker is queued, the driver is awake or has been signalled. One lock covers both the queue and
 //! the driver's state, and the driver goes to sleep only if it finds the queue empty under that lock.
@@ -20,10 +20,10 @@ use rustix::event::EventfdFlags;
 
 use ringmain_base::sync::lock;
 
-/// An executor's.
+/// An executor's queue of cross-thread wakeups.
 #[derive(Debug)]
 pub struct Bell {
-    /// Completes an operation of the ring.
+    /// Writing to it completes a ring operation, which wakes the driver.
     eventfd: OwnedFd,
     shared: Mutex<Shared>,
     owner: ThreadId,
@@ -32,14 +32,14 @@ pub struct Bell {
 #[derive(Debug)]
 struct Shared {
     woken: Vec<Waker>,
-    /// `None` once it has ended.
+    /// `None` once the driver has stopped.
     driver: Option<Driver>,
     wakeups: u64,
 }
 
 #[derive(Debug)]
 enum Driver {
-    /// It takes the queue before it sleeps again.
+    /// The driver drains the queue before it sleeps again.
     Awake,
     InRing,
     InRuntime(Waker),
@@ -90,7 +90,7 @@ impl Bell {
         .await;
     }
 
-    /// Wakes what is queued, and leaves later wake-ups to the runtime. The driver's last call.
+    /// Wakes the queued tasks, and leaves later wakeups to the runtime. The driver calls this last.
     pub fn close(&self) {
         let mut shared = self.lock();
         shared.driver = None;
@@ -120,7 +120,7 @@ impl Bell {
         match driver {
             Some(Driver::Awake) => {}
             Some(Driver::InRing) => {
-                // It cannot be full: nobody rings so often.
+                // The eventfd's counter cannot overflow in practice.
                 let _ = rustix::io::write(&self.eventfd, &1_u64.to_ne_bytes());
             }
             Some(Driver::InRuntime(driver)) => driver.wake(),
@@ -161,8 +161,8 @@ impl Wake for Caller {
     }
 }
 
-/// The same future, which other threads wake. Without this they are noticed a little later, after
-/// [`WAIT_MAX`](super::WAIT_MAX) at most.
+/// Wraps a future that other threads wake. Without the wrapper their wakeups are delayed, by at most
+/// [`WAIT_MAX`](super::WAIT_MAX).
 ///
 /// The future gets the same waker in every poll. A flume receiver that was woken for a message which another receiver
 /// took wakes each new waker at once, so its task would spin until the next message.
@@ -212,7 +212,7 @@ mod tests {
         }
     }
 
-    /// A waker, and how often it was woken.
+    /// Returns a waker, and a function that counts its wakeups.
     fn counted() -> (Waker, impl Fn() -> usize) {
         let wakes = Arc::new(Wakes::default());
         let waker = Waker::from(Arc::clone(&wakes));

@@ -14,8 +14,8 @@ use crate::features::is_unsupported;
 /// A new file may be read and written as the umask allows.
 const FILE_MODE: libc::mode_t = 0o666;
 
-/// It owns nothing: whoever starts it keeps the descriptors and the memory until it completes. A position of `u64::MAX` is
-/// the descriptor's own.
+/// Owns nothing: the caller must keep the descriptors and the memory valid until it completes. A position of `u64::MAX`
+/// means the descriptor's current offset.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Call {
     Read {
@@ -110,9 +110,9 @@ impl Call {
     /// Blocks. The result is that of io_uring: a count, a descriptor, or a negated errno.
     ///
     /// # Safety
-    /// Its descriptors are open and its memory is valid until this returns.
+    /// The call's descriptors must stay open, and its memory valid, until this returns.
     pub unsafe fn execute(self) -> i32 {
-        // SAFETY: the caller's promise; the other pointers are to local variables.
+        // SAFETY: guaranteed by the caller; the other pointers are to local variables.
         unsafe {
             match self {
                 Self::Read {

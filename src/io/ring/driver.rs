@@ -1,4 +1,4 @@
-//! Who takes the ring's turns: on io_uring a task of glommio, on epoll the executor's own loop.
+//! The driver that polls the ring: a glommio task on io_uring, or the executor's own loop on epoll.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -17,10 +17,10 @@ use super::uring::Uring;
 use super::{Bell, CURRENT, Ring, WAIT_MAX, Watch};
 use crate::executor::{self, Timers};
 
-/// How often a busy executor has the runtime look for ended operations.
+/// How often a busy executor lets the runtime poll for its own completions.
 const RUNTIME_LOOK_PERIOD: Duration = Duration::from_micros(200);
 
-/// Everything wakes an executor on epoll, so this only keeps the timeout in range.
+/// On epoll every event wakes the executor, so this only keeps the timeout in range.
 const EPOLL_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The ring and the timers of an executor on epoll, for all of its life.
@@ -48,7 +48,8 @@ impl EpollDriver {
         Arc::clone(&self.ring.bell).into()
     }
 
-    /// Wakes the tasks whose events have come. An idle executor first sleeps until there is one. Returns the time.
+    /// Wakes the tasks whose events have arrived. An idle executor first sleeps until there is an event. Returns the
+    /// current time.
     pub fn turn(&self, is_idle: bool) -> Instant {
         if is_idle && self.ring.turned.waiters() == 0 {
             self.ring.wait(self.timers.next_due(), EPOLL_WAIT_MAX);
@@ -76,7 +77,7 @@ pub(super) fn start_on_glommio() -> io::Result<Rc<Ring>> {
     Ok(ring)
 }
 
-/// Takes the ring's turns until the executor ends. `reader` is a duplicate of its `eventfd`.
+/// Polls the ring until the executor stops. `reader` is a duplicate of `eventfd`.
 async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd) {
     struct EndNotice(Rc<Ring>);
     impl Drop for EndNotice {
@@ -105,7 +106,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         }
         let has_work = ring.turn();
         expects_work |= has_work;
-        // After the completions, so that a timeout does not overtake what it waits for.
+        // After the completions, so that a timeout does not fire for an operation that has completed.
         timers.fire(now);
         is_idle = !executor::let_others_run().await && !has_work;
         if !is_idle
@@ -116,7 +117,8 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         expects_work &= executor::uses_runtime();
         let entered = ring.entered.notified();
         ring.driver_sleeps.set(true);
-        // What completed until now gives no signal, and who wakes a driver that is awake does nothing.
+        // Rechecks before sleeping: earlier completions send no signal, and a wakeup has no effect while the driver is
+        // awake.
         if ring.ends.get() || ring.state.borrow_mut().ask_for_signal() {
             ring.driver_sleeps.set(false);
             continue;
@@ -138,7 +140,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         ring.state.borrow_mut().reactor.set_signal(false);
     }
     drop((bell, timers));
-    // The runtime has the eventfd until its read is over.
+    // The runtime holds the eventfd until its read completes.
     let one = 1_u64.to_ne_bytes();
     if rustix::io::write(&eventfd, &one).is_ok() && signal.await.is_ok() {
         drop(file);

@@ -24,7 +24,7 @@ use ringmain_base::limits::{
 };
 use ringmain_base::sync::lock;
 
-/// Of one turn. The kernel keeps the rest for the next.
+/// Events per turn. The kernel keeps the rest for the next turn.
 const EVENTS_MAX: usize = 1024;
 
 /// The classes of a disk's calls. Each has its own threads: a commit waits neither behind a consumer's reads nor behind a
@@ -77,13 +77,13 @@ struct CallQueue {
 
 /// Shared with the threads.
 struct Returned {
-    /// With the index of each one's queue.
+    /// Completions with the index of their queue.
     calls: Mutex<Vec<(usize, Completion)>>,
     bell: Arc<Bell>,
 }
 
 impl Epoll {
-    /// The caller watches the bell's descriptor.
+    /// The caller must watch the descriptor of `bell`.
     pub fn new(bell: Arc<Bell>) -> io::Result<Self> {
         let threads = DISK_THREADS_PER_PROCESS / memlock::planned_executors();
         let mut this = Self {
@@ -112,7 +112,7 @@ impl Epoll {
             {
                 let returned = Arc::clone(&self.returned);
                 let job = move || {
-                    // SAFETY: the promise of `start`.
+                    // SAFETY: guaranteed by the caller of `start`.
                     let result = unsafe { call.execute() };
                     lock(&returned.calls).push((index, Completion::last(key, result)));
                     returned.bell.ring(Waker::noop());
@@ -174,7 +174,7 @@ impl Reactor for Epoll {
     }
 
     fn unwatch(&mut self, key: usize, socket: BorrowedFd<'_>) {
-        // Closing it would not do: a connection that moves to another core stays open.
+        // Closing the socket is not enough: a connection that moves to another core stays open.
         let _ = epoll::delete(&self.descriptor, socket);
         self.immediate.push(Completion::last(key, -libc::ECANCELED));
     }
@@ -220,7 +220,7 @@ impl Reactor for Epoll {
 
     fn sleep(&mut self, time_max: Duration) -> bool {
         self.submit();
-        // A call that returns after this check finds the executor waiting, and so signals the bell's descriptor.
+        // A call that returns after this check finds the executor waiting, and so signals its eventfd.
         let has_returned = !lock(&self.returned.calls).is_empty();
         has_returned || !self.immediate.is_empty() || self.poll(time_max)
     }

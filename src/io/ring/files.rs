@@ -31,8 +31,8 @@ impl Files {
         self
     }
 
-    /// Moves up to `len` bytes between a pipe and another descriptor, from `from_position` where
-    /// the source is a file. Returns how many; zero is the end of the source.
+    /// Moves up to `len` bytes between a pipe and another descriptor, starting at `from_position` if the source is a
+    /// file. Returns the number of bytes moved; zero means the end of the source.
     pub async fn splice(
         self,
         from: impl AsFd + 'static,
@@ -48,13 +48,13 @@ impl Files {
             to: raw(&to),
             len,
         };
-        // SAFETY: the operation owns both descriptors and names no memory.
+        // SAFETY: the operation owns both descriptors and references no memory.
         unsafe { self.ring.run(call, self.disk, (from, to)) }
             .await
             .0
     }
 
-    /// Reads into a range of `buffer`. Resolves with how many bytes came, and the buffer.
+    /// Reads into a range of `buffer`. Returns the number of bytes read, and the buffer.
     pub async fn read_at<B: StableBytesMut>(
         self,
         descriptor: impl AsFd + 'static,
@@ -76,8 +76,8 @@ impl Files {
         (result, buffer)
     }
 
-    /// Writes the buffers, at most 1,024, one behind the other. Resolves when the device (the page
-    /// cache, without O_DIRECT) has as many bytes as it returns, and gives the buffers back.
+    /// Writes at most 1,024 buffers consecutively. Returns the buffers, and the number of bytes that have reached the
+    /// device (or the page cache, without O_DIRECT).
     pub async fn writev_at<B: StableBytes>(
         self,
         descriptor: impl AsFd + 'static,
@@ -134,10 +134,10 @@ impl Files {
         (result, buffer)
     }
 
-    /// Flushes a file's data, and of its metadata what is needed to read them (fdatasync(2)).
+    /// Flushes a file's data, and the metadata needed to read it (fdatasync(2)).
     pub async fn sync_data(self, descriptor: impl AsFd + 'static) -> io::Result<()> {
         let call = Call::SyncData(raw(&descriptor));
-        // SAFETY: the operation owns the descriptor and names no memory.
+        // SAFETY: the operation owns the descriptor and references no memory.
         let (result, _) = unsafe { self.ring.run(call, self.disk, descriptor) }.await;
         self.ring.flushes.update(|it| it + 1);
         result.map(drop)
@@ -146,7 +146,7 @@ impl Files {
     /// Flushes a directory, or a file with all its metadata (fsync(2)).
     pub async fn sync_all(self, descriptor: impl AsFd + 'static) -> io::Result<()> {
         let call = Call::SyncAll(raw(&descriptor));
-        // SAFETY: the operation owns the descriptor and names no memory.
+        // SAFETY: the operation owns the descriptor and references no memory.
         let (result, _) = unsafe { self.ring.run(call, self.disk, descriptor) }.await;
         result.map(drop)
     }
@@ -163,7 +163,7 @@ impl Files {
         executor::spawn_local(async move {
             // SAFETY: the operation owns the path, whose bytes are on the heap.
             let (result, _) = unsafe { self.ring.run(call, self.disk, path) }.await;
-            // SAFETY: the kernel has just made the descriptor, and nothing else knows it.
+            // SAFETY: the kernel has just created the descriptor, and nothing else owns it.
             let _ = sender.send(result.map(|fd| unsafe { OwnedFd::from_raw_fd(fd as RawFd) }));
         })
         .detach();
@@ -176,7 +176,7 @@ impl Files {
             fd: raw(&descriptor),
             len,
         };
-        // SAFETY: the operation owns the descriptor and names no memory.
+        // SAFETY: the operation owns the descriptor and references no memory.
         let (result, _) = unsafe { self.ring.run(call, self.disk, descriptor) }.await;
         result.map(drop)
     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-/// Memory that stays where it is while its owner is moved.
+/// Memory whose address does not change when its owner is moved.
 ///
 /// # Safety
 /// Until the value is dropped or accessed mutably, the pointer and the length stay the same and
@@ -14,7 +14,7 @@ pub unsafe trait StableBytes: 'static {
     fn stable_bytes(&self) -> (*const u8, usize);
 }
 
-/// The same for memory that may be written.
+/// [`StableBytes`] that the kernel may write.
 ///
 /// # Safety
 /// As [`StableBytes`], valid for writes.
@@ -29,7 +29,7 @@ unsafe impl StableBytes for Vec<u8> {
     }
 }
 
-// SAFETY: as above, and a vector's bytes are its own.
+// SAFETY: as above, and a vector owns its bytes exclusively.
 unsafe impl StableBytesMut for Vec<u8> {
     fn stable_bytes_mut(&mut self) -> (*mut u8, usize) {
         (self.as_mut_ptr(), self.len())
@@ -43,14 +43,14 @@ unsafe impl StableBytes for Bytes {
     }
 }
 
-// SAFETY: the value itself does not move while it is shared, so that its bytes do not either.
+// SAFETY: a shared value does not move, so its bytes do not either.
 unsafe impl<T: StableBytes> StableBytes for Rc<T> {
     fn stable_bytes(&self) -> (*const u8, usize) {
         (**self).stable_bytes()
     }
 }
 
-/// Gathered memory of a vectored write, as the kernel wants it.
+/// The buffers of a vectored write, with their `iovec`s.
 pub(super) struct Gathered<B> {
     pub buffers: Vec<B>,
     pub slices: Vec<libc::iovec>,

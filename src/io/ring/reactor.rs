@@ -1,4 +1,5 @@
-//! What a backend does for the ring: it starts calls and watches under the ring's keys, and reports their completions.
+//! The ring's backend interface: it starts calls and socket watches under the ring's keys, and reports their
+//! completions.
 #![allow(unsafe_code)]
 
 use std::os::fd::BorrowedFd;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use super::Call;
 
-/// Where the calls for a disk wait in one ring. The default stands for files that belong to no [device](crate::device).
+/// Identifies a disk's queue of calls in one ring. The default is for files that belong to no [device](crate::device).
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskQueue {
     pub(super) disk: usize,
@@ -26,9 +27,9 @@ impl DiskQueue {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Completion {
     pub key: usize,
-    /// Of a call, as [`Call::execute`]; of a watch, a mask of poll(2) or a negated errno.
+    /// For a call, as [`Call::execute`]; for a watch, a poll(2) mask or a negated errno.
     pub result: i32,
-    /// No other follows under this key.
+    /// No further completion follows for this key.
     pub is_last: bool,
 }
 
@@ -42,7 +43,7 @@ impl Completion {
     }
 }
 
-/// What was submitted since the start.
+/// Submission counters since startup.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HandedOver {
     /// Batches of operations.
@@ -61,7 +62,7 @@ pub(super) trait Reactor {
     /// Queues a call for the next [`turn`](Self::turn).
     ///
     /// # Safety
-    /// What the call names stays valid until its completion, or for good if none comes.
+    /// The resources that the call references must stay valid until its completion, or forever if it never completes.
     unsafe fn start(&mut self, key: usize, call: Call, disk: DiskQueue);
 
     /// Completes the call early if it can. Otherwise it runs to its end.
@@ -72,7 +73,7 @@ pub(super) trait Reactor {
 
     fn unwatch(&mut self, key: usize, socket: BorrowedFd<'_>);
 
-    /// Adds a disk whose calls may hang, and must not hold up others then. All such disks together keep at most
+    /// Adds a disk whose calls may hang without blocking those of other disks. All such disks together keep at most
     /// `operations` in flight.
     fn add_disk(&mut self, operations: u32) -> DiskQueue;
 
@@ -85,7 +86,7 @@ pub(super) trait Reactor {
     /// Submits what is queued, and sleeps until there is a completion. False if none came in time.
     fn sleep(&mut self, time_max: Duration) -> bool;
 
-    /// Whether completions are to signal the eventfd on which the runtime parks, if it has one.
+    /// Sets whether completions signal the eventfd on which the runtime parks, if it has one.
     fn set_signal(&mut self, _is_wanted: bool) {}
 
     fn handed_over(&self) -> HandedOver;

@@ -1,4 +1,4 @@
-//! Who waits for which operation, and what an abandoned one keeps.
+//! The ring's table of operations: their waiting tasks, and the resources of abandoned ones.
 #![allow(unsafe_code)]
 
 use std::any::Any;
@@ -24,17 +24,17 @@ pub(super) struct State {
 enum Slot {
     Waiting(Option<Waker>),
     Done(i32),
-    /// Completes again and again.
+    /// A multishot operation.
     Watching(Rc<Watched>),
-    /// Nobody waits: the last completion frees what the kernel may touch until then.
+    /// No task waits. The last completion frees the resources, which the kernel may access until then.
     Abandoned(Box<dyn Any>),
 }
 
-/// What a turn brought.
+/// The results of one turn.
 #[derive(Default)]
 pub(super) struct Found {
     pub wakers: Vec<Waker>,
-    /// What the kernel has let go of.
+    /// The resources of abandoned operations that have completed.
     pub garbage: Vec<Box<dyn Any>>,
     pub has_submitted: bool,
 }
@@ -55,7 +55,7 @@ impl State {
     /// As [`Reactor::start`].
     pub unsafe fn start(&mut self, call: Call, disk: DiskQueue) -> usize {
         let key = self.slots.insert(Slot::Waiting(None));
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.reactor.start(key, call, disk) };
         key
     }
@@ -66,7 +66,7 @@ impl State {
         key
     }
 
-    /// The result of an operation, where it is there; else the task is woken when it is.
+    /// Returns the operation's result if it has completed. Otherwise registers the task's waker.
     pub fn poll(&mut self, key: usize, context: &Context<'_>) -> Option<i32> {
         let result = match self.slots.get_mut(key) {
             Some(Slot::Done(result)) => *result,
@@ -100,7 +100,7 @@ impl State {
         }
     }
 
-    /// Hands over the entries and takes the completions.
+    /// Submits the entries and reaps the completions.
     pub fn turn(&mut self) -> Found {
         let mut found = Found {
             has_submitted: self.reactor.turn(&mut self.completions),
@@ -123,7 +123,7 @@ impl State {
                 }
                 Slot::Watching(watched) => {
                     found.wakers.extend(watched.note(result));
-                    // The kernel ends a watch where it had no room for a completion.
+                    // The kernel ends a watch if the completion queue overflows.
                     if is_last && result >= 0 {
                         self.reactor.watch(key, watched.descriptor.as_fd());
                     }
@@ -139,8 +139,7 @@ impl State {
         found
     }
 
-    /// Hands over the entries and waits until there is a completion; false where none came in time. At first it
-    /// looks again and again, then the thread sleeps.
+    /// Submits the entries and waits for a completion: busy-polls first, then sleeps. Returns false on timeout.
     pub fn wait(&mut self, polling: Duration, time_max: Duration) -> bool {
         let began = Instant::now();
         while began.elapsed() < polling.min(time_max) {
@@ -152,11 +151,11 @@ impl State {
         self.reactor.sleep(time_max.saturating_sub(polling))
     }
 
-    /// Has the eventfd signalled at the next completion. True where there is something for a turn
-    /// already, of which no signal may come.
+    /// Requests an eventfd signal at the next completion. Returns true if work is already pending, for which no signal
+    /// may come.
     pub fn ask_for_signal(&mut self) -> bool {
         self.reactor.set_signal(true);
-        // The kernel adds a completion before it looks whether a signal is wanted.
+        // The kernel posts a completion before it checks whether a signal is wanted.
         std::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
         self.reactor.has_news()
     }
@@ -173,7 +172,7 @@ impl State {
         wakers
     }
 
-    /// Whether the kernel has something that nobody waits for.
+    /// Whether any abandoned operation is still in flight.
     pub fn has_abandoned(&self) -> bool {
         let mut slots = self.slots.iter();
         slots.any(|(_, slot)| matches!(slot, Slot::Abandoned(_)))
@@ -188,7 +187,7 @@ impl Drop for State {
             self.reactor.sleep(Duration::from_millis(10));
             self.turn();
         }
-        // The kernel may touch the rest still.
+        // The kernel may still access the remaining resources.
         std::mem::take(&mut self.slots)
             .into_iter()
             .for_each(std::mem::forget);

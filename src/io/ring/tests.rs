@@ -80,7 +80,7 @@ fn a_watch_tells_of_each_arrival_and_of_the_end() {
             };
             let (readable, ()) = futures_lite::future::zip(waiting, sending).await;
             readable.unwrap();
-            // The first time nothing is known yet, and a try costs nothing.
+            // Readiness is unknown at first, so the read is simply attempted.
             let read = loop {
                 match rustix::io::read(&here, &mut bytes) {
                     Ok(count) => break count,
@@ -132,13 +132,13 @@ fn a_dropped_operation_keeps_its_memory_until_the_kernel_has_let_it_go() {
                 self.1.set(true);
             }
         }
-        // SAFETY: the vector's bytes stay where they are.
+        // SAFETY: the vector's bytes do not move.
         unsafe impl StableBytes for Noted {
             fn stable_bytes(&self) -> (*const u8, usize) {
                 self.0.stable_bytes()
             }
         }
-        // SAFETY: the vector's bytes stay where they are.
+        // SAFETY: the vector's bytes do not move.
         unsafe impl StableBytesMut for Noted {
             fn stable_bytes_mut(&mut self) -> (*mut u8, usize) {
                 self.0.stable_bytes_mut()
@@ -278,7 +278,7 @@ fn an_executor_with_a_ring_starts_works_and_ends() {
         open_side_descriptors().saturating_sub(before)
     };
     let without = descriptors(false);
-    // Other tests of this process open and close theirs at the same time: the least counts.
+    // Other tests in this process open and close descriptors concurrently, so the minimum counts.
     let with = (0..5).map(|_| descriptors(true)).min();
     assert!(with <= Some(without), "{with:?} more, {without} without");
 }

@@ -13,7 +13,7 @@ use super::Call;
 use super::reactor::{Completion, DiskQueue, HandedOver, Reactor};
 use crate::memlock::{self, RingSize};
 
-/// Completions without an operation: those of cancellations.
+/// The key of completions that belong to no operation: those of cancellations.
 const NO_OPERATION: u64 = u64::MAX;
 
 /// Each fsync occupies a kernel worker, and only fsyncs that run at the same time share a cache flush of the device.
@@ -30,8 +30,8 @@ pub(super) struct Uring {
 
 /// A ring with the flags that executors need.
 pub(crate) fn build(size: RingSize) -> io::Result<IoUring> {
-    // Completions are worked off when this thread enters the kernel anyway: nothing interrupts it
-    // for them. (With `defer_taskrun` the eventfd would not be signalled before it asks.)
+    // Completion work runs when this thread next enters the kernel, so the thread is never interrupted for it. (With
+    // `defer_taskrun` the eventfd would not be signalled until the thread polls.)
     IoUring::builder()
         .setup_single_issuer()
         .setup_coop_taskrun()
@@ -65,10 +65,10 @@ impl Uring {
         let _ = (self.ring.submitter()).register_iowq_max_workers(&mut [count, 0]);
     }
 
-    /// Where the queue is full, the kernel gets its entries now. Only while it refuses to take them,
-    /// for want of memory, this waits, with the whole executor.
+    /// Queues an entry, submitting first if the queue is full. Blocks the executor only while the kernel rejects
+    /// submissions for lack of memory.
     fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: who made the entry keeps what it names until its completion.
+        // SAFETY: the entry's creator keeps the resources that it references valid until its completion.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
             if !self.submit() {
                 std::thread::sleep(Duration::from_millis(1));
@@ -76,8 +76,8 @@ impl Uring {
         }
     }
 
-    /// Hands the entries to the kernel and has it work off completions; false where it does not take
-    /// all entries now. The rest goes with the next call.
+    /// Submits the entries and runs pending completion work. Returns false if the kernel did not accept all entries;
+    /// the rest go with the next call.
     fn submit(&mut self) -> bool {
         loop {
             match self.ring.submit() {
@@ -102,7 +102,7 @@ impl Reactor for Uring {
         let entry = call.entry().user_data(key as u64);
         match self.devices {
             0 => self.push(&entry),
-            // On a kernel worker: ext4 can wait for its journal in an operation that is not to block.
+            // Forced onto a kernel worker, because ext4 can wait for its journal even in a non-blocking operation.
             _ => self.push(&entry.flags(squeue::Flags::ASYNC)),
         }
     }
@@ -145,7 +145,7 @@ impl Reactor for Uring {
                 result: it.result(),
                 is_last: !cqueue::more(it.flags()),
             }));
-            // The kernel keeps what does not fit until it is asked.
+            // The kernel holds overflowed completions until it is entered again.
             if !self.ring.submission().cq_overflow() || !self.submit() {
                 return has_entries;
             }

@@ -1,4 +1,4 @@
-//! Knowing when a socket can be read or written, by one entry for all of its life.
+//! Socket readiness, from one multishot poll for the socket's whole life.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -10,8 +10,8 @@ use rustix::event::PollFlags;
 
 use super::Ring;
 
-/// Tells the executor of each change of a socket. Its user tries first, and says where the kernel had
-/// nothing: only then it is worth waiting.
+/// Edge-triggered readiness of a socket. The user must try the I/O first, and report if it would block; only then does
+/// polling wait.
 ///
 /// One task may wait for each direction.
 pub struct Watch {
@@ -24,17 +24,17 @@ pub(super) struct Watched {
     pub descriptor: Rc<OwnedFd>,
     input: Direction,
     output: Direction,
-    /// The peer has sent its end, or the connection is broken: that does not change any more.
+    /// The peer has closed its side, or the connection is broken. Never reset.
     has_ended: Cell<bool>,
-    /// Nothing can be sent any more either.
+    /// Sending is no longer possible either.
     is_broken: Cell<bool>,
-    /// The error for which the kernel does not watch the socket.
+    /// The errno with which the kernel refused to watch the socket.
     failure: Cell<Option<i32>>,
 }
 
 #[derive(Default)]
 struct Direction {
-    /// Worth a try.
+    /// An attempt may succeed.
     is_ready: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
@@ -57,7 +57,7 @@ impl Watch {
         Self { ring, key, watched }
     }
 
-    /// Ready where a read (or an accept) is worth a try.
+    /// Ready if a read or an accept may succeed.
     ///
     /// # Errors
     /// The kernel does not watch the socket.
@@ -65,7 +65,7 @@ impl Watch {
         self.watched.poll(&self.watched.input, context)
     }
 
-    /// The same for a write.
+    /// Ready if a write may succeed.
     ///
     /// # Errors
     /// The kernel does not watch the socket.
@@ -73,8 +73,8 @@ impl Watch {
         self.watched.poll(&self.watched.output, context)
     }
 
-    /// Ready where the peer has sent its end, or the connection is broken. For the task that reads, while
-    /// it does not.
+    /// Ready if the peer has closed its side, or the connection is broken. Only for the reading task, while it is not
+    /// reading.
     pub fn poll_ended(&self, context: &Context<'_>) -> Poll<()> {
         if self.watched.has_ended.get() || self.watched.failure.get().is_some() {
             return Poll::Ready(());
@@ -83,7 +83,8 @@ impl Watch {
         Poll::Pending
     }
 
-    /// Ready where the connection was reset, or shut down in both directions. For the same task.
+    /// Ready if the connection was reset, or shut down in both directions. Only for the reading task, while it is not
+    /// reading.
     pub(crate) fn poll_broken(&self, context: &Context<'_>) -> Poll<()> {
         if self.watched.is_broken.get() {
             return Poll::Ready(());
@@ -92,18 +93,18 @@ impl Watch {
         Poll::Pending
     }
 
-    /// A read took less than it could have: there is nothing more but, after it came, the peer's end.
+    /// Records a short read: nothing is left to read, except EOF if the peer has closed its side.
     pub fn note_drained(&self) {
         let has_ended = self.watched.has_ended.get();
         self.watched.input.is_ready.set(has_ended);
     }
 
-    /// A read found nothing.
+    /// Records that a read would block.
     pub fn note_empty(&self) {
         self.watched.input.is_ready.set(false);
     }
 
-    /// A write found no room.
+    /// Records that a write would block.
     pub fn note_full(&self) {
         self.watched.output.is_ready.set(false);
     }
@@ -117,7 +118,7 @@ impl Drop for Watch {
 }
 
 impl Watched {
-    /// Notes what the kernel told; gives those to wake.
+    /// Records the kernel's events, and returns the wakers to wake.
     pub fn note(&self, result: i32) -> impl Iterator<Item = Waker> {
         // A mask of 16 bits, or an error.
         let events = match u16::try_from(result) {

@@ -1,7 +1,7 @@
 //! Which piece of background I/O may start. Pure: the time is an argument.
 //!
-//! Each class has a queue and a virtual time: the time that its pieces took, divided by its share. The waiting class with
-//! the lowest goes next, so none starves.
+//! Each class has a queue and a virtual time: the time that its pieces took, divided by its share. The waiting class
+//! with the lowest virtual time goes next, so none starves.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use super::window::{PIECE_BYTES, Window};
 use ringmain_base::io_class::{ClassUsage, IoClass, Shares};
 use ringmain_base::limits::PIPE_BYTES;
 
-/// Of scheduled writes in flight beside small commits, whatever the window: each commit's fsync flushes them too.
+/// Limits scheduled writes in flight during small commits, regardless of the window, because each commit's fsync
+/// flushes them too.
 const WRITE_BYTES_MAX: usize = 2 * PIECE_BYTES;
 
 const FETCH_PAUSE_MAX: Duration = Duration::from_millis(30);
@@ -19,13 +20,13 @@ const FETCH_PAUSE_MAX: Duration = Duration::from_millis(30);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Piece {
     pub class: IoClass,
-    /// 0 for an fsync. Of a deletion, what it frees.
+    /// 0 for an fsync. For a deletion, the bytes that it frees.
     pub bytes: usize,
     pub is_write: bool,
 }
 
 impl Piece {
-    /// What it takes of the window.
+    /// Returns the bytes that the piece counts against the window.
     fn weight(self) -> usize {
         match self.bytes == 0 || self.class == IoClass::Deletion {
             true => PIECE_BYTES,
@@ -46,7 +47,7 @@ impl Piece {
     }
 }
 
-/// A piece that waits. Later ones of its class are greater.
+/// Identifies a queued piece. Tickets increase within a class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(IoClass, u64);
 
@@ -54,18 +55,18 @@ pub(super) struct Ticket(IoClass, u64);
 pub(super) struct Running {
     pub piece: Piece,
     since: Duration,
-    /// It counts against the window.
+    /// Whether the piece counts against the window.
     pub is_scheduled: bool,
-    /// What it adds to the writes in flight beside small commits, urgent ones too.
+    /// The piece's contribution to the writes in flight during small commits. Urgent pieces count too.
     contending_bytes: usize,
 }
 
 #[derive(Debug)]
 pub(super) enum Start {
     Now(Running),
-    /// It is next, after this pause.
+    /// The piece is next, after this pause.
     After(Duration),
-    /// Until [`Rules::take_next`] names it.
+    /// The piece must wait until [`Rules::take_next`] returns its ticket.
     Behind,
 }
 
@@ -76,7 +77,7 @@ struct Class {
     share: u32,
     virtual_time: Duration,
     usage: ClassUsage,
-    /// Up to when `usage` is counted.
+    /// The time up to which `usage` is counted.
     counted_until: Duration,
 }
 
@@ -95,13 +96,13 @@ impl Class {
 pub(super) struct Rules {
     window: Window,
     pub(super) volume: Volume,
-    /// The reads of fetches in flight, and when the last one ended.
+    /// The number of fetch reads in flight, and when the last one ended.
     fetch_reads: (usize, Option<Duration>),
     /// When write-back may write again.
     write_back_at: Duration,
     classes: [Class; IoClass::ALL.len()],
     ticket_count: u64,
-    /// Of the class that was served last.
+    /// The virtual time of the class that was served last.
     virtual_time: Duration,
     /// The weights of the scheduled pieces in flight, and of the writes among them.
     in_flight: usize,
@@ -109,12 +110,12 @@ pub(super) struct Rules {
     /// See [`Running::contending_bytes`].
     contending_bytes: usize,
     peak_writes: usize,
-    /// Since when scheduled pieces are in flight without a break, and the weight of all since then.
+    /// The start of the current uninterrupted burst of scheduled pieces, and its total weight.
     burst: (Duration, usize),
     resume_at: Duration,
     /// When a piece of any kind last ended.
     last_end: Duration,
-    /// The piece that knows that it is next.
+    /// The piece that has already been notified that it is next.
     told: Option<Ticket>,
 }
 
@@ -123,13 +124,13 @@ impl Rules {
         self.window.is_contended(now)
     }
 
-    /// Two reads fit the window, so that one's successor is ready when it ends.
+    /// Sized so that two reads fit the window, and the next is in flight when one ends.
     pub(super) fn read_bytes_max(&self, now: Duration) -> Option<usize> {
         let bytes = 1 << (self.window.bytes() / 2).max(PIECE_BYTES).ilog2();
         (self.is_contended(now) && bytes < PIPE_BYTES).then_some(bytes)
     }
 
-    /// Whether fetches read from the disk, or have within the time that a client takes to send the next one.
+    /// Whether fetches are reading from the disk, or did so within the time that a client takes to send its next fetch.
     pub(super) fn has_fetches(&self, now: Duration) -> bool {
         let (count, last_end) = self.fetch_reads;
         count > 0 || last_end.is_some_and(|it| now < it + FETCH_PAUSE_MAX)
@@ -159,13 +160,13 @@ impl Rules {
         let (ticket, virtual_time) = (Ticket(piece.class, self.ticket_count), self.virtual_time);
         let class = self.class(now, piece.class);
         class.share = shares.0[piece.class as usize];
-        // A class saves nothing up while it is idle.
+        // A class accumulates no credit while it is idle.
         class.virtual_time = class.virtual_time.max(virtual_time);
         class.waiting.push_back((ticket, piece));
         ticket
     }
 
-    /// Returns its piece, unless that has started.
+    /// Removes and returns the ticket's piece, unless it has started.
     pub(super) fn dequeue(&mut self, now: Duration, ticket: Ticket) -> Option<Piece> {
         let waiting = &mut self.class(now, ticket.0).waiting;
         let at = waiting.binary_search_by_key(&ticket, |it| it.0).ok()?;
@@ -199,7 +200,7 @@ impl Rules {
                 self.burst = (now, 0);
             }
             if is_paced {
-                // Charged too, so that other classes pass it during its pause.
+                // The pause is charged too, so that other classes overtake write-back during it.
                 let time = self.volume.write_back_time(piece.bytes);
                 let class = &mut self.classes[piece.class as usize];
                 class.virtual_time += time / class.share.max(1);
@@ -208,7 +209,8 @@ impl Rules {
             self.burst.1 += piece.weight();
             self.in_flight += piece.weight();
             self.writes_in_flight += piece.write_weight();
-            // A reader without read-ahead never waits for more, but would ask for larger pieces.
+            // A reader without read-ahead never queues a second piece, but would use larger pieces with a larger
+            // window.
             self.window.interval.was_limiting |= 4 * self.in_flight > self.window.bytes();
         }
         Start::Now(running)
@@ -255,13 +257,14 @@ impl Rules {
         }
     }
 
-    /// The piece that is to ask again, unless it knows.
+    /// Returns the next piece to wake, unless it was already notified.
     pub(super) fn take_next(&mut self, now: Duration) -> Option<Ticket> {
         let next = self.next(now);
         next.filter(|_| std::mem::replace(&mut self.told, next) != next)
     }
 
-    /// A piece that does not fit is not passed by smaller ones, except that reads pass a write which waits for writes.
+    /// Smaller pieces do not overtake one that does not fit, except that reads overtake a write that waits for other
+    /// writes.
     fn next(&self, now: Duration) -> Option<Ticket> {
         let first_of = |is_wanted: &dyn Fn(Piece) -> bool| {
             let firsts = self.classes.iter().filter_map(|class| {
@@ -278,7 +281,7 @@ impl Rules {
         if piece.is_write && writes > 0 && writes + piece.weight() > WRITE_BYTES_MAX {
             (_, ticket, piece) = first_of(&|it| !it.is_write)?;
         }
-        // Below one piece, the disk must become idle for the pause to begin.
+        // If the window is below one piece, the disk must become idle for the pause to begin.
         let (used, bytes_max) = match self.window.bytes() {
             bytes if bytes < PIECE_BYTES => (self.burst.1, PIECE_BYTES),
             bytes => (self.in_flight, bytes),
@@ -286,7 +289,7 @@ impl Rules {
         (self.in_flight == 0 || used + piece.weight() <= bytes_max).then_some(ticket)
     }
 
-    /// With its usage counted up to now.
+    /// Returns the class, with its usage updated to `now`.
     fn class(&mut self, now: Duration, class: IoClass) -> &mut Class {
         let class = &mut self.classes[class as usize];
         (class.usage, class.counted_until) = (class.usage(now), now);

@@ -33,7 +33,7 @@ const HARD_DISK: Model = Model {
     latency_us: 0,
 };
 
-/// One piece at a time, for ever.
+/// Issues one piece at a time, forever.
 struct Job {
     class: IoClass,
     is_write: bool,
@@ -62,7 +62,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// Commits of so many bytes follow each other, with a short pause.
+    /// Commits of `commits` bytes follow each other, with a short pause.
     fn new(model: Model, commits: Option<usize>) -> Self {
         let mut scene = Self {
             model,
@@ -175,7 +175,7 @@ impl Scene {
         }
     }
 
-    /// Of the commits of the last run.
+    /// Returns a quantile of the commit latencies in the last run.
     fn latency(&mut self, quantile: f64) -> f64 {
         self.latencies.sort();
         self.latencies[((self.latencies.len() - 1) as f64 * quantile) as usize].as_secs_f64()
@@ -185,7 +185,7 @@ impl Scene {
 #[test]
 fn small_commits_stay_fast_and_no_class_starves_on_any_disk() {
     let mut is_met = true;
-    // With the most that the p99 may grow by, and the least MB/s of all background work.
+    // The model, the maximum growth of the p99, and the minimum MB/s of all background work.
     for (model, growth_max, rate_min) in [
         (NVME, 4.0, 400.0),
         (CLOUD_VOLUME, 3.0, 20.0),
@@ -272,7 +272,7 @@ fn write_back_takes_what_a_known_limit_leaves_and_holds_no_other_class_up() {
     assert!(rates[IoClass::Recycling as usize] > 100e6, "{rates:?}");
 }
 
-/// Its commits go on while `work` runs.
+/// Runs `work` under continuous small commits.
 fn beside_commits<T>(work: impl FnOnce(&Scheduler) -> T) -> T {
     let scheduler = Scheduler::of(Some(&Device::new(30 * SECOND)));
     let far_ahead = 3_600 * SECOND;

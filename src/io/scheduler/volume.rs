@@ -1,7 +1,7 @@
 //! A disk's limits in bytes and operations a second, and how a broker keeps within them. Pure: the time is an argument.
 //!
-//! A limit is learnt when appends keep stalling: it is the rate of that time. Only writes count, so where reads share the
-//! limit, it is what they leave. A disk that never stalls has no limit, and nothing here applies to it.
+//! A limit is learnt when appends keep stalling, and is the rate at that time. Only writes count, so if reads share the
+//! limit, the learnt value is what they leave. A disk that never stalls has no limit, and nothing here applies to it.
 //!
 //! | With a limit | Then |
 //! |---|---|
@@ -14,7 +14,7 @@ use std::time::Duration;
 use ringmain_base::io_class::{Resource, VolumeUse};
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
-/// By [`Resource`].
+/// Indexed by [`Resource`].
 type Pair<T> = [T; 2];
 const BYTES: usize = Resource::Bytes as usize;
 const OPERATIONS: usize = Resource::Operations as usize;
@@ -22,60 +22,67 @@ const OPERATIONS: usize = Resource::Operations as usize;
 /// Long enough for volumes that grant their limits every 100 ms.
 const SAMPLE: Duration = Duration::from_millis(500);
 
-/// An append stalls if it takes this beyond twice the disk's best time, and beyond its transfer at the rate below.
+/// An append has stalled if it takes this much longer than twice the disk's best time plus its transfer time at the
+/// rate below.
 const STALL_MIN: Duration = Duration::from_millis(2);
 const BEST_TIME_MAX: Duration = Duration::from_millis(100);
 const TRANSFER_BYTES_PER_SECOND: f64 = 500e6;
 
-/// The part of a sample in stalls that shows a limit, if the sample before was the same. Less suffices for a known limit.
+/// The stalled fraction of two consecutive samples that indicates a limit. For a known limit, the smaller fraction
+/// suffices.
 const SATURATED_PART: f64 = 0.1;
 const STALLED_PART: f64 = 0.02;
 
 /// Stalls at lower rates have other causes.
 const RATES_MIN: Pair<f64> = [16e6, 250.0];
 
-/// A rate can be a limit only from this part of the highest in so many samples on. So a short fault is none, but a limit
-/// that drops is followed, as when burst credits run out.
+/// A rate can be a limit only if it is at least this fraction of the peak of the last `PEAK_SAMPLES` samples. So a
+/// brief fault is not taken for a limit, but a limit that drops is followed, as when burst credits run out.
 const PEAK_PART: f64 = 0.85;
 const PEAK_SAMPLES: usize = 8;
 
-/// If both rates can, operations of less than this are taken for the cause. Larger groups then show whether they were.
+/// If both rates qualify and the mean operation is smaller than this, operations are assumed to be the limit. Larger
+/// groups then show whether they were.
 const SMALL_OPERATION_BYTES: f64 = 32_768.0;
 
-/// So many saturated samples confirm a limit. Before that it may be a passing fault, and only stalls delay groups.
+/// This many saturated samples confirm a limit. Until then it may be a transient fault, and only stalls delay groups.
 const CONFIRMING_SAMPLES: u32 = 4;
 
-/// A rate of so many times a limit disproves it.
+/// A rate above this multiple of a limit disproves it.
 const DISPROVING_FACTOR: f64 = 1.25;
 
-/// A limit is forgotten so long after its last stall. If it then comes back, it is kept four times as long.
+/// A limit expires this long after its last stall. If it then recurs, it is retained four times as long.
 const MEMORY_MIN: Duration = Duration::from_secs(5 * 60);
 const MEMORY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What writing a byte twice costs, with padding, indexes and the file system's journal.
+/// The write amplification of writing a byte twice, including padding, indexes and the file system's journal.
 const TWICE_FACTOR: f64 = 2.2;
 
-/// Appends are written once if writing them twice takes the first of these parts of the limit, or the second and stalls.
+/// Appends are written once if writing them twice needs the first fraction of the limit, or the second while appends
+/// stall.
 const ONCE_FROM_PART: f64 = 0.95;
 const ONCE_STALLED_FROM_PART: f64 = 0.6;
 
-/// That ends when it has been so long below this part of the limit, and of what it took at the beginning.
+/// Writing twice resumes after the load has been below this fraction of both the limit and its initial value for
+/// `ONCE_CALM_MIN`.
 const ONCE_UNTIL_PART: f64 = 0.85;
 const ONCE_CALM_MIN: Duration = Duration::from_secs(1);
 
-/// The parts of the limits to which the interval between groups keeps the disk.
+/// The fractions of the limits that the interval between groups aims for.
 const TARGET_PARTS: Pair<f64> = [0.95, 0.9];
 const INTERVAL_MIN: Duration = Duration::from_micros(500);
 const INTERVAL_MAX: Duration = Duration::from_millis(16);
 
-/// A rate is reported as the bottleneck from this part of its limit on. The interval keeps operations further below theirs.
+/// A rate is reported as the bottleneck from this fraction of its limit. The interval keeps operations further below
+/// their limit.
 const BOTTLENECK_PARTS: Pair<f64> = [0.85, 0.72];
 
-/// What a group costs beside its entries, as measured on ext4. Fewer groups help only if that is this part of the limit.
+/// A group's overhead beyond its entries, as measured on ext4. Fewer groups help only if the overhead reaches
+/// `GROUP_OVERHEAD_PART` of the limit.
 const GROUP_OVERHEAD_BYTES: f64 = 16_384.0;
 const GROUP_OVERHEAD_PART: f64 = 0.06;
 
-/// Write-back fills the disk up to the first of these parts of its limits, and always gets the second.
+/// Write-back fills the disk up to the first fraction of its limits, and always gets at least the second.
 const WRITE_BACK_UP_TO_PART: f64 = 0.85;
 const WRITE_BACK_PART_MIN: f64 = 1.0 / 16.0;
 
@@ -86,7 +93,7 @@ pub enum Append {
     Direct,
 }
 
-/// What the commit logs of a disk are to do.
+/// Instructions for a disk's commit logs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Advice {
     /// The disk has a limit.
@@ -95,8 +102,8 @@ pub struct Advice {
     pub group_interval: Duration,
 }
 
-/// When a lane that wrote a group at `last` may write the next. The moments are the same for all cores, so that the file
-/// system commits its journal once for all of them.
+/// Returns when a lane that wrote a group at `last` may write the next. All cores use the same instants, so that the
+/// file system commits its journal once for all of them.
 pub(super) fn next_group_at(last: Duration, interval: Duration) -> Duration {
     let passed = last.as_nanos().checked_rem(interval.as_nanos());
     last + interval - Duration::from_nanos(passed.unwrap_or(0) as u64)
@@ -106,7 +113,7 @@ pub(super) fn next_group_at(last: Duration, interval: Duration) -> Duration {
 struct Limit {
     rate: f64,
     saturated_samples: u32,
-    /// `None` if a setting states it.
+    /// `None` for a configured limit.
     seen_at: Option<Duration>,
 }
 
@@ -122,13 +129,13 @@ struct Sample {
     written_back: Pair<u64>,
 }
 
-/// A sample, per second.
+/// A sample's rates, per second.
 #[derive(Debug, Default)]
 struct Rates {
     all: Pair<f64>,
     without_write_back: Pair<f64>,
     groups: f64,
-    /// If all groups were written twice.
+    /// The byte rate if all groups were written twice.
     twice_bytes: f64,
     stalled_part: f64,
 }
@@ -140,21 +147,21 @@ pub(super) struct Volume {
     /// The newest first.
     recent_rates: [Pair<f64>; PEAK_SAMPLES],
     limits: Pair<Option<Limit>>,
-    /// By [`Append`], since only a group's time includes an fsync.
+    /// Indexed by [`Append`], since only a group's time includes an fsync.
     best_times: [Option<Duration>; 2],
     stalled_until: Duration,
     memory: Duration,
     forgotten_at: Option<Duration>,
     bottleneck: Option<Resource>,
     was_log_full: bool,
-    /// While appends are written once: what writing them twice took when that began.
+    /// While appends are written once: the byte rate that writing them twice needed at the switch.
     once_since_bytes: Option<f64>,
     calm: Duration,
     group_interval: Duration,
 }
 
 impl Volume {
-    /// Stated limits are never changed or forgotten.
+    /// Sets configured limits, which never change or expire.
     pub(super) fn state_limits(&mut self, rates: Pair<Option<u64>>) {
         self.limits = rates.map(|rate| {
             Some(Limit {
@@ -165,7 +172,7 @@ impl Volume {
         });
     }
 
-    /// The next sample counts from these values of other counters.
+    /// Starts a new sample from these counter values.
     pub(super) fn restart_sample(&mut self, now: Duration, counted: Pair<u64>) {
         self.sample = Sample {
             start: now,
@@ -229,7 +236,7 @@ impl Volume {
         self.sample.written_back[OPERATIONS] += 1;
     }
 
-    /// The time that a write of write-back takes of what the appends leave.
+    /// Returns how long a write-back write takes at the rate that appends leave unused.
     pub(super) fn write_back_time(&self, bytes: usize) -> Duration {
         let time = |(at, amount): (usize, f64)| {
             let limit = self.limits[at]?.rate;
@@ -244,7 +251,7 @@ impl Volume {
         now >= self.sample.start + SAMPLE
     }
 
-    /// Ends a sample that is due. `counted` is all that the disk has written.
+    /// Ends a sample whose time has elapsed. `counted` is the disk's total of writes.
     pub(super) fn end_sample(&mut self, now: Duration, counted: Pair<u64>) {
         let sample = std::mem::take(&mut self.sample);
         self.restart_sample(now, counted);
@@ -260,7 +267,7 @@ impl Volume {
             stalled_part: sample.stalled.div_duration_f64(elapsed),
         };
         let former = std::mem::replace(&mut self.last, rates);
-        // A disk may become slower for good.
+        // The best times decay, because a disk may become permanently slower.
         for time in self.best_times.iter_mut().flatten() {
             *time = time.mul_f64(1.01).min(BEST_TIME_MAX);
         }
@@ -275,7 +282,8 @@ impl Volume {
         self.bottleneck = at.map(|it| Resource::ALL[it]);
     }
 
-    /// Which rate is at its limit. Two samples are taken together, since a volume makes up in one what it withheld in the other.
+    /// Returns which rate is at its limit. Two samples are averaged, because a volume makes up in one what it withheld
+    /// in the other.
     fn find_cause(&mut self, is_saturated: bool, former: &Rates) -> Option<usize> {
         let rates = [BYTES, OPERATIONS].map(|at| self.last.all[at].midpoint(former.all[at]));
         self.recent_rates.rotate_right(1);
@@ -329,8 +337,8 @@ impl Volume {
             self.last.twice_bytes,
             self.limits[BYTES].map_or(f64::INFINITY, |it| it.rate),
         );
-        // With many partitions, writing twice runs out of operations before it does of bytes. If groups take most of those,
-        // the interval is the remedy.
+        // With many partitions, writing twice exhausts operations before bytes. If groups use most of the operations, a
+        // longer interval is the remedy instead.
         let reached = match cause {
             Some(OPERATIONS) if self.last.groups < self.last.all[OPERATIONS] / 2.0 => {
                 limit.min(self.last.all[BYTES])

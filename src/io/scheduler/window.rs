@@ -1,15 +1,15 @@
-//! How much background I/O a disk can take beside small commits, found from their latency.
+//! Derives from the latency of small commits how much background I/O a disk can take.
 //!
-//! It is one number, the window, in bytes. From one piece up, so much may be in flight. Below that, a pause follows each
-//! piece: with a quarter of a piece, background I/O gets a quarter of the time. So the price of a piece is the time that it
-//! took, and no model of the disk is needed.
+//! The result is one number, the window, in bytes. A window of at least one piece limits the bytes in flight. With a
+//! smaller window, a pause follows each piece: at a quarter of a piece, background I/O gets a quarter of the time. So a
+//! piece's cost is its measured duration, and no model of the disk is needed.
 //!
 //! | In the last interval | The window |
 //! |---|---|
 //! | commits were late for over 1 % of the time | is halved |
 //! | they were not, and pieces had to wait | grows, faster each time |
 //!
-//! Background work that moves fewer bytes than appends write is not blamed, since it would never catch up.
+//! Background work that moves fewer bytes than appends write is not throttled further, because it would never catch up.
 
 use std::time::Duration;
 
@@ -23,26 +23,26 @@ const BYTES_MAX: usize = 64 << 20;
 /// A larger commit says little, because its time depends on its size.
 const SMALL_COMMIT_BYTES_MAX: usize = 256 << 10;
 
-/// Two small commits within this time contend for the disk, until it has passed again.
+/// Two small commits within this time mark the disk as contended for the same time again.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A commit is late by what it takes beyond twice the usual time.
+/// The limit on total lateness per interval. A commit's lateness is its time beyond twice the usual time.
 const LATE_MAX: Duration = Duration::from_millis(10);
 
-/// What a moment counts at most, because shared disks pause now and then, whatever they are asked. On a disk with a known
-/// limit, long stalls come from that limit and count in full.
+/// Caps the lateness counted per `MOMENT`, because shared disks pause occasionally under any load. On a disk with a
+/// known limit, long stalls come from that limit and count in full.
 const MOMENT: Duration = Duration::from_millis(100);
 const LATE_IN_MOMENT_MAX: Duration = Duration::from_millis(4);
 
-/// The usual time is the mean of about so many commits, so that a disk at its limit does not pass for a slow one.
+/// The usual time is the mean of about this many commits, so that a disk at its limit is not mistaken for a slow one.
 const USUAL_COMMITS: u32 = 1024;
 
-/// What the window grows by after a halving, and how much more each time, up to a doubling.
+/// The window's growth factor after a halving, its increase per interval, and its maximum.
 const GROWTH_MIN: f64 = 1.1;
 const GROWTH_STEP: f64 = 0.1;
 const GROWTH_MAX: f64 = 2.0;
 
-/// After a piece. It limits what a stall of the process or the disk costs afterwards.
+/// The longest pause after a piece. It bounds the after-effect of a process or disk stall.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub(super) struct Window {
     growth: f64,
     last_commit: Option<Duration>,
     contended_until: Duration,
-    /// Of the commits that ran beside no background I/O.
+    /// The mean latency of commits that ran without background I/O.
     usual: Duration,
     usual_count: u32,
     pub(super) interval: Interval,
@@ -63,10 +63,10 @@ pub(super) struct Interval {
     late: Duration,
     moment: Duration,
     late_in_moment: Duration,
-    /// All writes, and those of them that had a turn.
+    /// All writes, and those that had a scheduler permit.
     pub written_bytes: u64,
     pub scheduled_write_bytes: u64,
-    /// Read and written, except for recycling, whose amount the appends decide.
+    /// Bytes read and written, except for recycling, whose volume depends on the appends.
     pub background_bytes: u64,
     /// A larger window would have let a piece start.
     pub was_limiting: bool,
@@ -95,7 +95,7 @@ impl Window {
         now < self.contended_until
     }
 
-    /// After background I/O was in flight for `busy`.
+    /// Returns the pause after background I/O was in flight for `busy`.
     pub(super) fn pause(&self, busy: Duration) -> Duration {
         let factor = PIECE_BYTES.saturating_sub(self.bytes) as f64 / self.bytes as f64;
         busy.mul_f64(factor).min(PAUSE_MAX)
@@ -122,7 +122,7 @@ impl Window {
             self.usual_count = (self.usual_count + 1).min(USUAL_COMMITS);
             self.usual = (self.usual * (self.usual_count - 1) + took) / self.usual_count;
         }
-        // Without a usual time they count as late, which brings the pauses that show it.
+        // Until there is a usual time, commits count as late. That causes the pauses in which it can be measured.
         let interval = &mut self.interval;
         // A finished read delays nothing. A finished write can, through the disk's cache, and so can a volume's limit.
         let is_noise = was_alone && !is_limited && interval.scheduled_write_bytes == 0;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::SimRandom;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
-/// The unit that a device writes whole, in bytes.
+/// The unit of atomic writes, in bytes.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct SimState {
     pub(super) cached_writes: u64,
     pub(super) read_bytes: u64,
     pub(super) failing_reads: Range<u64>,
-    /// Changes of files that were completed.
+    /// The number of completed file changes.
     pub(super) completions: u64,
     /// Changes up to this completion are on the device's medium, whichever file was flushed.
     pub(super) reached: u64,
@@ -55,7 +55,7 @@ pub(super) enum Inode {
 
 pub(super) type Names = BTreeMap<String, usize>;
 
-/// Names with what they stand for afterwards; changed together.
+/// Names with their new inodes, changed atomically.
 pub(super) type NameChanges = Vec<(String, Option<usize>)>;
 
 #[derive(Debug, Default)]
@@ -69,8 +69,8 @@ pub(super) struct Dir {
 pub(super) struct File {
     pub(super) current: Vec<u8>,
     pub(super) durable: Vec<u8>,
-    /// Numbers of the blocks that were written and flushed with this file: what overwrites them
-    /// counts as soon as it is on the medium.
+    /// The blocks that were written and flushed with this file. An overwrite of one is durable as soon as it reaches
+    /// the medium.
     pub(super) written: BTreeSet<u64>,
     pub(super) unflushed: Vec<Change>,
 }
@@ -78,9 +78,9 @@ pub(super) struct File {
 #[derive(Debug, Clone)]
 pub(super) struct Change {
     pub(super) id: u64,
-    /// The number of its completion; nothing while it is in flight.
+    /// Its completion number; `None` while it is in flight.
     pub(super) completion: Option<u64>,
-    /// Called complete, and complete when the next flush has begun.
+    /// Reported as complete, but completes only when the next flush has begun.
     pub(super) is_late: bool,
     pub(super) kind: ChangeKind,
 }
@@ -276,7 +276,7 @@ impl File {
         });
     }
 
-    /// The change is complete, or only called so where it has no number.
+    /// Completes a change. Without a completion number, it is only reported as complete.
     pub(super) fn complete(&mut self, id: u64, completion: Option<u64>) {
         if let Some(change) = self.unflushed.iter_mut().find(|change| change.id == id) {
             change.completion = completion;
@@ -285,7 +285,7 @@ impl File {
         }
     }
 
-    /// What was called complete too early is so now.
+    /// Completes the changes that were reported as complete too early.
     pub(super) fn complete_late(&mut self, completion: u64) {
         for change in &mut self.unflushed {
             if change.is_late {
@@ -305,14 +305,14 @@ impl File {
             }
             self.cut_written(&change.kind);
         }
-        // What was cut since may be reserved anew already.
+        // A range that was truncated since may already be preallocated again.
         for change in &unflushed {
             self.cut_written(&change.kind);
         }
         self.unflushed = unflushed;
     }
 
-    /// What lies behind the end of a file is reserved anew when it grows again.
+    /// Blocks beyond a file's new end count as unwritten when it grows again.
     fn cut_written(&mut self, kind: &ChangeKind) {
         if let ChangeKind::Size(len) = kind {
             self.written
@@ -327,7 +327,7 @@ impl File {
         reached: u64,
     ) -> Self {
         let mut image = self.durable.clone();
-        // Of each block that is not known to be written, whether what reached it counts.
+        // For each block that is not known to be written, whether the data that reached it survives.
         let mut counts: BTreeMap<u64, bool> = BTreeMap::new();
         for change in &self.unflushed {
             match &change.kind {

@@ -89,7 +89,7 @@ fn a_write_into_reserved_space_may_read_zeros_until_its_own_file_is_flushed() {
     .unwrap();
     assert_eq!(outcomes(&disk), BTreeSet::from([vec![2; 4096]]));
 
-    // Space that was cut off and reserved once more is as good as new.
+    // Space that was truncated and preallocated again is unwritten.
     let cut = async |file: &SimFile| {
         write(file, 0, 1, 4096).await;
         file.sync_data().await.unwrap();

@@ -26,13 +26,13 @@ use crate::device::Descriptor;
 use ringmain_base::limits::SHARED_PAGES_MEMORY_DIVISOR;
 use ringmain_base::sync::lock;
 
-/// How often reports are taken and pages dropped.
+/// How often the thread processes reports and drops pages.
 const PERIOD: Duration = Duration::from_millis(20);
 
 /// Reports that wait for the thread. A further one is lost, and its pages stay until their file is idle.
 const REPORTS_MAX: usize = 8192;
 
-/// Nothing where the thread could not be started: the kernel then reclaims the pages when it needs them.
+/// `None` if the thread could not be started. The kernel then reclaims the pages when it needs them.
 static THREAD: LazyLock<Option<SyncSender<Report>>> = LazyLock::new(|| {
     let (sender, reports) = sync_channel(REPORTS_MAX);
     let thread = thread::Builder::new().name("page-cache".into());
@@ -63,17 +63,19 @@ impl Drop for ReaderGuard {
     }
 }
 
-/// The connection to `reader` has brought a range of a file into the page cache.
+/// Reports that the connection to `reader` has read a file range into the page cache.
 pub(super) fn report_read(reader: SocketAddr, source: &SpliceSource, range: Range<u64>) {
     report(reader, source, range, false);
 }
 
-/// Whether the connection to `reader` should get direct reads instead of splices, since nobody would share its pages.
+/// Whether the connection to `reader` should use direct reads instead of splices, because no other reader would share
+/// its pages.
 pub fn is_lone_reader(reader: SocketAddr) -> bool {
     lock(&LONE_READERS).contains(&reader)
 }
 
-/// A [lone](is_lone_reader) reader reads a range directly. It is lone no more once another comes to that partition.
+/// Reports a direct read by a [lone](is_lone_reader) reader. It stops being lone once another reader uses that
+/// partition.
 pub fn report_direct_read(reader: SocketAddr, source: &SpliceSource, range: Range<u64>) {
     report(reader, source, range, true);
 }
@@ -94,7 +96,7 @@ fn send(report: Report) {
 }
 
 fn run(reports: &Receiver<Report>) {
-    // It was started by an executor, and is not to stay on that one's core.
+    // The thread inherited an executor's CPU affinity, and must not stay on that core.
     if let Ok(cores) = sched_getaffinity(Some(getpid())) {
         let _ = sched_setaffinity(None, &cores);
     }
@@ -137,7 +139,7 @@ fn run(reports: &Receiver<Report>) {
         for (file, range) in pages.take_unneeded(now) {
             if let Some(file) = file.upgrade() {
                 let (start, len) = range.map_or((0, 0), |it| (it.start, it.end - it.start));
-                // Advice only. No length is up to the file's end.
+                // Advisory only. A length of `None` means up to the end of the file.
                 let _ = fadvise(&file, start, NonZeroU64::new(len), Advice::DontNeed);
             }
         }

@@ -7,10 +7,11 @@ use std::time::Instant;
 
 use super::shared_pages::{GRACE, READER_IDLE_MAX};
 
-/// In a window of [`GRACE`]. A slower reader would hold the memory of its reads for long.
+/// The minimum per window of [`GRACE`]. A slower reader would hold the memory of its reads for too long.
 const WINDOW_BYTES_MIN: u64 = 16 << 20;
 
-/// A reader that takes so much at this rate is lone at once. Whoever starts after it reads from a disk that is fast.
+/// A reader that reads this much at this rate is lone immediately. The disk is then fast enough to serve later readers
+/// too.
 const FAST_BYTES_MIN: u64 = 64 << 20;
 const FAST_BYTES_PER_SECOND: f64 = 400e6;
 
@@ -41,7 +42,8 @@ impl LoneReaders {
         window.is_lone |= !window.is_shared && window.bytes > FAST_BYTES_MIN.max(fast_bytes as u64);
     }
 
-    /// Also forgets those that have stopped. `sharing` are the readers that the page cache serves now.
+    /// Returns the lone readers, and forgets readers that have stopped. `sharing` are the readers that the page cache
+    /// serves now.
     pub fn current(
         &mut self,
         sharing: impl IntoIterator<Item = SocketAddr>,

@@ -5,9 +5,9 @@
 //!                           B              A
 //! ```
 //!
-//! A partition is a directory, whose files are in the order of their names. A reader is a connection. Readers that
-//! start together are unknown to the first one, so what a reader reads in its first moments is kept until those end.
-//! After that, a single reader has only the pages that its socket may still hold.
+//! A partition is a directory, whose files are ordered by name. A reader is a connection. When several readers start
+//! together, the later ones are not yet known at the first one's reads, so a new reader's pages are kept for a grace
+//! period. After that, a single reader retains only the pages that its socket may still reference.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
@@ -22,13 +22,14 @@ use ringmain_base::limits::CACHED_BEHIND_READER_BYTES;
 #[cfg(test)]
 mod tests;
 
-/// The unit of the decisions. It is the largest folio, since the kernel does not drop a part of one.
+/// The unit of eviction. It is the largest folio, because the kernel does not drop part of one.
 const BLOCK_BYTES: u64 = 2 << 20;
 
-/// The kernel skips the pages that a slow reader's socket still holds, so a drop covers this much of the earlier ones again.
+/// The kernel skips pages that a slow reader's socket still references, so each drop also retries this many earlier
+/// bytes.
 const RETRIED_BYTES: u64 = 4 * CACHED_BEHIND_READER_BYTES;
 
-/// For how long after a reader's start others are expected.
+/// How long after a reader's start other readers may still join.
 pub(super) const GRACE: Duration = Duration::from_secs(2);
 
 /// A reader that has read nothing for this long has paused, or has reached the tail cache.
@@ -37,13 +38,14 @@ pub(super) const READER_IDLE_MAX: Duration = Duration::from_secs(5);
 /// How long a block waits for a reader that is far behind.
 const KEPT_MAX: Duration = Duration::from_secs(60);
 
-/// Then all of a file's pages are dropped: the kernel's readahead, and those that a socket held at the first attempt.
+/// After this idle time all of a file's pages are dropped, including the kernel's readahead and pages that a socket
+/// referenced at the first attempt.
 const FILE_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// `F` is a handle of a file.
 pub(super) struct SharedPages<F> {
     bytes_max: u64,
-    /// Of all blocks.
+    /// The total size of all blocks.
     bytes: u64,
     partitions: HashMap<PathBuf, Partition<F>>,
 }
@@ -63,17 +65,17 @@ struct Reader {
 
 struct CachedFile<F> {
     handle: F,
-    /// By their start.
+    /// Keyed by start position.
     blocks: BTreeMap<u64, Block>,
     read_at: Instant,
 }
 
 struct Block {
-    /// Of what was read. The readahead behind it is left for a reader that returns.
+    /// The end of the bytes read. The readahead after it is left for a reader that returns.
     end: u64,
-    /// It stays until then in any case.
+    /// The block stays cached until then in any case.
     grace_until: Instant,
-    /// And until then if a reader is behind it.
+    /// The block stays cached until then if a reader is behind it.
     kept_until: Instant,
 }
 
@@ -91,7 +93,7 @@ impl<F: Clone> SharedPages<F> {
         self.partitions.is_empty()
     }
 
-    /// The readers that have company in a partition, or kept pages ahead of them.
+    /// Returns the readers that share a partition with another reader, or have cached pages ahead of them.
     pub fn sharing_readers(&self) -> impl Iterator<Item = SocketAddr> {
         self.partitions
             .values()
@@ -140,7 +142,7 @@ impl<F: Clone> SharedPages<F> {
         Some((name, started_at))
     }
 
-    /// As [`Self::record`], for a read past the page cache.
+    /// Like [`Self::record`], for a read that bypasses the page cache.
     pub fn record_direct(&mut self, reader: SocketAddr, path: &Path, end: u64, now: Instant) {
         self.advance(reader, path, end, now);
     }
@@ -177,7 +179,7 @@ impl<F: Clone> SharedPages<F> {
                 }
             });
             block.end = block.end.max(range.end.min(start + BLOCK_BYTES));
-            // Over the limit the newest blocks go, because a reader that is behind needs the oldest first.
+            // Over the limit the newest blocks are dropped, because a reader that is behind needs the oldest first.
             if self.bytes <= self.bytes_max {
                 block.kept_until = now + KEPT_MAX;
             }
@@ -187,7 +189,7 @@ impl<F: Clone> SharedPages<F> {
         }
     }
 
-    /// Forgets and returns the ranges to drop. No range is the whole file.
+    /// Removes and returns the ranges to drop. `None` means the whole file.
     pub fn take_unneeded(&mut self, now: Instant) -> Vec<(F, Option<Range<u64>>)> {
         let mut unneeded = Vec::new();
         self.partitions.retain(|_, Partition { readers, files }| {

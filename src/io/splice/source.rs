@@ -10,14 +10,14 @@ use rustix::fs::{Advice, fadvise};
 use crate::device::{Descriptor, Device};
 use ringmain_base::sync::lock;
 
-/// Readers at different places of one file that are recognized as sequential.
+/// How many readers at different positions of one file can be recognized as sequential.
 const READERS_MAX: usize = 32;
 
 /// A file's descriptor that reads through the page cache.
 #[derive(Debug, Clone)]
 pub struct SpliceSource {
     pub(super) descriptor: Arc<Descriptor>,
-    /// Where the last ranges ended.
+    /// The end positions of the most recent ranges.
     ends: Arc<Mutex<VecDeque<u64>>>,
 }
 
@@ -33,7 +33,7 @@ impl SpliceSource {
         }
     }
 
-    /// Notes a range that is to be sent. True if it continues an earlier one.
+    /// Records a range that will be sent. Returns true if it continues an earlier one.
     pub(super) fn note_range(&self, range: Range<u64>) -> bool {
         let mut ends = lock(&self.ends);
         let earlier = ends.iter().position(|end| *end == range.start);
@@ -44,9 +44,9 @@ impl SpliceSource {
         earlier.is_some()
     }
 
-    /// Holds for the next reads of any core.
+    /// Applies to subsequent reads on any core.
     pub(super) fn set_read_ahead(&self, advice: Advice) {
-        // It only sets flags of the open file.
+        // Does not block: it only sets flags of the open file.
         let _ = fadvise(self, 0, None, advice);
     }
 }

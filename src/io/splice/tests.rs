@@ -17,8 +17,7 @@ use crate::real_disk::{RealDisk, RealFile};
 use crate::socket::BoundListener;
 use ringmain_base::limits::IDLE_PIPES_PER_EXECUTOR_MAX;
 
-/// Runs `serve` on an executor with a socket, whose peer is given to `peer` on a thread of its own;
-/// gives what both return.
+/// Runs `serve` with a socket on an executor, and `peer` with the other end on its own thread. Returns both results.
 fn with_peer<F, T, P>(
     serve: impl FnOnce(Rc<Socket>, PathBuf) -> F + Send + 'static,
     peer: impl FnOnce(TcpStream) -> P + Send + 'static,
@@ -64,7 +63,7 @@ fn source(dir: &Path, contents: &[u8]) -> SpliceSource {
 
 fn read_to_end(mut stream: TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // A reset is an end, too.
+    // A reset also ends the stream.
     let _ = stream.read_to_end(&mut bytes);
     bytes
 }
@@ -134,7 +133,7 @@ fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
             }
             allow_reading.send(()).unwrap();
             sending.await;
-            // A peer that reads gets more, and gives them back.
+            // A peer that reads gets more pipes, which are released afterwards.
             assert!(open_pipes() <= IDLE_PIPES_PER_EXECUTOR_MAX);
             pipes
         },
@@ -254,7 +253,7 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
             wait_until("the peer has bytes", || has_bytes.try_recv().is_ok()).await;
             socket.shutdown();
             assert!(sending.await.is_err());
-            // A task that is dropped in the middle is no different.
+            // The same holds for a task that is dropped midway.
             let ring = ring::current().unwrap();
             let source = SpliceSource::new(File::open(dir.join("segment")).unwrap().into());
             for _ in 0..20 {
@@ -276,9 +275,9 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
     );
 }
 
-/// A block is written directly, again and again, with more bytes behind those that are visible
-/// already, as the last block of a segment is. Each time the block was in the page cache before
-/// (read ahead of or spliced, and held by a pipe) with zeros where the new bytes come.
+/// A block is repeatedly rewritten with direct I/O, each time with more bytes after the visible ones, like the last
+/// block of a segment. Each time the block is already in the page cache (read ahead or spliced, and held by a pipe),
+/// with zeros where the new bytes go.
 #[test]
 fn bytes_written_directly_into_a_cached_block_are_what_the_next_splice_sends() {
     const ROUNDS: usize = 200;
@@ -312,7 +311,7 @@ fn bytes_written_directly_into_a_cached_block_are_what_the_next_splice_sends() {
                 let sent = splicer.send(&socket, STEP as u64).await.unwrap();
                 assert_eq!(sent, STEP as u64);
             }
-            // What the descriptor sees at last is what the file holds.
+            // In the end the descriptor sees the file's real contents.
             let mut seen = vec![0; contents.len()];
             File::open(&path)
                 .unwrap()

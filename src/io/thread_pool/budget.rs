@@ -8,11 +8,11 @@ use rustix::process::{Resource, getrlimit};
 use crate::{cgroup, memlock};
 use ringmain_base::sync::lock;
 
-/// Left for the quorum, admin HTTP, the object store, links and commands in the same container. The pools' first threads
-/// may take half of them.
+/// Reserved for the quorum, admin HTTP, the object store, cluster links and commands in the same container. The pools'
+/// first threads may take half of them.
 const RESERVED_THREADS: usize = 32;
 
-/// What an executor with one disk typically uses. Each needs a thread before any needs a second one.
+/// The typical number for an executor with one disk. Every pool must get one thread before any gets a second.
 const POOLS_PER_EXECUTOR: usize = 8;
 
 static BUDGET: LazyLock<Mutex<Budget>> = LazyLock::new(|| {
@@ -25,7 +25,7 @@ static BUDGET: LazyLock<Mutex<Budget>> = LazyLock::new(|| {
 #[derive(Debug, PartialEq, Eq)]
 struct Budget {
     threads: usize,
-    /// Of these, for pools that have a thread already.
+    /// The part of `threads` available to pools that already have a thread.
     additional: usize,
 }
 
@@ -41,7 +41,7 @@ impl Budget {
     }
 }
 
-/// The right to one thread, until it is dropped.
+/// A permit for one thread, released on drop.
 pub(super) struct ThreadPermit {
     is_additional: bool,
 }

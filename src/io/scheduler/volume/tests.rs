@@ -41,7 +41,7 @@ struct Scene {
     granted: Pair<f64>,
     queue: VecDeque<(Pair<f64>, Work)>,
     cores: Vec<Core>,
-    /// Offered bytes a second, and those of a reader whose reads count against the same limits.
+    /// The offered bytes per second, and those of a reader whose reads count against the same limits.
     load: f64,
     reads: f64,
     unread_bytes: f64,
@@ -50,7 +50,7 @@ struct Scene {
     acknowledged_bytes: f64,
 }
 
-/// Of one run.
+/// The results of one run.
 #[derive(Debug, Default)]
 struct Figures {
     part_of_volume: f64,
@@ -173,7 +173,7 @@ impl Scene {
 
 #[test]
 fn a_steady_load_settles_on_the_route_that_fits_and_meets_no_stall() {
-    // With the part of the volume that appends and a reader take, and whether appends are then written once.
+    // The fractions of the volume that appends and a reader use, and whether appends are then written once.
     for (load, reads, is_once) in [
         (0.25, 0.0, false),
         (0.55, 0.0, true),

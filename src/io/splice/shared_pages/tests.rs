@@ -23,7 +23,7 @@ fn consumer(first_second: u64, mib_per_tick: u64) -> Consumer {
     }
 }
 
-/// What a model of the page cache saw, in MiB.
+/// The page cache model's measurements, in MiB.
 struct Seen {
     read: u64,
     cached_by_tick: Vec<u64>,
@@ -35,7 +35,7 @@ impl Seen {
     }
 }
 
-/// Runs until all is forgotten, and checks that no page is left then.
+/// Runs until all state has expired, and checks that no page is left.
 fn simulate(consumers: &[Consumer], log_mib: u64, limit_mib: u64) -> Seen {
     let mut pages = SharedPages::new(limit_mib * MIB);
     let (mut lone_readers, mut lone) = (LoneReaders::default(), HashSet::new());
@@ -81,7 +81,7 @@ fn simulate(consumers: &[Consumer], log_mib: u64, limit_mib: u64) -> Seen {
 
 #[test]
 fn five_readers_a_second_apart_share_one_read_except_for_the_lead_of_a_very_fast_one() {
-    // The first is lone from the tick in which it passes 64 MiB, until it ends or the second comes.
+    // The first reader is lone from the tick in which it passes 64 MiB, until it finishes or the second starts.
     for (mib_per_tick, direct_mib) in [(1, 0), (5, 0), (20, 1020 - 80), (100, 1024 - 100)] {
         let consumers = [0, 1, 2, 3, 4].map(|second| consumer(second, mib_per_tick));
         let seen = simulate(&consumers, 1024, 4096);
