@@ -1,5 +1,5 @@
-//! Startup, service and shutdown of a dedicated controller: a node without shards, whose main thread stands in for
-//! them towards the control plane.
+//! Startup, service and shutdown of a dedicated controller. It has no shards, so its main thread takes their role
+//! towards the control plane.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -28,7 +28,8 @@ pub(super) async fn maintain(
     }
 }
 
-/// The active controller does it, and needs no secret for that. An expired token is useless before its removal.
+/// Only the active controller removes tokens, and it needs no secret to do so. An expired token is unusable even before
+/// its removal.
 async fn keep_removing_expired(state: &AdminState, control: &ControlHandle) -> Infallible {
     let settings = state.config().map(|it| it.settings).unwrap_or_default();
     let interval = settings.value("delegation.token.expiry.check.interval.ms");

@@ -11,7 +11,7 @@ use ringmain_config::BrokerConfig;
 use ringmain_config::initial_topics::{InitialTopic, KEY};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Attempts between two warnings that a topic still waits.
+/// The number of attempts between two warnings that a topic has not been created yet.
 const ATTEMPTS_PER_WARNING: u64 = 60;
 
 /// Resolves after one attempt. A topic that needs more brokers is created when they have joined.

@@ -71,7 +71,7 @@ pub const THEME: &str = include_str!("console/web/src/styles/theme.css");
 /// The console's logo, as SVG.
 pub const LOGO: &str = include_str!("console/web/static/favicon.svg");
 
-/// Why a node does not start or has ended, in one line.
+/// Why a node failed to start or has stopped, in one line.
 #[derive(Debug)]
 pub enum NodeError {
     Config(String),
@@ -84,12 +84,12 @@ impl NodeError {
     }
 }
 
-/// A broker whose directories are held and whose ports are bound, not yet running.
+/// A node that has locked its directories and bound its ports, but is not yet running.
 pub struct Node {
     config: Arc<BrokerConfig>,
     /// Ascending; empty on a dedicated controller.
     cores: Vec<usize>,
-    /// With the port that the controller listener has got.
+    /// Includes the port that the controller listener was actually bound to.
     cluster: ClusterConfig,
     quorum: Quorum<RealFiles>,
     listeners: Listeners,
@@ -103,7 +103,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// What [`Self::open`] would refuse, as far as reading files can tell. It works beside a running node.
+    /// Returns the errors that [`Self::open`] would report, as far as reading files can detect them. Works while a node
+    /// is running.
     pub fn problems(mut config: BrokerConfig) -> Vec<String> {
         let message = |(NodeError::Config(message) | NodeError::Run(message)): NodeError| message;
         let mut problems = Vec::from_iter(BindNames::new(&config).err().map(message));
@@ -134,7 +135,7 @@ impl Node {
             .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
         let dirs = HeldDirs::open(&config)?;
         config.data_dir = dirs.metadata_dir.clone();
-        // Before the quorum is opened, so that a refused start migrates nothing.
+        // Check before opening the quorum, so that a failed startup migrates nothing.
         let (stored, conflict) = stored_config(&config)?;
         // In a cluster, the dynamic setting may have been deleted since.
         if let Some(conflict) = conflict.filter(|_| !config.cluster.is_clustered()) {
@@ -255,7 +256,7 @@ impl Node {
         };
         local.spawn_local(clients.serve(accepted));
         let finish = |local: LocalSet, runtime: tokio::runtime::Runtime| {
-            // Drops the tasks, and with them the last links to the quorum thread.
+            // Drops the tasks, and with them the last handles to the quorum thread.
             drop(local);
             runtime.shutdown_background();
             let _ = quorum_thread.join();
@@ -360,8 +361,9 @@ fn open_quorum(
     Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)
 }
 
-/// The configuration with the stored dynamic settings for the listeners, and why they conflict with the file, if they do.
-/// Fails if the stored metadata rules out the node's role. Opening the quorum reports whatever cannot be read.
+/// Returns the configuration with the stored dynamic settings, for the listeners, and their conflict with the file, if
+/// any. Fails if the stored metadata rules out the node's role. Read errors are reported later, when the quorum is
+/// opened.
 fn stored_config(config: &BrokerConfig) -> Result<(BrokerConfig, Option<String>), NodeError> {
     let identity = read_identity(&config.data_dir).ok().flatten();
     let mut stored = config.clone();

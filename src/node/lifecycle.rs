@@ -43,9 +43,9 @@ use ringmain_services::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use ringmain_services::quorum_thread::QuorumLink;
 use ringmain_services::tiering;
 
-/// How long a stop waits for a partition that moves to another core.
+/// How long shutdown waits for a core move to finish.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The control plane gives up after 30 s by itself. This is for a quorum thread that hangs on its disk.
+/// The control plane itself gives up after 30 s. This timeout covers a quorum thread that hangs on its disk.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(35);
 
 pub(super) struct Lifecycle {
@@ -62,7 +62,7 @@ pub(super) struct Lifecycle {
     pub security: Arc<NodeSecurity>,
     pub console: ConsoleLink,
     pub schema_registry: Option<SchemaRegistry>,
-    /// As of the stored metadata. The last run may have left their files.
+    /// The deleted topics according to the stored metadata. The previous run may have left their files behind.
     pub deleted_topics: Arc<BTreeSet<TopicId>>,
 }
 
@@ -134,13 +134,14 @@ impl Lifecycle {
             self.security.authorizer().is_some(),
             link_requests,
         );
-        // A signal stays pending until the shards have started: one that was stopped earlier would never respond.
+        // A signal stays pending until the shards have started, because a shard that is stopped earlier would never
+        // respond.
         let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
             .await
             .map_err(NodeError::run)?;
         let moving = Arc::clone(&log_dirs.moves.turn);
         let mut epoch = None;
-        // A startup that is refused leaves the file in place.
+        // A failed startup leaves the `clean-stop` file in place.
         let previous_epoch = is_open.then(|| clean_stop::take(&data_dir));
         if let Some(Ok(previous_epoch)) = previous_epoch
             && handle.start().await
@@ -188,7 +189,7 @@ impl Lifecycle {
             info!("stopping: flushing and closing all partitions");
         }
         mirrors.stop();
-        // A partition between two cores would not be closed.
+        // A partition in the middle of a core move would not be closed.
         let _no_moves = timeout(MOVE_WAIT_MAX, moving.lock()).await;
         handle.stop().await;
         let ended = spawn_blocking(move || shards.join_clean())
@@ -332,7 +333,7 @@ impl Lifecycle {
     }
 }
 
-/// A node of any role from its registration to the end of its controlled shutdown.
+/// Runs a node of any role, from its registration to the end of its controlled shutdown.
 pub(super) struct Service<'a> {
     pub incarnation: Incarnation,
     pub state: &'a AdminState,
@@ -391,12 +392,12 @@ impl Service<'_> {
     }
 }
 
-/// The one line on stdout.
+/// Prints the ready line, the only output on stdout.
 fn announce(line: &str) {
-    // Whoever waits for this line finds the whole startup in the log.
+    // Flush first, so that a process waiting for this line finds the whole startup in the log.
     logging::flush();
     let mut stdout = io::stdout().lock();
-    // Nobody may be listening: that is no reason to stop.
+    // A closed stdout is no reason to stop.
     let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
 }
 
@@ -408,7 +409,7 @@ struct Bridge {
     state: AdminState,
     log_dirs: Arc<LogDirs>,
     config: Arc<BrokerConfig>,
-    /// Held while the map of replicas and an image go to the shards.
+    /// Held while the replica map and a metadata image are published to the shards.
     publishing: Arc<Mutex<()>>,
     mirrors: Arc<Mirrors>,
 }
@@ -437,7 +438,8 @@ impl Bridge {
         }
     }
 
-    /// A crash may have left them in the map. The stored image cannot tell them from topics that it has yet to learn.
+    /// Removes deleted topics that a crash left in the replica map. Waits for current metadata, because the stored
+    /// image cannot distinguish them from topics that it does not know yet.
     async fn forget_earlier_deletions(self) {
         self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
         let _publishing = self.publishing.lock().await;
@@ -456,7 +458,7 @@ impl Bridge {
         }
     }
 
-    /// No folder may be made before the map durably says where it is.
+    /// A replica's folder must not be created before the replica map durably records its directory.
     async fn place_new_replicas(&self, former: &Arc<MetadataImage>, image: &Arc<MetadataImage>) {
         if self.log_dirs.has_map() {
             let (dirs, config) = (Arc::clone(&self.log_dirs), Arc::clone(&self.config));
@@ -475,7 +477,7 @@ impl Bridge {
         }
     }
 
-    /// Has the shards open the replicas for which the map had no space, once it has.
+    /// Retries saving the replica map after its disk was full, and then makes the shards open the pending replicas.
     async fn retry_placement(self) {
         while self.log_dirs.has_map() {
             sleep(Duration::from_secs(1)).await;

@@ -16,7 +16,7 @@ use ringmain_io::socket::{BoundListener, probe_address};
 /// How many ports after the default one [`bind_admin`] tries.
 const SPARE_ADMIN_PORTS: u16 = 9;
 
-/// All in the order of `listeners`. A broker has at least one.
+/// All fields are in the order of `listeners`. A broker has at least one listener.
 #[derive(Default)]
 pub(super) struct Listeners {
     /// For each listener, one socket for each shard.
@@ -56,7 +56,8 @@ impl Listeners {
         Ok(all)
     }
 
-    /// For a node without shards, so that clients try another node instead of waiting for their timeout.
+    /// Closes incoming connections while the node has no shards, so that clients try another node instead of timing
+    /// out.
     pub async fn refuse_clients(&self) -> Infallible {
         loop {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -73,8 +74,8 @@ impl Listeners {
     }
 }
 
-/// Kafka's files for a broker and a controller run on one host, and name no admin address. So a node with one role
-/// moves on to the next free port, unless the address was set.
+/// Kafka's sample configurations for a broker and a controller run on one host, and set no admin address. So a node
+/// with a single role falls back to the next free port, unless the address was configured.
 pub(super) fn bind_admin(
     config: &BrokerConfig,
     address: SocketAddr,

@@ -1,4 +1,5 @@
-//! Facts about this broker that other nodes decide by. It keeps each as a flag among its own dynamic settings.
+//! Publishes facts about this broker that other nodes need for their decisions, as flags in the broker's dynamic
+//! settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +16,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct OwnFlag {
     pub name: &'static str,
-    /// Takes the broker's dynamic settings.
+    /// Computes the flag's value from the broker's dynamic settings.
     pub holds: Arc<dyn Fn(&Entries) -> bool + Send + Sync>,
     pub state: AdminState,
     pub control: ControlHandle,
 }
 
 impl OwnFlag {
-    /// Makes one attempt to store the flag. False if the metadata needed none.
+    /// Makes one attempt to store the flag. Returns false if the metadata needed no update.
     pub async fn publish(&self) -> bool {
         let (node, name, image) = (self.state.node_id(), self.name, self.state.image());
         if image.broker(node).is_none()

@@ -26,27 +26,29 @@ use ringmain_services::admin::AdminState;
 use ringmain_services::tasks::spawn_blocking;
 use ringmain_services::transport::KafkaClient;
 
-/// Connections on their way from the quorum thread. Further ones are closed.
+/// The most connections queued by the quorum thread. Further connections are closed.
 const QUEUED_CLIENTS_MAX: usize = 64;
 /// A larger request closes its connection.
 const REQUEST_BYTES_MAX: u32 = 4 << 20;
-/// The limit before a SASL log-in. Once so much of a larger request has arrived, it waits for its share of [`LARGE_REQUESTS`].
+/// The request size limit before SASL authentication. Once this much of a larger request has arrived, it waits for
+/// memory from [`LARGE_REQUESTS`].
 const SMALL_REQUEST_BYTES_MAX: u32 = 64 << 10;
 /// In bytes.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4 * REQUEST_BYTES_MAX as usize);
-/// Larger responses hold their share of [`UNSENT_RESPONSES`] until they are written. Without it, the connection is closed.
+/// Larger responses hold memory from [`UNSENT_RESPONSES`] until they are written. If none is free, the connection is
+/// closed.
 const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// A single response that exceeds this takes all of it.
+/// A single response that exceeds this takes the whole budget.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 static UNSENT_RESPONSES: Semaphore = Semaphore::const_new(UNSENT_BYTES_MAX);
-/// Requests that are being served. Further ones wait.
+/// Limits the requests that are served concurrently. Further requests wait.
 static THREADS: Semaphore = Semaphore::const_new(8);
-/// For a request to begin, and for its response to be read.
+/// The timeout for a request to begin, and for the client to read a response.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// For the rest of a request, including the wait for memory. Then its connection is closed.
+/// The timeout for the rest of a request, including the wait for memory. On expiry the connection is closed.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// A share of a memory budget. Small frames need none.
+/// A reservation from a memory budget. Small frames need none.
 type Memory = Option<SemaphorePermit<'static>>;
 
 pub(super) fn channel() -> (mpsc::Sender<KafkaClient>, mpsc::Receiver<KafkaClient>) {
@@ -62,7 +64,7 @@ pub(super) struct QuorumClients {
 }
 
 impl QuorumClients {
-    /// Needs a `LocalSet`. A client keeps its ticket, so it is evicted when nodes need the room.
+    /// Needs a `LocalSet`. A client keeps its admission ticket, so it can be evicted when nodes need the slot.
     pub async fn serve(self, mut accepted: mpsc::Receiver<KafkaClient>) {
         static WARNINGS: RateLimit<1, 30> = RateLimit::new();
         let this = Rc::new(self);
@@ -106,7 +108,8 @@ impl QuorumClients {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     return Err(error.to_string());
                 }
-                // A client that finds no Metadata among the APIs leaves without asking.
+                // A client that finds no Metadata API in the ApiVersions response disconnects without sending a
+                // request.
                 _ => return has_asked.then_some(()).ok_or_else(|| ADVICE.to_owned()),
             };
             let verdict = match &mut sasl {
@@ -159,7 +162,7 @@ impl QuorumClients {
             // Held to the end, even if the client is evicted.
             let _thread = thread;
             let node = ControllerNode {
-                // Dynamic settings that do not fit this node's file must not keep anybody from removing them.
+                // Dynamic settings that conflict with this node's file must not block the request that removes them.
                 config: state.config().map_or(own, Arc::new),
                 security,
                 has_registry: state.schema_registry().is_some(),

@@ -1,4 +1,4 @@
-//! Keeps the node's security current: certificates and the first users.
+//! Reloads the node's certificates, and creates the initial users.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use ringmain_security::node::NodeSecurity;
 
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until it is dropped. `settings` gives those in force.
+/// Runs until it is dropped. `settings` provides the effective settings.
 pub(super) async fn keep_reloading(
     security: Arc<NodeSecurity>,
     mut settings: watch::Receiver<BrokerSettings>,
 ) {
-    // The listeners may have been loaded with older ones.
+    // The listeners may have been loaded with older settings.
     settings.mark_changed();
     loop {
         let has_changed = tokio::select! {

@@ -22,7 +22,7 @@ use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
 use ringmain_services::quorum_thread::QuorumLink;
 
-/// The file's settings under the dynamic ones, whether or not they fit each other.
+/// Returns the file's settings overlaid with the dynamic settings, without checking for conflicts.
 pub(super) fn layers(config: &BrokerConfig, image: &MetadataImage) -> BrokerSettings {
     BrokerSettings {
         static_entries: config.settings.static_entries.clone(),
@@ -31,7 +31,7 @@ pub(super) fn layers(config: &BrokerConfig, image: &MetadataImage) -> BrokerSett
     }
 }
 
-/// Why the file and the dynamic settings do not fit each other, if so.
+/// Returns the conflict between the file and the dynamic settings, if any.
 pub(super) fn conflict(config: &BrokerConfig, image: &MetadataImage) -> Option<String> {
     let problems = broker_config(image, config).err()?;
     let problems: Vec<String> = problems.iter().map(Problem::to_string).collect();
@@ -55,13 +55,13 @@ pub(super) async fn update_connection_limits(
     }
 }
 
-/// What topics have by default, as the newest image says; clones are the same.
+/// The effective topic defaults and broker settings according to the newest image. Clones share their state.
 #[derive(Clone)]
 pub(super) struct InForce {
     config: Arc<BrokerConfig>,
     topic_defaults: Arc<Mutex<TopicDefaults>>,
     settings: watch::Sender<BrokerSettings>,
-    /// Those that hold now, and have been logged.
+    /// The current warnings, which have already been logged.
     warnings: Arc<Mutex<Vec<String>>>,
 }
 
@@ -78,10 +78,11 @@ impl InForce {
         this
     }
 
-    /// Returns the broker settings now in force.
+    /// Returns the new effective broker settings.
     pub(super) fn apply(&self, image: &MetadataImage) -> Option<BrokerSettings> {
         let Ok(config) = broker_config(image, &self.config) else {
-            // The shards report that. The listeners must not return to the file's certificates and users because of it.
+            // The shards report the conflict. It must not make the listeners revert to the file's certificates and
+            // users.
             let layers = layers(&self.config, image);
             if *self.settings.borrow() != layers {
                 self.settings.send_replace(layers);
@@ -96,8 +97,9 @@ impl InForce {
         Some(config.settings)
     }
 
-    /// Keeps a node of a cluster from registering while it cannot use its dynamic settings, so that others lead its
-    /// partitions. The stored `image` may be outdated, so it follows the quorum meanwhile. Returns the image to start with.
+    /// Delays a clustered node's registration while its dynamic settings are unusable, so that other nodes lead its
+    /// partitions. The stored `image` may be outdated, so this follows the quorum while it waits. Returns the image to
+    /// start with.
     pub(super) async fn wait_until_usable(
         &self,
         mut image: Arc<MetadataImage>,
@@ -142,7 +144,7 @@ impl InForce {
         let layers = settings.layers();
         let missing = layers.iter().flat_map(|it| settings.missing_cores(it.1));
         let excess = config.memory_excess(&self.config);
-        // Loading has warned of a static value.
+        // Static values were already warned about when the file was loaded.
         let dynamic = [
             &settings.dynamic_broker_entries,
             &settings.dynamic_default_entries,
@@ -160,7 +162,7 @@ impl InForce {
         *logged = warnings;
     }
 
-    /// The broker settings in force.
+    /// Subscribes to the effective broker settings.
     pub(super) fn watch(&self) -> watch::Receiver<BrokerSettings> {
         self.settings.subscribe()
     }
@@ -187,7 +189,8 @@ pub(super) fn controller_context(config: &BrokerConfig, in_force: InForce) -> Co
         features: versions::FEATURES,
         new_topic_id: Box::new(TopicId::random),
         validate_topic_configs: Box::new(validate_topic),
-        // An edit of a broker's settings checks them itself: it knows which broker's they are.
+        // An edit of a broker's settings validates them itself, because only the edit knows which broker they belong
+        // to.
         validate_broker_configs: Box::new(|_| Ok(())),
     }
 }

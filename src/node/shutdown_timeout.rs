@@ -8,7 +8,7 @@ use signal_hook::iterator::Signals;
 
 use ringmain_observability::logging;
 
-/// On a thread of its own, since any other may be the one that hangs.
+/// Uses its own thread, since any other thread may be the one that hangs.
 pub(super) fn enforce(timeout: Duration) -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let watch = move || {

@@ -1,4 +1,4 @@
-//! Waits at startup for what the configuration names but others provide: addresses in the DNS, and OAuth issuers.
+//! Waits at startup for external dependencies: DNS names and OAuth issuers.
 //!
 //! An exit would count as a bad configuration, after which supervisors do not restart a node.
 
@@ -25,7 +25,7 @@ use ringmain_services::admin::AdminState;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
-/// A startup that takes longer answers probes meanwhile.
+/// If startup takes longer than this, a temporary server responds to probes.
 const PROBES_DELAY: Duration = Duration::from_millis(200);
 /// The name under which `/readyz` shows the reason.
 const HEALTH_PART: &str = "startup";
@@ -50,13 +50,13 @@ pub(super) struct BindAddresses {
     pub clients: Vec<SocketAddr>,
     pub controller: Option<SocketAddr>,
     pub admin: SocketAddr,
-    /// If it was bound to answer probes.
+    /// Set if the socket was already bound to serve probes.
     pub admin_socket: Option<TcpListener>,
     pub schema_registry: Option<SocketAddr>,
 }
 
 impl BindNames {
-    /// Refuses hosts that can never resolve.
+    /// Rejects host names that can never resolve.
     pub fn new(config: &BrokerConfig) -> Result<Self, NodeError> {
         let clients = config.client_listeners.clone().into_iter();
         let controller = config.cluster.controller_listener.clone();
@@ -123,7 +123,7 @@ impl BindName {
                 endpoint.host
             ))
         })?;
-        // After a move, the DNS has the former address for a while.
+        // After the node moves to another address, DNS returns the old address for a while.
         let is_foreign = || {
             UdpSocket::bind((address.ip(), 0))
                 .is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
@@ -167,7 +167,7 @@ async fn retry(
     let names = Arc::new(names);
     let mut delay = FIRST_RETRY_DELAY;
     let (mut last_reason, mut warnings) = (None, RateLimit::<1, 30>::new());
-    // Until the first attempt ends, which can take as long as its timeouts.
+    // This reason is shown until the first attempt ends, which can take as long as its timeouts.
     state.health().set(
         HEALTH_PART,
         "waiting for a response from the DNS, sasl.oauthbearer.jwks.endpoint.url or sasl.oauthbearer.token.endpoint.url",
@@ -202,7 +202,7 @@ async fn retry(
     }
 }
 
-/// Admin HTTP before there is a node.
+/// The temporary admin HTTP server that runs before the node exists.
 struct Probes {
     socket: TcpListener,
     stop: oneshot::Sender<()>,
@@ -210,7 +210,7 @@ struct Probes {
 }
 
 impl Probes {
-    /// Tries until the address can be bound. The node's own attempt reports why it cannot.
+    /// Retries until the address can be bound. Errors are reported later, when the node itself binds it.
     async fn start(name: &BindName, state: &AdminState, started: &mut Option<Self>) -> Infallible {
         sleep(PROBES_DELAY).await;
         let (socket, served) = loop {

@@ -31,7 +31,7 @@ pub(super) fn of(node: &NodeSecurity, principal: Arc<str>, address: IpAddr) -> A
     }
 }
 
-/// At the start of the request. Denials are not audited, as in a listing.
+/// A caller's ACLs as of the start of the request. Denials are not audited, just as when a listing is filtered.
 struct Rights {
     authorizer: Authorizer,
     acls: Arc<AclSet>,

@@ -1,5 +1,5 @@
-//! `/v1/events` and `/v1/host`, for `ringmain debug bundle`. They are no routes of the console, because dedicated
-//! controllers and nodes that wait to start serve them too.
+//! `/v1/events` and `/v1/host`, for `ringmain debug bundle`. They are not console routes, because dedicated controllers
+//! and nodes that are waiting to start serve them too.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const HOST_WAIT_MAX: Duration = Duration::from_secs(5);
 
 static HOST_REPORT: OnceLock<Box<dyn Fn() -> Value + Send + Sync>> = OnceLock::new();
 
-/// Sets what `/v1/host` calls. It may block.
+/// Sets the function that produces the response of `/v1/host`. The function may block.
 pub fn set_host_report(report: impl Fn() -> Value + Send + Sync + 'static) {
     HOST_REPORT.get_or_init(|| Box::new(report));
 }
@@ -34,7 +34,7 @@ pub(super) async fn events(Extension(audience): Extension<Audience>) -> Result<R
 }
 
 pub(super) async fn host() -> Result<Json<Value>, ApiError> {
-    // A hung disk holds one thread, however often the node is asked.
+    // One check at a time, so that a hung disk blocks only one thread however many requests arrive.
     static CHECKING: Semaphore = Semaphore::const_new(1);
     let report = HOST_REPORT.get();
     let report = report.ok_or_else(|| ApiError::not_found("this process has no host checks"))?;

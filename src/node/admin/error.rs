@@ -10,7 +10,7 @@ use ringmain_base::memory::Shortage;
 #[derive(Debug, Clone)]
 pub struct ApiError {
     pub status: StatusCode,
-    /// In snake case. An error of Kafka's protocol has its name there, such as `topic_already_exists`.
+    /// In snake case. A Kafka protocol error uses its Kafka name, such as `topic_already_exists`.
     pub code: String,
     pub message: String,
 }

@@ -1,4 +1,4 @@
-//! Who gets the node's own routes, and which names they see there.
+//! Access control for the node's own routes, including which names a caller may see.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,7 +29,6 @@ const PROXY_HEADERS: [&str; 6] = [
     "via",
 ];
 
-/// What [`guard`] needs.
 #[derive(Clone)]
 pub(super) struct Guard {
     pub state: AdminState,
@@ -57,7 +56,7 @@ pub(super) async fn guard(
     }
 }
 
-/// For the console's routes, which never take the admin token.
+/// Middleware for the console's routes, which never accept the admin token.
 pub(super) async fn require_tls(
     ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
@@ -117,7 +116,7 @@ impl Guard {
         self.has_strangers() || self.node.authorizer().is_some()
     }
 
-    /// Whether a caller who has not logged in is nobody. Otherwise it is `User:ANONYMOUS`, as every client is. On a
+    /// Whether an unauthenticated caller has no principal. Otherwise it is `User:ANONYMOUS`, like every client. On a
     /// dedicated controller, that principal's rights are meant for the other nodes.
     fn has_strangers(&self) -> bool {
         let node = &self.node;
@@ -131,7 +130,8 @@ impl Guard {
         login::listener(&self.node).filter(|_| login::is_accepted(&self.node, is_local))
     }
 
-    /// Wrong credentials count as none, since a command also sends those of a listener that this server does not use.
+    /// Wrong credentials are treated as absent, because the CLI also sends credentials that are meant for another
+    /// listener.
     async fn logged_in(&self, peer: &Peer, head: &Parts, is_local: bool) -> Option<Arc<str>> {
         if &*peer.principal != ANONYMOUS {
             return Some(Arc::clone(&peer.principal));
@@ -150,8 +150,8 @@ impl Guard {
         Some(login.await?.principal.into())
     }
 
-    /// Unless the operator has named a listener, the permit is only for the node's host. So are events and host checks,
-    /// which show settings, if the node has any access rules.
+    /// Unless the operator has configured an admin listener, only local callers may request the stop permit. If the
+    /// node has any access rules, the same applies to events and host checks, which reveal settings.
     fn admit_anonymous(
         &self,
         operation: Operation,
@@ -173,7 +173,7 @@ impl Guard {
                  or set `{ADMIN_LISTENER}`"
             )));
         }
-        // The permit's route refuses all browsers.
+        // The stop permit's route rejects all browsers itself.
         if operation == Operation::Alter {
             return Ok(());
         }

@@ -36,17 +36,17 @@ use ringmain_security::listener::ListenerSecurity;
 use ringmain_services::admin::http_memory::{HttpMemory, Lease, SMALL_BYTES, Use};
 
 const REQUEST_SLOTS: usize = 128;
-/// What a connection may send for one response, beside a body: headers with the largest token.
+/// The most that a connection may send per request, excluding the body. Fits headers with the largest token.
 const HEAD_BYTES_MAX: usize = 96 << 10;
-/// Of one read from a socket. hyper's buffer grows with the reads that fill it, and stays so.
+/// The limit of one socket read. hyper's buffer grows whenever a read fills it, and never shrinks.
 const READ_BYTES_MAX: usize = 16 << 10;
 /// The buffers of a connection without large headers.
 const CONNECTION_BYTES: usize = 2 * READ_BYTES_MAX;
-/// While others wait for memory, a client has so long to send or to take a large body.
+/// The time that a client has to send or receive a large body while other requests wait for memory.
 const CONTENDED_TRANSFER_TIME_MAX: Duration = Duration::from_secs(3);
 const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
-/// A connection on which nothing was sent for so long is closed.
+/// A connection is closed if the server has sent nothing on it for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -54,7 +54,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Peer {
     pub address: SocketAddr,
-    /// According to its certificate.
+    /// The principal from the client's certificate.
     pub principal: Arc<str>,
     /// See [`HttpListener::with_optional_tls`].
     pub has_skipped_tls: bool,
@@ -67,24 +67,24 @@ impl std::fmt::Debug for Peer {
     }
 }
 
-/// What one connection holds.
+/// The slots and memory leases of one connection.
 struct Slots {
     connection: Ticket,
     request: OnceLock<Ticket>,
     requests: Arc<Admission>,
-    /// Whether a handler is running. The connection's silence is then the server's own.
+    /// Whether a handler is running. That time does not count as client inactivity.
     is_busy: AtomicBool,
     is_receiving: AtomicBool,
     memory: Arc<HttpMemory>,
-    /// For the request's body, until its handler has responded.
+    /// The lease for the request body, held until the handler has responded.
     body: Mutex<Option<Arc<Lease>>>,
     transfer: Mutex<Transfer>,
 }
 
-/// The last wait for the client to send or to take a body.
+/// The most recent wait for the client to send or receive a body.
 struct Transfer {
     since: Instant,
-    /// Of a large body.
+    /// Alive only while a large body is in transfer.
     lease: Weak<Lease>,
 }
 
@@ -147,7 +147,7 @@ impl Slots {
 }
 
 impl Peer {
-    /// Waits for the memory to hold so many `copies` of the body until the handler has responded.
+    /// Waits for memory for `copies` copies of the body, and holds it until the handler has responded.
     pub async fn admit_body(
         &self,
         body: Body,
@@ -165,7 +165,8 @@ impl Peer {
                 Ok(body)
             }
             Err(shortage) => {
-                // Otherwise a client that is still sending gets a reset in place of the refusal.
+                // Drain the body. Otherwise a client that is still sending gets a TCP reset instead of the error
+                // response.
                 let mut chunks = body.into_data_stream();
                 let discarded = async { while let Some(Ok(_)) = chunks.next().await {} };
                 let _ = self.receiving(timeout(SILENCE_MAX, discarded)).await;
@@ -174,7 +175,7 @@ impl Peer {
         }
     }
 
-    /// For a handler that reads the request's body: silence meanwhile is the client's.
+    /// Wraps a handler's read of the request body, so that the wait counts as client inactivity.
     pub async fn receiving<T>(&self, body: impl Future<Output = T>) -> T {
         let slots = &self.slots;
         slots.begin_transfer(lock(&slots.body).as_ref());
@@ -194,7 +195,7 @@ impl Peer {
     ) -> Response {
         let slots = &self.slots;
         if !is_probe && slots.request.get().is_none() {
-            // It can be evicted meanwhile, so that queued requests leave room for probes.
+            // The connection can be evicted while it waits, so that queued requests do not lock out probes.
             let (address, eviction) =
                 (self.address.ip().to_canonical(), &slots.connection.eviction);
             let admitted = slots.requests.admit(address, eviction.clone(), sleep);
@@ -205,7 +206,7 @@ impl Peer {
         }
         slots.set_busy();
         let response = slots.send(handler.await).await;
-        // Otherwise clients that are never silent would keep their slots for ever.
+        // Otherwise clients that are never idle would keep their slots forever.
         match slots.tickets().any(Ticket::is_contended) {
             true => closing(response),
             false => response,
@@ -238,7 +239,7 @@ impl Connected<IncomingStream<'_, HttpListener>> for Peer {
 }
 
 pub(crate) struct HttpListener {
-    /// What logs call it.
+    /// The listener's name in log messages.
     name: &'static str,
     incoming: Incoming,
     security: Arc<ListenerSecurity>,
@@ -272,8 +273,8 @@ impl HttpListener {
         })
     }
 
-    /// Also takes plain HTTP on a port with TLS, for probes and stop hooks, which have no certificate. The routes must
-    /// refuse all else to a [`Peer`] that has skipped TLS.
+    /// Also accepts plain HTTP on a TLS port, for probes and stop hooks, which have no certificate. The routes must
+    /// reject all other requests from a [`Peer`] that has skipped TLS.
     pub fn with_optional_tls(self) -> Self {
         Self {
             is_tls_optional: true,
@@ -364,7 +365,7 @@ impl Listener for HttpListener {
         }
     }
 
-    /// A [`Peer`] stands for a connection.
+    /// Unsupported, because a [`Peer`] represents a connection.
     fn local_addr(&self) -> io::Result<Peer> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -373,9 +374,9 @@ impl Listener for HttpListener {
 pub(crate) struct Connection {
     stream: Box<dyn Duplex>,
     slots: Arc<Slots>,
-    /// Only what the server sends moves it, so a request that trickles in does not.
+    /// Only writes by the server reset this, so a request that trickles in still times out.
     silent_since: Instant,
-    /// Since then, without a body.
+    /// Bytes received since `silent_since`, excluding a body.
     received_bytes: usize,
     headers: Lease,
     next_check: Pin<Box<Sleep>>,
@@ -423,7 +424,7 @@ impl Connection {
         }
     }
 
-    /// `None` if the client has taken too long.
+    /// Returns `None` if the client has timed out.
     fn next_check_at(&self, now: Instant) -> Option<Instant> {
         if self.slots.is_busy() {
             return Some(now + SILENCE_MAX);
@@ -445,7 +446,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // A buffer doubles as it grows.
+        // Lease twice the size, because the buffer doubles as it grows.
         let has_room = self.received_bytes <= READ_BYTES_MAX
             || self.received_bytes <= HEAD_BYTES_MAX
                 && self.headers.try_hold(2 * self.received_bytes);

@@ -1,4 +1,4 @@
-//! Sets memory aside for the requests that list the node's or the cluster's state.
+//! Reserves memory for the requests that list the node's or the cluster's state.
 
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
@@ -20,7 +20,7 @@ pub(super) async fn reserve(
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    // A page of records has a lease of its own, and may wait for records with it.
+    // A request for records takes its own lease, and may hold it while it waits for records.
     let is_listing = path == "/metrics" || path.starts_with("/v1/") && !path.ends_with("/records");
     if !is_listing || ![Method::GET, Method::HEAD].contains(request.method()) {
         return next.run(request).await;
@@ -30,7 +30,7 @@ pub(super) async fn reserve(
         Ok(lease) => lease,
         Err(shortage) => return ApiError::from(shortage).into_response(),
     };
-    // A handler's thread goes on when its client leaves, so the lease must too.
+    // A handler's thread keeps running after the client disconnects, so the lease must outlive the connection too.
     let (responded, response) = oneshot::channel();
     spawn(async move { drop(responded.send((next.run(request).await, lease))) });
     match response.await {

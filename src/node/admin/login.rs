@@ -19,10 +19,10 @@ use ringmain_services::admin::AdminState;
 use ringmain_services::tasks::spawn_blocking;
 
 pub(crate) const VIA: &str = "admin HTTP";
-/// The console's page sends it with each request.
+/// The console's page sends this header with each request.
 pub(crate) const PAGE_HEADER: &str = "x-ringmain-page";
 
-/// Hashing a password takes milliseconds, so guesses may keep one thread busy and no more.
+/// Hashing a password takes milliseconds, so password guessing is limited to one thread.
 static HASHING: Semaphore = Semaphore::const_new(1);
 
 #[derive(Deserialize)]
@@ -35,7 +35,7 @@ pub(crate) enum Credentials {
     Token {
         token: String,
     },
-    /// Of Kerberos.
+    /// A Kerberos ticket.
     #[serde(skip)]
     Ticket(Vec<u8>),
 }
@@ -64,13 +64,13 @@ impl Credentials {
     }
 }
 
-/// The listener as whose users the callers of admin HTTP log in.
+/// Returns the listener whose users can log in to admin HTTP.
 pub(crate) fn listener(node: &NodeSecurity) -> Option<&Arc<ListenerSecurity>> {
     let named = node.admin().filter(|it| it.protocol().has_sasl());
     named.or_else(|| node.sasl_listener())
 }
 
-/// Credentials cross the network unencrypted only if the operator has named a listener that does the same.
+/// Accepts credentials over an unencrypted network only if the operator has configured a listener that does so too.
 pub(crate) fn is_accepted(node: &NodeSecurity, is_local: bool) -> bool {
     let protocol = node.admin().map(|it| it.protocol());
     is_local || protocol.is_some_and(|it| it.has_tls() || it.has_sasl())
@@ -84,7 +84,7 @@ pub(crate) fn required() -> ApiError {
     )
 }
 
-/// A refusal is audited, counted and delayed.
+/// A failed log-in is audited, counted and delayed.
 pub(crate) async fn log_in(
     state: &AdminState,
     listener: &ListenerSecurity,

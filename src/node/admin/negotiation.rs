@@ -14,7 +14,7 @@ use super::login::PAGE_HEADER;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::sasl::Mechanism;
 
-/// One request's. It takes the server's token from the log-in to the response.
+/// Per-request state that passes the server's token from the log-in to the response.
 #[derive(Clone, Default)]
 pub(crate) struct Negotiation(Arc<OnceLock<Vec<u8>>>);
 

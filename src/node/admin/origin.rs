@@ -8,7 +8,7 @@ use super::ApiError;
 use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_security::audit::shorten;
 
-/// The names that `Host` may have, beside addresses.
+/// Returns the host names that the `Host` header may have. IP addresses are always allowed.
 pub(crate) fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String> {
     let mut hosts = config.console.allowed_hosts.clone();
     hosts.push("localhost".to_owned());
@@ -31,7 +31,7 @@ pub(crate) fn check_origin(
     let is_link =
         method == Method::GET && path == "/" && text("sec-fetch-mode") == Some("navigate");
     let is_own_site = matches!(text("sec-fetch-site"), None | Some("same-origin" | "none"));
-    // The scheme is not compared: a proxy may have ended TLS.
+    // The scheme is not compared, because a proxy may have terminated TLS.
     let is_own_origin = text("origin").is_none_or(|origin| {
         let authority = origin.split_once("://").map(|it| it.1);
         authority.is_some_and(|it| it.eq_ignore_ascii_case(host))
@@ -47,7 +47,7 @@ pub(crate) fn check_origin(
     Ok(())
 }
 
-/// Returns the header `Host`. `server` names the server in the error.
+/// Returns the `Host` header. `server` names the server in the error.
 pub(crate) fn check_host<'a>(
     hosts: &[String],
     server: &str,

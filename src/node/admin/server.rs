@@ -1,4 +1,4 @@
-//! The routes, and the server under them.
+//! The admin HTTP server and its routes.
 
 use std::io;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use ringmain_security::node::without_principals;
 use ringmain_services::admin::{AdminState, can_stop, disk_problems, schema_registry, status_json};
 use ringmain_services::tasks::spawn_blocking;
 
-/// How long answers in flight may take once the server is asked to stop. Then they are cut off: an
-/// idle keep-alive connection must not hold up the broker's end.
+/// How long in-flight responses may take after shutdown begins. Connections are then closed, so that an idle keep-alive
+/// connection cannot delay the broker's exit.
 const STOP_MS_MAX: u64 = 1000;
 
 /// The admin interface cannot run.
@@ -35,15 +35,15 @@ pub enum AdminError {
     Stopped(io::Error),
 }
 
-/// Serves until the runtime ends, with further routes, which check access themselves. A failure is logged: the broker
-/// works on without it.
+/// Serves until the runtime ends. The additional routes in `more` must check access themselves. A failure is only
+/// logged, and the broker continues without the server.
 pub async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
     if let Err(error) = run(listener, state, more, std::future::pending()).await {
         ringmain_base::log::error!(%error, "no admin interface");
     }
 }
 
-/// Serves until `shutdown` resolves, and answers what had begun by then, for a second at most.
+/// Serves until `shutdown` resolves, then gives in-flight requests up to one second to finish.
 ///
 /// # Errors
 /// The socket cannot be used on this runtime. A client's failure ends only its connection.
@@ -132,7 +132,7 @@ async fn metrics(
     State(state): State<AdminState>,
     Extension(audience): Extension<Audience>,
 ) -> Response {
-    // A large cluster's metrics take too long for the thread that reports the node's liveness.
+    // Rendering a large cluster's metrics would block the thread that reports the node's liveness for too long.
     static RENDERING: Semaphore = Semaphore::const_new(2);
     let permit = RENDERING.acquire().await;
     let rendered = spawn_blocking(move || {

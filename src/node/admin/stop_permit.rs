@@ -22,7 +22,7 @@ pub(super) async fn reserve(
     Extension(audience): Extension<Audience>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    // Browsers send it with every POST, and the console does not use this route.
+    // Browsers send `Origin` with every POST, and the console does not use this route.
     if request.headers().contains_key(header::ORIGIN) {
         let message = "a web page cannot ask for a permit to stop; use `ringmain cluster status`";
         return Err(ApiError::new(

@@ -1,4 +1,4 @@
-//! What `ringmain tier` and the console ask of a node about tiered storage, and the JSON of it.
+//! The tiered storage operations that `ringmain tier` and the console request from a node, and their JSON types.
 
 mod origins;
 pub(crate) mod ownership;
@@ -12,7 +12,8 @@ use ringmain_cluster::tier::inspect::{Listing, read_whole};
 use ringmain_cluster::tier::keys::Stamp;
 use ringmain_cluster::tier::store::{Store, StoreError};
 
-/// What one request of a verification reads, but for the last object. Each object counts as at least a thousandth.
+/// The most that one verification request reads, excluding its last object. Each object counts as at least a thousandth
+/// of this.
 const VERIFIED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +24,7 @@ pub(crate) enum TierError {
     Refused(String),
     #[error("{0}")]
     Unavailable(String),
-    /// One object may not be read, while the store works.
+    /// Access to one object is denied, although the object store works.
     #[error("{0}")]
     Denied(String),
 }
@@ -44,7 +45,8 @@ pub struct PartitionTier {
     /// The first offset that is not uploaded.
     pub end_offset: i64,
     pub size_bytes: u64,
-    /// Offsets that are not uploaded, those of the active segment too. None where the leader does not tell its end.
+    /// The number of offsets not yet uploaded, including the active segment's. `None` if the leader's end offset is
+    /// unknown.
     pub lag_records: Option<i64>,
 }
 
@@ -86,7 +88,7 @@ pub struct PartitionStatus {
     pub end_offset: Option<i64>,
     /// On the leader.
     pub local_bytes: Option<u64>,
-    /// None until its leader has committed the first state.
+    /// `None` until the leader has committed the first tier state.
     pub remote: Option<PartitionTier>,
 }
 
@@ -109,11 +111,11 @@ pub struct Verified {
     pub problems: Vec<String>,
     /// Keys that the manifest does not list: uploads in progress, and garbage that the leader has yet to delete.
     pub unlisted: u64,
-    /// Where the next request goes on, if any is needed.
+    /// The offset at which the next request continues, if one is needed.
     pub next_offset: Option<i64>,
 }
 
-/// Checks the objects of a partition's committed manifest. `image` returns the current one.
+/// Checks the objects of a partition's committed manifest. `image` returns the current metadata image.
 pub(crate) async fn verify(
     store: &impl Store,
     image: impl Fn() -> MetadataImage,
@@ -156,7 +158,7 @@ pub(crate) async fn verify(
         match checked {
             Ok(()) => {}
             Err(error @ StoreError::Unavailable(_)) => return Err(error.into()),
-            // Retention has deleted it meanwhile.
+            // Retention has deleted the object in the meantime.
             Err(_) if image().tier(key).is_none_or(|it| it.start >= object.end) => continue,
             Err(error) => {
                 let (first, last) = (object.base, object.end.plus(-1));

@@ -1,4 +1,4 @@
-//! Who is calling, and whether that caller gets descriptions, records and changes. ACLs apply on top of this.
+//! Identifies the caller, and decides whether it may describe, read records and make changes. ACLs apply in addition.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::{ADMIN_LISTENER, NodeSecurity};
 use ringmain_security::sasl::Login;
 
-/// A caller as its connection shows it, before any log-in.
+/// A caller as identified by its connection, before any log-in.
 pub(super) struct Visitor {
     pub address: IpAddr,
     pub admission: Admission,
@@ -23,15 +23,15 @@ pub(super) struct Visitor {
 }
 
 pub(super) enum Admission {
-    /// The broker has no authentication, and this caller gets everything.
+    /// The broker has no authentication, and the caller has full access.
     Open,
-    /// Descriptions only, as `User:ANONYMOUS`, for this reason.
+    /// The caller may only describe, as `User:ANONYMOUS`. Holds the reason.
     DescribeOnly(String),
-    /// With the principal of its certificate.
+    /// The caller is authenticated by its certificate. Holds the principal.
     Certified(Arc<str>),
-    /// It must log in as a user of this listener.
+    /// The caller must log in as a user of this listener.
     LogIn(Arc<ListenerSecurity>),
-    /// It would have to log in and cannot, for this reason.
+    /// A log-in is required but not possible. Holds the reason.
     Refused(String),
 }
 
@@ -96,7 +96,8 @@ fn with_authentication(security: &NodeSecurity, certified: &Arc<str>, is_local: 
 }
 
 impl Visitor {
-    /// Who has logged in by certificate, `Authorization` or cookie. Wrong credentials are an error.
+    /// Returns the principal that a certificate, `Authorization` or a cookie authenticates. Wrong credentials are an
+    /// error.
     pub async fn principal(
         &self,
         console: &Console,
@@ -138,7 +139,7 @@ impl Visitor {
         .ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "login_failed", message))
     }
 
-    /// Why the caller gets no records and changes.
+    /// Returns why the caller may not read records or make changes, if so.
     pub fn restriction(&self, is_logged_in: bool) -> Option<ApiError> {
         match &self.admission {
             Admission::LogIn(_) if !is_logged_in => Some(login::required()),

@@ -46,7 +46,7 @@ pub(super) fn routes() -> Router<Console> {
 }
 
 fn respond(request: &HeaderMap, tag: &str, content_type: &str, content: &'static [u8]) -> Response {
-    // The names stay the same between releases, so browsers must ask each time.
+    // File names stay the same between releases, so browsers must revalidate each time.
     let caching = [(header::ETAG, tag), (header::CACHE_CONTROL, "no-cache")];
     let known = request.get(header::IF_NONE_MATCH);
     if known.is_some_and(|it| it.to_str().is_ok_and(|it| it.contains(tag))) {

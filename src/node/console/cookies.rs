@@ -1,4 +1,4 @@
-//! The log-ins of browsers. They live in the memory of one node, which keeps neither passwords nor the cookies' values.
+//! Browser log-ins. They live in one node's memory, which holds neither passwords nor cookie values.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
@@ -17,19 +17,19 @@ use ringmain_security::sasl::{Login, SaslServer};
 
 const LIFETIME_SECONDS: i64 = 8 * 3600;
 const LOGINS_MAX: usize = 1024;
-/// So that one user cannot push out the others.
+/// Keeps one user from evicting the log-ins of others.
 const LOGINS_PER_PRINCIPAL_MAX: usize = 16;
 
-/// What a log-in was checked against. It ends when any of this changes.
+/// The credentials that a log-in was checked against. The log-in ends when any of them changes.
 pub(super) struct Basis {
-    /// Has PLAIN's users and the rules for tokens.
+    /// Holds the PLAIN users and the token validation rules.
     server: Weak<SaslServer>,
     /// `None` for a token.
     scram: Option<(String, [Option<ScramCredential>; 2])>,
 }
 
 struct Entry {
-    /// Of the cookie's value, so that the time of a comparison tells nothing about it.
+    /// The digest of the cookie's value, so that comparison timing reveals nothing about the value.
     digest: Vec<u8>,
     principal: Arc<str>,
     expires_at_ms: i64,
@@ -84,7 +84,7 @@ fn digest_of(value: &str) -> Vec<u8> {
 }
 
 impl Console {
-    /// Take it before the credentials are checked, so that a change in between ends the log-in.
+    /// Call this before checking the credentials, so that a concurrent change of them ends the log-in.
     pub(super) fn basis(&self, listener: &ListenerSecurity, user: Option<&str>) -> Basis {
         let server = listener.current().sasl.as_ref().map(Arc::downgrade);
         Basis {

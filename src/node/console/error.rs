@@ -1,4 +1,4 @@
-//! How the failures of the Kafka client become those of a request.
+//! Maps Kafka client errors to API errors.
 
 use axum::http::StatusCode;
 use kafka_protocol::ResponseError;

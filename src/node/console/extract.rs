@@ -12,7 +12,7 @@ use super::filter::BODY_BYTES_MAX;
 use crate::admin::Peer;
 use ringmain_base::object::Object;
 
-/// Parsed, a list of short strings takes so many times its text.
+/// The factor by which a list of short strings grows when it is parsed.
 const BODY_COPIES: usize = 10;
 
 /// A request's or a response's body.

@@ -1,4 +1,4 @@
-//! What every request to the console passes: it keeps other web sites from using a visitor's browser against it.
+//! Middleware for all console requests. It keeps other web sites from using a visitor's browser against the console.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `/v1/session`: how to log in, the log-in, and the log-out.
+//! `/v1/session`: reports the log-in method, and handles log-in and log-out.
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
@@ -22,7 +22,7 @@ struct SessionBody {
 }
 
 pub(super) fn routes() -> Router<Console> {
-    // Anybody may send this body.
+    // Unauthenticated callers can send this body, so it has a lower limit.
     let limit = DefaultBodyLimit::max(2 * MAX_TOKEN_BYTES);
     let methods = get(show).post(log_in).delete(log_out).layer(limit);
     Router::new().route("/v1/session", methods)

@@ -36,20 +36,21 @@ use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
 use session::{Need, Session};
 
-/// Clones are the same.
+/// Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Console {
     state: AdminState,
     security: Arc<NodeSecurity>,
     allows_remote: bool,
-    /// The names that `Host` may have, beside addresses.
+    /// The host names that the `Host` header may have. IP addresses are always allowed.
     hosts: Arc<[String]>,
     logins: Arc<Logins>,
     nodes: Arc<Nodes>,
     registry: Option<Registry>,
 }
 
-/// For a dedicated controller. It has neither the client listeners by which users log in, nor credentials for brokers.
+/// Returns the routes for a dedicated controller, which has neither client listeners for log-ins nor credentials for
+/// brokers.
 pub(crate) fn routes_without_broker() -> Router {
     const MESSAGE: &str = "This node is a dedicated controller, and serves only /healthz, /readyz, /metrics, /v1/status, /v1/events and /v1/host. \
                            The console and its API are on the admin address of every broker.";

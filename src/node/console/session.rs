@@ -25,32 +25,32 @@ use ringmain_services::tasks::{AnyOutput, spawn_blocking};
 const VIA: &str = "console";
 const CALLS_MAX: usize = 16;
 const RECORD_CALLS_MAX: usize = 12;
-/// A fetch, and a page with its JSON.
+/// The memory for one fetch, and for one page with its JSON.
 const RECORD_CALL_BYTES: usize = 16 << 20;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Each call takes a thread, and connections to the nodes.
 static CALLS: Semaphore = Semaphore::const_new(CALLS_MAX);
 
-/// Readers that follow a topic wait with their call, and must leave some for everything else.
+/// Calls that tail a topic block while they wait for records, and must leave permits for other calls.
 static RECORD_CALLS: Semaphore = Semaphore::const_new(RECORD_CALLS_MAX);
 
-/// What a call is for.
+/// The access that a call requires.
 pub(crate) enum Need {
     Describe,
     Records,
-    /// With the words for the audit log, such as `delete topic orders`.
+    /// Holds the description for the audit log, such as `delete topic orders`.
     Change(String),
 }
 
-/// A caller who may at least ask for descriptions. Extracting it refuses all others.
+/// A caller that may at least describe. The extractor rejects all other callers.
 #[derive(Clone)]
 pub(crate) struct Session {
     console: Console,
     user: User,
-    /// Why it gets no records and changes.
+    /// Why the caller may not read records or make changes.
     restriction: Option<ApiError>,
-    /// At the start of the request.
+    /// The ACLs as of the start of the request.
     acls: Arc<AclSet>,
 }
 
@@ -82,8 +82,8 @@ type Call = Box<dyn FnOnce(&mut Cluster) -> Result<AnyOutput, ApiError> + Send>;
 type Work = Box<dyn FnOnce(&Session, Need) -> Result<AnyOutput, ApiError> + Send>;
 
 impl Session {
-    /// Runs blocking client code with the caller's principal. A change is logged when it has succeeded, also if the caller
-    /// has gone by then.
+    /// Runs blocking client code with the caller's principal. A successful change is logged, even if the caller has
+    /// disconnected.
     pub async fn kafka<T: Send + 'static>(
         &self,
         need: Need,
@@ -107,7 +107,7 @@ impl Session {
         self.run(need, work).await
     }
 
-    /// As [`Self::kafka`] for a change, on the calling thread, which must be free to block. It checks and logs nothing.
+    /// Like [`Self::kafka`] for a change, but blocks the calling thread. Checks no access and logs nothing.
     pub fn kafka_here<T>(
         &self,
         call: impl FnOnce(&mut Cluster) -> Result<T, ApiError>,
@@ -115,7 +115,7 @@ impl Session {
         self.console.nodes.change_as(&self.user, call)
     }
 
-    /// As [`Self::kafka`], for the schema registry.
+    /// Like [`Self::kafka`], but calls the schema registry.
     pub async fn registry<T: Send + 'static>(
         &self,
         need: Need,
@@ -189,18 +189,18 @@ impl Session {
         })
     }
 
-    /// Waits for the usual memory of a call that reads records.
+    /// Waits for the base memory reservation of a call that reads records.
     pub async fn admit_scan(&self) -> Result<Lease, ApiError> {
         let memory = self.state().http_memory();
         Ok(memory.admit(Use::Records, RECORD_CALL_BYTES).await?)
     }
 
-    /// For what a call finds that it needs beyond the usual.
+    /// Returns an empty lease, for memory that a call needs beyond its base reservation.
     pub fn memory(&self) -> Lease {
         self.state().http_memory().lease(Use::Work)
     }
 
-    /// For a change that this node makes itself, without a Kafka request.
+    /// Checks that the caller may make changes. For changes that this node makes itself, without a Kafka request.
     pub fn require_changes(&self) -> Result<(), ApiError> {
         self.restriction.clone().map_or(Ok(()), Err)
     }
@@ -217,7 +217,7 @@ impl Session {
         self.console.nodes.ask_all(query).await
     }
 
-    /// Logs nothing.
+    /// Checks the ACLs without writing to the audit log.
     pub fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         let authorizer = self.console.security.authorizer();
         authorizer.is_none_or(|it| it.allows(&self.acls, self.caller(), operation, resource, name))
@@ -229,7 +229,7 @@ impl Session {
         authorizer.is_none_or(|it| it.allows_all(&self.acls, self.caller(), operation, resource))
     }
 
-    /// The caller, if sums over topics have to leave some out.
+    /// Returns the caller if it may not describe all topics, so that totals over topics must be filtered.
     pub fn restricted_viewer(&self) -> Option<User> {
         let sees_all = self.may_all(Operation::Describe, ResourceType::Topic);
         (!sees_all).then(|| self.user.clone())

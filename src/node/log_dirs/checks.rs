@@ -1,4 +1,4 @@
-//! Finds out what each configured directory is, and refuses a list that could lose data. Writes nothing.
+//! Classifies each configured directory, and rejects a list that could lose data. Writes nothing.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ use ringmain_io::device::within;
 use ringmain_io::shortage::retry_blocking;
 use ringmain_storage::names::parse_partition_folder;
 
-/// What is at a path.
+/// The contents found at a path.
 enum Seen {
     Blank,
     Unreadable(String),
@@ -35,7 +35,7 @@ enum Seen {
 }
 
 /// # Errors
-/// One line that says what to do.
+/// A one-line message that says what to do.
 pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
     let paths = config.log_dirs();
     if let [path] = paths.as_slice()
@@ -208,7 +208,7 @@ pub fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
     Ok(())
 }
 
-/// An I/O error is no refusal: the disk may have failed.
+/// An I/O error does not prevent startup, because the disk may have failed.
 fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
     let names = retry_blocking(|| fs::read_dir(path)).and_then(|entries| {
         let names = entries.map(|entry| Ok(entry?.file_name()));
@@ -254,7 +254,7 @@ fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
     })
 }
 
-/// The position of the directory that has the metadata, or is to get it.
+/// Returns the index of the directory that has the metadata, or will get it.
 fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Result<usize, String> {
     let ours = || {
         seen.iter().enumerate().filter_map(|(at, seen)| match seen {
@@ -264,7 +264,7 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
     };
     let Some((at, owner)) = ours().find(|(at, _)| seen[*at].has_metadata()) else {
         if let Some((at, _)) = ours().find(|(at, _)| file::path_in(&paths[*at]).exists()) {
-            // Only its `quorum.log` is gone.
+            // This is the metadata directory, and only its `quorum.log` is missing.
             check_directory(&paths[at]).map_err(|it| for_log_dirs(&it))?;
         }
         if let Some((at, _)) = ours().next() {
@@ -309,7 +309,8 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
     Ok(at)
 }
 
-/// By known directory. The map also has replicas that have left the node since its last startup.
+/// Returns the replica count of each known directory. The map also has replicas that have left the node since its last
+/// startup.
 fn replica_counts(stored: &StoredDirs, metadata_dir: &Path, identity: &Identity) -> Vec<usize> {
     let image = read_image(metadata_dir, &identity.cluster_id).ok();
     let mut counts = vec![0; stored.directories.len()];
@@ -323,7 +324,7 @@ fn replica_counts(stored: &StoredDirs, metadata_dir: &Path, identity: &Identity)
     counts
 }
 
-/// The errors of a single directory advise `--data-dir`, which would replace the whole list.
+/// Rewrites the error's advice: for a single directory it suggests `--data-dir`, which would replace the whole list.
 pub(super) fn for_log_dirs(error: &DataDirectoryError) -> String {
     let text = error.to_string().replace("Nothing was changed; ", "");
     text.replace("with --data-dir", "in `log.dirs`")

@@ -1,7 +1,7 @@
 //! Tells the controller whether the node has a directory for new replicas.
 //!
-//! A change of `cordoned.log.dirs` at run time does so itself. This covers the broker's file, another `log.dirs`, and
-//! directories that fail.
+//! A dynamic change of `cordoned.log.dirs` updates the controller by itself. This module covers changes to the broker's
+//! file or to `log.dirs`, and directory failures.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Gives up a failed directory while the node runs, and has its replicas rebuilt: on an empty disk at its path, or else
-//! on the other disks. A crash at any step leaves it failed or forgotten.
+//! Removes a failed directory from a running node, and rebuilds its replicas: on an empty disk at its path, or else on
+//! the other disks. A crash at any step leaves the directory either failed or forgotten.
 
 use std::fs;
 use std::io;
@@ -35,11 +35,11 @@ use ringmain_services::admin::AdminState;
 use ringmain_services::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// For the controller to take the replicas out of ISR and ELR.
+/// How long to wait for the controller to remove the replicas from the ISR and ELR.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(15);
 const CONTACT_WAIT_MAX: Duration = Duration::from_secs(10);
 const NO_CONTROLLER: &str = "this node cannot reach a controller; see `ringmain cluster status`";
-/// For each look at the path, where the failed disk may still hang.
+/// The timeout of each access to the path, where the failed disk may still hang.
 const PATH_WAIT_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) struct Forgetter {
@@ -48,15 +48,15 @@ pub(crate) struct Forgetter {
     pub shards: ShardsHandle,
     pub control: ControlHandle,
     pub locks: Locks,
-    /// Held by whoever gives the shards an image.
+    /// Held while a metadata image is published to the shards.
     pub publishing: Arc<Mutex<()>>,
-    /// Of the directory with the metadata.
+    /// The identity of the metadata directory.
     pub identity: Identity,
     pub config: Arc<BrokerConfig>,
 }
 
 impl Forgetter {
-    /// One call at a time. Each is completed, even if its caller has gone.
+    /// Serves one call at a time. Each call completes even if its caller disconnects.
     pub async fn serve(self, calls: flume::Receiver<ForgetCall>) {
         while let Ok((request, reply)) = calls.recv_async().await {
             let _ = reply.send(self.forget(&request).await);
@@ -74,7 +74,7 @@ impl Forgetter {
             return Ok(plan);
         }
         plan.check(request.force)?;
-        // What can be refused comes first, because the controller cannot take `--force` back.
+        // Steps that can fail come first, because the controller cannot undo `--force`.
         let replacement = match plan.is_replaced {
             true => Some(self.lock_replacement(dir).await?),
             false => None,
@@ -110,7 +110,7 @@ impl Forgetter {
         let (_publishing, replicas) = released.map_err(|_| {
             failed("the controller has not taken the disk's replicas out of service; see `ringmain cluster status`")
         })?;
-        // The other copies may have gone meanwhile.
+        // The other replicas may have been lost in the meantime.
         let mut plan = self.plan(index, free_bytes);
         plan.check(request.force)?;
         match self.change_map(move |dirs| dirs.forget_dir(index)).await {
@@ -129,7 +129,7 @@ impl Forgetter {
         Ok(plan)
     }
 
-    /// By id or by path.
+    /// Finds a directory by id or by path.
     fn find(&self, name: &str) -> Result<(DirIndex, &LogDir), ForgetError> {
         let node = self.identity.node_id;
         let is_named =
@@ -153,7 +153,7 @@ impl Forgetter {
         }
     }
 
-    /// `free_bytes` is of the replacement, if there is one.
+    /// `free_bytes` is the free space of the replacement disk, if there is one.
     fn plan(&self, index: DirIndex, free_bytes: Option<u64>) -> ForgetPlan {
         let (image, node, dir) = (
             self.state.image(),
@@ -205,7 +205,8 @@ impl Forgetter {
                  to have the replicas rebuilt on the other disks"
             ))
         })?;
-        // One that had failed at startup has no cores. It shares its part of them until the next one.
+        // A directory that was already failed at startup has no cores. Its replacement shares a proportional subset of
+        // the cores until the next startup.
         let (count, all) = (self.dirs.iter().count(), (0..self.dirs.shard_count()).rev());
         let mut shards = former.shards.clone();
         if shards.is_empty() {
@@ -217,7 +218,7 @@ impl Forgetter {
         Ok((dir.with_timeout(&self.config), held))
     }
 
-    /// False if it has failed too.
+    /// Returns false if the replacement has failed too.
     async fn start_replacement(&self, index: DirIndex, dir: LogDir) -> bool {
         let identity = Identity {
             directory_id: dir.id.clone(),
@@ -236,7 +237,7 @@ impl Forgetter {
         self.dirs.get(index).failure().is_none()
     }
 
-    /// Without a directory, they are placed as new replicas are.
+    /// If `dir` is `None`, the replicas are placed like new replicas.
     async fn reopen(&self, replicas: Vec<PartitionKey>, dir: Option<DirIndex>) {
         let image = self.state.image();
         let config = broker_config(&image, &self.config).map_or(Arc::clone(&self.config), Arc::new);

@@ -1,11 +1,11 @@
-//! Takes a node's data directories into use, in two steps:
+//! Opens a node's data directories, in two steps:
 //!
 //! 1. [`HeldDirs::open`] checks all of them, and only then creates and locks any. The quorum is opened afterwards.
 //! 2. [`HeldDirs::prepare`] needs the cluster's id and metadata. It brings identities, the map of replicas and the
 //!    folders up to date, before the shards start.
 //!
-//! While the node runs, [`watching`] follows their failures, [`forgetting`] gives one up, and [`cordons`] tells the
-//! controller when none takes new replicas.
+//! While the node runs, [`watching`] monitors them for failures, [`forgetting`] removes a failed directory, and
+//! [`cordons`] notifies the controller when no directory accepts new replicas.
 
 mod checks;
 mod cordons;
@@ -55,7 +55,7 @@ pub(super) struct HeldDirs {
 }
 
 impl Drop for HeldDirs {
-    /// A hung disk may keep the process from ending, and its files from being closed.
+    /// Unlocks explicitly, because a hung disk may keep the process from exiting and closing its files.
     fn drop(&mut self) {
         lock(&self.locks).clear();
     }
@@ -71,7 +71,7 @@ impl HeldDirs {
         if !config.cluster.has_broker_role {
             return Ok(held);
         }
-        // New ones last, so that a refused start has created as little as possible.
+        // New directories come last, so that a failed startup creates as little as possible.
         for is_new in [false, true] {
             for listed in &mut held.listed {
                 if listed.content != Content::Metadata && (listed.role == Role::New) == is_new {
@@ -103,7 +103,7 @@ fn check_metadata_dir(path: &Path, config: &BrokerConfig) -> Result<(), String> 
 }
 
 impl Listed {
-    /// A known directory that cannot be written has failed.
+    /// Marks a known directory as failed if it cannot be written.
     fn lock(&mut self, timeout: Duration) -> Result<Option<File>, NodeError> {
         if self.has_failed() {
             return Ok(None);

@@ -1,5 +1,5 @@
 //! Brings the directories' identities, the map of replicas and the folders up to date with the configuration and the
-//! metadata. A crash at any step leaves what the next startup accepts.
+//! metadata. After a crash at any step, the next startup still succeeds.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,18 +37,18 @@ use ringmain_storage::log_manager::PartitionKey;
 
 /// What a node knows when it has joined its cluster.
 pub(crate) struct Joined<'a> {
-    /// Of the directory with the metadata.
+    /// The identity of the metadata directory.
     pub identity: Identity,
     pub image: &'a MetadataImage,
     pub deleted_topics: &'a BTreeSet<TopicId>,
-    /// Each shard's.
+    /// The core of each shard.
     pub cores: &'a [usize],
     pub config: &'a BrokerConfig,
 }
 
 impl HeldDirs {
     /// # Errors
-    /// One line that says what to do.
+    /// A one-line message that says what to do.
     pub(crate) fn prepare(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let node = joined.identity.node_id;
         self.release_ballast();
@@ -73,7 +73,7 @@ impl HeldDirs {
         Ok(dirs)
     }
 
-    /// An error is left to the first write that needs the disk.
+    /// Ignores errors. The first write that needs the disk reports them.
     fn release_ballast(&self) {
         for listed in self.listed.iter().filter(|it| !it.has_failed()) {
             let ballast = ballast_of(&listed.path, 0);
@@ -91,7 +91,8 @@ impl HeldDirs {
             && self.listed.iter().all(|it| it.role != Role::New)
     }
 
-    /// A node that is back to one directory needs no map, and releases that know none can open it again.
+    /// A node that is back to one directory needs no replica map, so releases without multi-disk support can open it
+    /// again.
     fn prepare_single(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let (path, identity) = (&self.metadata_dir, &joined.identity);
         if self.stored.is_some() {
@@ -108,7 +109,7 @@ impl HeldDirs {
             }
             write_identity(&RealFiles, path, identity, BACKLOG_FORMAT_VERSION)
                 .map_err(|error| error.to_string())?;
-            // Without format 4 nothing reads it.
+            // Only format 4 reads the map, so a failed removal is harmless.
             let _ = fs::remove_file(file::path_in(path));
         }
         let (id, shard_count) = (identity.directory_id.clone(), joined.cores.len() as u16);
@@ -135,8 +136,8 @@ impl HeldDirs {
             write_identity(&RealFiles, path, &identity, SEVERAL_DIRS_FORMAT_VERSION)
                 .map_err(|error| error.to_string())
         };
-        // A directory that the map has and that lacks its identity would count as failed. The map counts once the
-        // metadata's directory has format 4.
+        // Write the identities first: a directory that is in the map but has no identity would count as failed. The map
+        // takes effect once the metadata directory has format 4.
         for (listed, (_, dir)) in self.listed.iter().zip(dirs.iter()) {
             if listed.role == Role::New && listed.content == Content::Blank {
                 raise(&dir.path, &dir.id)?;
@@ -210,7 +211,7 @@ impl HeldDirs {
         self.listed.iter().map(dir_of).collect()
     }
 
-    /// The last run's map by this run's positions, without the replicas that have left the node.
+    /// Returns the previous run's map with this run's directory indexes, without the replicas that have left the node.
     fn known_replicas(&self, joined: &Joined) -> ReplicaDirs {
         let is_gone = |key: PartitionKey| {
             joined.deleted_topics.contains(&key.topic_id)
@@ -231,7 +232,7 @@ impl HeldDirs {
             });
             return replicas;
         }
-        // All that a node with one directory has is there, if only in its commit logs.
+        // A node that had one directory has all its replicas there, even if some exist only in the commit logs.
         let mut replicas = ReplicaDirs::default();
         if let Some(dir) = find(&|it| it.content == Content::Metadata)
             && core_dir(&self.metadata_dir, ShardId(0)).exists()

@@ -1,4 +1,4 @@
-//! Tells the log of directories that stall or fail, and ends a node that cannot go on without one.
+//! Logs directories that stall or fail, and exits if the node cannot continue without a failed directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use ringmain_observability::logging;
 use ringmain_services::admin::AdminState;
 use ringmain_services::admin::disk_problems::FAILED_ACTION;
 
-/// The wait for a confirmation is counted in such steps, so a pause of the process does not use it up.
+/// The confirmation timeout is counted in these steps, so that a process pause does not use it up.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn exit_if_fatal(dirs: &LogDirs) {
@@ -33,7 +33,7 @@ pub(crate) async fn watch(
     confirmation_timeout: Duration,
 ) {
     let node = state.node_id();
-    // By directory id. A failed one has the time for which the controller has not confirmed it, until it does.
+    // By directory id: how long the failure has waited for the controller's confirmation, or `None` once confirmed.
     let mut failed = BTreeMap::<String, Option<Duration>>::new();
     let mut stalled = BTreeSet::new();
     loop {

@@ -19,7 +19,7 @@ use ringmain_engine::net::console_link::{Purpose, User};
 /// For how long retriable errors are retried.
 const READ_RETRY_TIME: Duration = Duration::from_secs(2);
 const CHANGE_RETRY_TIME: Duration = Duration::from_secs(10);
-/// For a node that is alive. A broker may take all of [`CHANGE_RETRY_TIME`] before it reports a timeout.
+/// The response timeout for a live node. A broker may take all of [`CHANGE_RETRY_TIME`] before it reports a timeout.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 
 impl Nodes {
@@ -39,7 +39,8 @@ impl Nodes {
         result
     }
 
-    /// Uses new connections: after a stale one has failed, nobody could tell whether the change was made.
+    /// Uses new connections, because after a failure on a stale connection it would be unknown whether the change was
+    /// applied.
     pub fn change_as<T>(
         self: &Arc<Self>,
         user: &User,
@@ -48,7 +49,7 @@ impl Nodes {
         call(&mut self.client(user, CHANGE_RETRY_TIME)?)
     }
 
-    /// One connection, which retries nothing.
+    /// Returns a single connection without retries.
     pub fn client_of(
         self: &Arc<Self>,
         node: NodeId,

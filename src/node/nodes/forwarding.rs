@@ -1,4 +1,4 @@
-//! Passes a request of the schema registry to another node's.
+//! Forwards a schema registry request to another node's registry.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use ringmain_base::NodeId;
 use ringmain_engine::net::console_link::Purpose;
 use ringmain_registry::service::ForwardError;
 
-/// For a node that is alive. It bounds its own attempts.
+/// The response timeout for a live node, which bounds its own retries.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl Nodes {

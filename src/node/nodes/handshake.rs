@@ -17,9 +17,9 @@ use ringmain_engine::net::peer::{self, PeerError};
 use ringmain_engine::net::peer_login::{self, LoginStream, PeerLoginError};
 use ringmain_security::node::NodeSecurity;
 
-/// For each step until the node has shown that it runs.
+/// The timeout of each step until the peer has first responded.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
-/// For each later read and write.
+/// The timeout of each later read and write.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const FRAME_BYTES_MAX: usize = 32 << 20;
 
@@ -28,7 +28,7 @@ pub(super) fn greet(endpoint: &Endpoint, security: &NodeSecurity) -> Result<Stre
     at_any_address(endpoint, |address| greet_at(endpoint, address, security))
 }
 
-/// Connects and logs in, at the address where the node of `hello` answers.
+/// Connects and logs in, at whichever of the endpoint's addresses belongs to the node that `hello` names.
 pub(super) fn connect(
     endpoint: &Endpoint,
     security: &NodeSecurity,
@@ -91,7 +91,7 @@ fn greet_at(
     Ok(stream)
 }
 
-/// Logs in as this node, and says what the connection is for.
+/// Logs in as this node, and declares the connection's purpose.
 fn log_in(
     stream: &mut Stream,
     host: &str,
@@ -117,7 +117,7 @@ pub(super) fn send(stream: &mut Stream, message: &impl Serialize) -> Result<(), 
 pub(super) fn receive<T: DeserializeOwned>(stream: &mut Stream) -> Result<T, PeerError> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
-    // A PLAINTEXT listener sends its verdict on the log-in only if it refuses.
+    // A PLAINTEXT listener responds to the log-in only if it rejects it.
     if length[0] == peer_login::REFUSED {
         return Err(PeerError::Refused(peer_login::PLAINTEXT_REFUSAL.to_owned()));
     }

@@ -1,8 +1,8 @@
-//! The connections of the console and the schema registry: to their own node through a socket pair, and to the others' inter-broker listeners with this
-//! node's credentials.
+//! The connections of the console and the schema registry: to their own node through a socket pair, and to other nodes'
+//! inter-broker listeners with this node's credentials.
 //!
-//! This file tells a node that hangs from one that is slow. [`handshake`] opens a connection, [`clients`], [`queries`]
-//! and [`forwarding`] use it, and [`pool`] keeps it for the next request. All but [`Nodes::ask_all`] blocks.
+//! This file distinguishes hung nodes from slow ones. [`handshake`] opens a connection, [`clients`], [`queries`] and
+//! [`forwarding`] use it, and [`pool`] keeps it for the next request. Everything except [`Nodes::ask_all`] blocks.
 
 mod clients;
 mod forwarding;
@@ -33,18 +33,18 @@ use ringmain_services::admin::AdminState;
 
 /// A node that takes longer to respond is probed on a new connection.
 const PROBE_AFTER: Duration = Duration::from_millis(500);
-/// For how long a node that has failed a probe is given up at once.
+/// After a node fails a probe, requests to it fail immediately for this long.
 const SILENCE_KEPT: Duration = Duration::from_secs(3);
-/// For how long a node that has passed a probe gets no other.
+/// After a node passes a probe, it is not probed again for this long.
 const LIVENESS_KEPT: Duration = Duration::from_secs(1);
-/// Of each channel between the shards and the console.
+/// The capacity of each channel between the shards and the console.
 const CHANNEL_CAPACITY: usize = 64;
 
 pub(crate) struct Nodes {
     state: AdminState,
     security: Arc<NodeSecurity>,
     own_id: NodeId,
-    /// As metadata has it.
+    /// The address as it appears in the metadata.
     own_address: String,
     is_clustered: bool,
     own_shards: flume::Sender<(OwnedFd, User)>,
@@ -100,7 +100,7 @@ impl Nodes {
         self.own_id
     }
 
-    /// The address of another node, unless trying it is known to be useless.
+    /// Returns another node's address, or an error if the node is known to be unreachable.
     fn endpoint(&self, node: NodeId) -> Result<Endpoint, String> {
         let image = self.state.image();
         let is_unfenced = image.broker(node).is_some_and(|it| !it.fenced);
@@ -126,7 +126,7 @@ impl Nodes {
             .map_err(|error| self.failed(node, &error))
     }
 
-    /// Waits for input for `limit` at most, and no longer than the node passes probes.
+    /// Waits up to `limit` for input. Fails early if the node fails a probe.
     fn await_response(&self, node: NodeId, stream: &Stream, limit: Duration) -> Result<(), String> {
         let started = Instant::now();
         let is_remote = node != self.own_id;

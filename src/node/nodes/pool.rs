@@ -1,4 +1,4 @@
-//! Connections between two requests, so that a page that polls causes no handshakes.
+//! Keeps idle connections between requests, so that a polling page causes no new handshakes.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -19,7 +19,7 @@ impl<K, V> Default for Pool<K, V> {
 }
 
 impl<K: PartialEq, V> Pool<K, V> {
-    /// The last one used, so that surplus ones become idle.
+    /// Takes the most recently used entry, so that surplus entries expire.
     pub fn take(&self, key: &K) -> Option<V> {
         let mut entries = lock(&self.0);
         let at = entries.iter().rposition(|it| it.0 == *key)?;

@@ -1,4 +1,4 @@
-//! Queries for statistics: asking all nodes, and responding to the others.
+//! Sends statistics queries to all nodes, and responds to those of other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use ringmain_services::admin::AdminState;
 use ringmain_services::admin::stats::{self, Answer, Query};
 
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
-/// For a node that is alive.
+/// The response timeout for a live node.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Each round takes a thread for every node.
@@ -73,7 +73,7 @@ impl Nodes {
     }
 }
 
-/// Responds to what the shards pass on, one query at a time.
+/// Responds to the queries that the shards forward, one at a time.
 pub(super) async fn serve(state: AdminState, queries: flume::Receiver<StatsQuery>) {
     while let Ok((query, response)) = queries.recv_async().await {
         let state = state.clone();

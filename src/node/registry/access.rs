@@ -1,4 +1,4 @@
-//! Which listener's certificates and users the registry has, and who is calling.
+//! Chooses the listener whose certificates and users the registry uses, and authenticates callers.
 
 use std::sync::Arc;
 
@@ -17,14 +17,15 @@ use ringmain_services::admin::AdminState;
 
 pub(super) struct Access {
     pub listener: Arc<ListenerSecurity>,
-    /// Whether the operator has chosen it.
+    /// Whether the operator has configured the listener explicitly.
     is_named: bool,
     pub state: AdminState,
     security: Arc<NodeSecurity>,
 }
 
 impl Access {
-    /// Unless a listener is named, it takes the strictest, and the one between brokers last.
+    /// Unless a listener is configured, chooses the strictest one, and prefers client listeners to the inter-broker
+    /// listener.
     pub fn new(config: &BrokerConfig, state: AdminState, security: Arc<NodeSecurity>) -> Self {
         let listeners = (0..config.client_listeners.len()).map(|it| security.listener(it));
         let name = config.schema_registry.security_listener.clone();
@@ -42,7 +43,7 @@ impl Access {
             )
         };
         Self {
-            // Of equal ones, this finds the first.
+            // Reversed, so that the first of equally ranked listeners wins.
             listener: listeners
                 .rev()
                 .max_by_key(rank)

@@ -1,4 +1,4 @@
-//! What this node does for its registry.
+//! The node's implementation of the services that the registry needs.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering;

@@ -18,7 +18,7 @@ use ringmain_registry::api::{BODY_BYTES_MAX, Request, VIA};
 use ringmain_registry::service::Response;
 use ringmain_services::tasks::spawn;
 
-/// As it is read, as text, and as a record of the topic.
+/// A body is held three times: as received, as text, and as a record of the topic.
 const BODY_COPIES: usize = 3;
 const TARGET_BYTES_MAX: usize = 16 << 10;
 /// The first is the default.
@@ -27,13 +27,13 @@ const JSON_TYPES: [&str; 3] = [
     "application/vnd.schemaregistry+json",
     "application/json",
 ];
-/// Confluent's clients send it if they skip the members that they do not know.
+/// Confluent's clients send this header if they ignore unknown JSON properties.
 const TOLERANT_HEADER: &str = "confluent-accept-unknown-properties";
 
 struct Server {
     registry: SchemaRegistry,
     access: Access,
-    /// The names that `Host` may have, beside addresses.
+    /// The host names that the `Host` header may have. IP addresses are always allowed.
     hosts: Vec<String>,
 }
 

@@ -1,8 +1,9 @@
-//! Runs the schema registry in this node: [`http`] is its server, [`access`] its log-ins, and [`host`] its way to the cluster.
-//! [`saving`] keeps a copy of the schemas in the object store, and [`restoring`] brings another cluster's back.
+//! Runs the schema registry in this node: [`http`] is its server, [`access`] authenticates callers, and [`host`]
+//! connects it to the cluster. [`saving`] keeps a copy of the schemas in the object store, and [`restoring`] restores
+//! another cluster's copy.
 //!
-//! All its threads have a low priority, and descend from one that runs a tokio runtime of its own. So no flood of
-//! requests delays the main thread, and the kernel prefers the shards.
+//! All its threads have a low priority, and are spawned from one thread with its own tokio runtime. So a flood of
+//! requests cannot delay the main thread, and the kernel prefers the shards.
 
 mod access;
 mod host;
@@ -39,21 +40,22 @@ use ringmain_services::admin::http_memory::Use;
 use ringmain_services::tasks::{runtime, spawn, spawn_blocking};
 
 const NICENESS: i32 = 15;
-/// Of each channel from the shards.
+/// The capacity of each channel from the shards.
 const CHANNEL_CAPACITY: usize = 1024;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(20);
-/// Far more than the usual lag of a link.
+/// Far more than the usual lag of a cluster link.
 const LINK_DELAY: Duration = Duration::from_millis(500);
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-// A permit is a thread. Each kind of work has its own, so that none waits behind a slower kind.
+// Each permit stands for a thread. Each kind of work has its own semaphore, so that it never waits behind a slower
+// kind.
 static KNOWN_IDS: Semaphore = Semaphore::const_new(1);
 static READS: Semaphore = Semaphore::const_new(4);
 static CHANGES: Semaphore = Semaphore::const_new(4);
 static FORWARDED: Semaphore = Semaphore::const_new(2);
 static QUESTIONS: Semaphore = Semaphore::const_new(2);
 
-/// Clones are the same.
+/// Clones share their state.
 #[derive(Clone)]
 pub(crate) struct SchemaRegistry {
     registry: Arc<Registry>,
@@ -63,7 +65,7 @@ pub(crate) struct SchemaRegistry {
 
 pub(crate) struct RegistrySetup {
     pub socket: TcpListener,
-    /// The names that `Host` may have, beside addresses.
+    /// The host names that the `Host` header may have. IP addresses are always allowed.
     pub hosts: Vec<String>,
     pub config: Arc<BrokerConfig>,
     pub state: AdminState,
@@ -73,7 +75,7 @@ pub(crate) struct RegistrySetup {
 }
 
 impl SchemaRegistry {
-    /// The shards need the link. The threads run until the process ends.
+    /// Also returns the [`RegistryLink`] that the shards need. The threads run until the process ends.
     pub fn start(setup: RegistrySetup) -> io::Result<(Self, Arc<RegistryLink>)> {
         let (started, result) = flume::bounded(1);
         let run = move || {
@@ -142,7 +144,7 @@ impl SchemaRegistry {
         Ok((this, link))
     }
 
-    /// Until then, changes wait.
+    /// Changes to the registry wait until this has been called.
     pub fn set_shards(&self, shards: ShardsHandle) {
         let _ = self.shards.set(shards);
     }
@@ -173,7 +175,7 @@ impl SchemaRegistry {
         }
     }
 
-    /// A link may copy a record a moment before its schema.
+    /// Waits briefly, because a cluster link may copy a record just before its schema.
     async fn await_link(&self) {
         if self.registry.is_copied_by_link() {
             sleep(LINK_DELAY).await;
@@ -239,7 +241,7 @@ impl SchemaRegistry {
 
     async fn serve_forwarded(self, requests: flume::Receiver<StatsQuery>, state: AdminState) {
         while let Ok((request, response)) = requests.recv_async().await {
-            // It has arrived already, so it cannot wait for memory. Its sender tries again.
+            // The request is already in memory, so it cannot wait for a lease. The sender retries.
             let (this, lease) = (self.clone(), state.http_memory().lease(Use::Body));
             if !lease.try_hold(2 * request.len()) {
                 let _ = response.try_send(Err(Shortage::Busy.to_string()));

@@ -1,4 +1,4 @@
-//! Adds the schemas that another cluster has [saved](super::saving) to this one's topic. It needs no running registry.
+//! Adds the schemas that another cluster has [saved](super::saving) to this cluster's topic. Needs no running registry.
 
 use bytes::Bytes;
 use futures_lite::future::block_on;
@@ -67,7 +67,7 @@ pub(crate) fn restore(
     for name in &index.batches {
         restored.versions += missing(name)?.versions;
     }
-    // The ids that this cluster has given out after a restore are higher.
+    // Ids that this cluster assigned after a restore are above this range.
     let uncertain = index.used_ids.saturating_add(1)..UNCOUNTED_IDS;
     if !restored.is_complete && uncertain.contains(&target.used_ids()) {
         return Err(TierError::Refused(format!(
@@ -79,8 +79,8 @@ pub(crate) fn restore(
     if request.dry_run {
         return Ok(Some(restored));
     }
-    // First, so that a registration meanwhile gets none of the former cluster's ids. The count of a topic that is restored
-    // already stays, unless the copy has grown.
+    // Raise the count of used ids first, so that a concurrent registration gets none of the former cluster's ids. If
+    // the topic is already restored, the count stays the same unless the saved copy has grown.
     let own = if restored.versions > 0 {
         target.used_ids()
     } else {

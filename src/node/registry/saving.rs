@@ -29,15 +29,15 @@ use ringmain_registry::service::Registry;
 use ringmain_services::admin::AdminState;
 
 const TICK: Duration = Duration::from_millis(500);
-/// A write of the node that was in charge before may arrive for so long.
+/// How long a delayed write from the previously responsible node may still arrive.
 const REPEAT_AFTER: Duration = Duration::from_secs(120);
-/// The store may lose an object.
+/// How often the copy is checked, because the object store may lose an object.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Index {
     pub used_ids: i64,
-    /// Their names, in the order of their records.
+    /// The batches' names, in record order.
     pub batches: Vec<String>,
 }
 
@@ -59,7 +59,7 @@ pub(super) fn start(registry: Arc<Registry>, state: AdminState) -> io::Result<()
 }
 
 fn run(registry: &Registry, state: &AdminState, link: &TierLink) {
-    // The position that the store has, and when to check that again.
+    // The position that was last saved, and when to check the saved copy again.
     let mut saved = None;
     loop {
         thread::sleep(TICK);
@@ -82,13 +82,13 @@ fn run(registry: &Registry, state: &AdminState, link: &TierLink) {
                 saved = Some((position, began + pause));
             }
             Ok(false) => {}
-            // The store and the registry report their own failures.
+            // The object store client and the registry report their own failures.
             Err(reason) => {
                 debug!(reason, "cannot save the schemas in the object store");
                 thread::sleep(4 * TICK);
             }
         }
-        // A large registry that changes all the time spends at most half of it here.
+        // Pause, so that a large registry that changes constantly spends at most half of the time saving.
         thread::sleep(began.elapsed().min(10 * TICK));
     }
 }
@@ -99,7 +99,7 @@ fn is_in_charge(state: &AdminState, image: &MetadataImage) -> bool {
     state.is_serving() && first == Some(state.node_id()) && !image.tiers().topics.is_empty()
 }
 
-/// False if it must be repeated.
+/// Returns false if the save must be repeated.
 async fn save(registry: &Registry, state: &AdminState, link: &TierLink) -> Result<bool, String> {
     let (bucket, cluster_id) = (&link.bucket, &*state.image().cluster_id().to_string());
     if !bucket.confirm(Access::Overwrite, cluster_id).await? {
@@ -138,7 +138,7 @@ async fn save(registry: &Registry, state: &AdminState, link: &TierLink) -> Resul
     if stored.as_ref() != Some(&index) {
         rotation.save(bucket, &index, TimestampMs::now().0).await?;
     }
-    // Those of the former index stay for a restore that is reading it.
+    // Keep the previous index's batches, because a restore may be reading them.
     for name in stored.iter().flat_map(|it| &it.batches) {
         unused.remove(&format!("{prefix}/{name}"));
     }

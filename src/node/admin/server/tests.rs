@@ -44,7 +44,7 @@ fn start() -> Served {
     }
 }
 
-/// The whole answer, head and body.
+/// Returns the whole response, head and body.
 async fn ask(served: &Served, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
     send(served, request).await

@@ -1,4 +1,4 @@
-//! Finds what a former cluster has uploaded beyond what a topic was restored with.
+//! Finds segments that a former cluster uploaded but that a restored topic does not include.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ pub(super) async fn unrestored_uploads(
     }))
 }
 
-/// For a restore that has saved no ranges: where the topic's own uploads begin.
+/// Returns the offset at which the topic's own uploads begin. Used if the restore saved no ranges.
 async fn restored_end(
     store: &impl Store,
     image: &MetadataImage,

@@ -1,5 +1,5 @@
-//! `tier adopt` and `tier claim`, after which this cluster deletes what another one has written. Both block their thread
-//! while they watch that one's heartbeats.
+//! `tier adopt` and `tier claim`, which allow this cluster to delete objects that another cluster wrote. Both block
+//! their thread while they watch the other cluster's heartbeats.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use ringmain_config::tier::is_tiered;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Refused while the former cluster runs, and if it would delete records that no topic has.
+/// Fails while the former cluster is running, or if adoption would delete records that no topic has.
 pub(crate) async fn adopt(
     store: &impl Store,
     control: &ControlHandle,
@@ -73,7 +73,8 @@ pub(crate) async fn adopt(
     Ok(control.change_tiers(request).await?)
 }
 
-/// Fails if another cluster has adopted one of the same topics. Returns those that this one has adopted before.
+/// Fails if another cluster has adopted one of the same topics. Returns the topics that this cluster has already
+/// adopted.
 async fn check_adopters(
     store: &impl Store,
     image: &MetadataImage,
@@ -84,7 +85,7 @@ async fn check_adopters(
         let key = adoption_key(former, &adopter);
         let topics: Option<BTreeSet<TopicId>> = load_if_intact(store, key.clone()).await?;
         let topics = topics.unwrap_or_default();
-        // A topic that was restored from the adopter succeeds it.
+        // There is no conflict if the topic was restored from that adopter, and has adopted its objects in turn.
         let is_shared = image.tiers().topics.values().any(|tier| {
             tier.origins.iter().any(|it| topics.contains(&it.topic_id))
                 && !(tier.origins.iter()).any(|it| it.cluster_id == adopter && it.is_adopted)
@@ -101,7 +102,8 @@ async fn check_adopters(
     Ok(own)
 }
 
-/// Makes this cluster the only writer of its id, and has its leaders delete the uploads that their metadata lacks.
+/// Makes this cluster the only writer under its cluster id. Its leaders then delete the uploads that their metadata
+/// lacks.
 pub(crate) async fn claim(
     store: &impl Store,
     image: impl Fn() -> MetadataImage,
@@ -139,7 +141,8 @@ pub(crate) async fn claim(
     })
 }
 
-/// The cluster's writers but for `own`, once none has sent a heartbeat within its timeout. This needs no common clock.
+/// Returns the cluster's writers other than `own`, once none has sent a heartbeat within its timeout. Needs no
+/// synchronized clocks.
 async fn silent_writers(
     store: &impl Store,
     cluster_id: &str,
@@ -167,7 +170,7 @@ async fn silent_writers(
     Ok(first)
 }
 
-/// Fails if one of the writers may be silent only because the store refuses its heartbeats.
+/// Fails if a writer may appear stopped only because the object store rejects its heartbeats.
 async fn check_not_refused(
     store: &impl Store,
     cluster_id: &str,

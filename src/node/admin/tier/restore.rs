@@ -26,18 +26,18 @@ use ringmain_cluster::tier::store::Store;
 use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
 use ringmain_config::{Entries, TopicDefaults};
 
-/// The former cluster may have given out so many producer ids after its last catalog.
+/// How many producer ids the former cluster may have allocated after it last saved its catalog.
 const UNSAVED_PRODUCER_IDS: i64 = 1_000_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// By default the only other cluster in the store.
+    /// Defaults to the only other cluster in the object store.
     pub cluster_id: Option<String>,
-    /// Without one: all topics, ACLs, quotas and group configs.
+    /// If `None`, restores all topics, ACLs, quotas and group configs.
     pub topic: Option<String>,
     pub new_name: Option<String>,
-    /// By default the former one, or the number of brokers if that is lower.
+    /// Defaults to the former replication factor, capped at the number of brokers.
     pub replication_factor: Option<i16>,
     pub dry_run: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -47,7 +47,7 @@ pub struct RestoreRequest {
 /// For the schema registry's part of a restore.
 pub(crate) struct SchemasRequest<'a> {
     pub cluster_id: &'a str,
-    /// According to the catalog, if that has the registry's topic.
+    /// The number of used schema ids according to the catalog, if the catalog has the registry's topic.
     pub used_ids: Option<i64>,
     pub only_skips_ids: bool,
     pub dry_run: bool,
@@ -55,9 +55,9 @@ pub(crate) struct SchemasRequest<'a> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoredSchemas {
-    /// Those that this run has added.
+    /// The number of versions that this run added.
     pub versions: usize,
-    /// False if some are known to be missing.
+    /// False if some schemas are known to be missing.
     pub is_complete: bool,
 }
 
@@ -74,10 +74,10 @@ pub struct RestoreReport {
     /// None if that cluster had no schema registry.
     #[serde(default)]
     pub schemas: Option<RestoredSchemas>,
-    /// Of the restored topics. The caller commits them.
+    /// The group offsets for the restored topics. The caller commits them.
     pub offsets: Vec<RestoredOffset>,
     pub problems: Vec<String>,
-    /// What was unusual, and has cost no record.
+    /// Anomalies that lost no records.
     #[serde(default)]
     pub notes: Vec<String>,
 }
@@ -87,7 +87,7 @@ pub struct TopicReport {
     pub name: String,
     pub outcome: Outcome,
     pub replication_factor: i16,
-    /// None of a topic that was not tiered.
+    /// Empty for a topic that was not tiered.
     pub partitions: Vec<PartitionReport>,
 }
 
@@ -95,11 +95,11 @@ pub struct TopicReport {
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Restored,
-    /// It was not tiered, so all its records are lost.
+    /// The topic was not tiered, so all its records are lost.
     CreatedEmpty,
-    /// By an earlier run.
+    /// Restored by an earlier run.
     AlreadyRestored,
-    /// A problem says why.
+    /// The report's `problems` give the reason.
     Failed,
 }
 
@@ -109,7 +109,7 @@ pub struct PartitionReport {
     pub start_offset: i64,
     pub end_offset: i64,
     pub bytes: u64,
-    /// So many offsets behind the end are known to have existed. Later ones may have.
+    /// The number of offsets after `end_offset` that are known to have existed. There may have been more.
     pub lost_records: i64,
 }
 
@@ -144,7 +144,7 @@ pub(crate) struct Restore<'a, S> {
 }
 
 impl<S: Store> Restore<'_, S> {
-    /// Running it again after a failure does what is left.
+    /// After a failure, running it again completes the remaining work.
     pub async fn run(&self) -> Result<RestoreReport, TierError> {
         let request = self.request;
         if request.new_name.is_some() && request.topic.is_none() {
@@ -170,7 +170,7 @@ impl<S: Store> Restore<'_, S> {
                 printable(name)
             )));
         }
-        // First, so that no record can be read before its schema, and a conflict changes nothing.
+        // Restore schemas first, so that no record can be read before its schema, and a conflict changes nothing.
         let is_of_registry = |it: &&SavedTopic| it.name == SCHEMAS_TOPIC && !it.is_tiered;
         let mut schemas = None;
         if *cluster_id != **self.image.cluster_id() {
@@ -202,7 +202,7 @@ impl<S: Store> Restore<'_, S> {
             let skip = TierRequest::SkipProducerIds(ProducerId(next));
             self.control.change_tiers(skip).await?;
         }
-        // First, so that no topic is open to those whom its ACLs deny.
+        // Restore ACLs before topics, so that no topic is ever open to a principal that its ACLs deny.
         if request.topic.is_none() {
             self.restore_settings(&catalog, &mut report).await?;
         }
@@ -351,7 +351,7 @@ impl<S: Store> Restore<'_, S> {
         }
         if outcome == Outcome::Restored && !self.request.dry_run {
             let key = catalog::restored_key(self.image.cluster_id(), saved.id, name);
-            // A trial may have read-only credentials. The store logs the failure.
+            // A trial restore may have read-only credentials. The object store client logs the failure.
             let _ = Rotation::new(key)
                 .save(self.store, &ranges, TimestampMs::now().0)
                 .await;
@@ -375,7 +375,7 @@ impl<S: Store> Restore<'_, S> {
         })
     }
 
-    /// A dry run only has the controller check the topic's name, configs and replicas.
+    /// In a dry run, the controller only validates the topic's name, configs and replicas.
     async fn create(&self, restored: RestoredTopic) -> Result<(), ControllerError> {
         if !self.request.dry_run {
             let request = TierRequest::Restore(Box::new(restored));
@@ -393,8 +393,9 @@ impl<S: Store> Restore<'_, S> {
         }
     }
 
-    /// What an earlier run has restored, and is still kept. The former cluster's manifests may have grown or gone
-    /// since, and the topic's own uploads are other records than those that were lost.
+    /// Returns the state of the records that an earlier run restored and that are still retained. The former cluster's
+    /// manifests may have grown or been deleted since. The topic's own uploads are excluded, because they are not the
+    /// records that were lost.
     async fn restored_state(
         &self,
         topic: &str,
@@ -406,7 +407,7 @@ impl<S: Store> Restore<'_, S> {
         let (place, mut state) = (self.image.tier_place(key), self.image.tier(key));
         if let Some(state) = &mut state
             && state.manifest.is_some_and(|it| it.generation == place.generation)
-            // The image's may have been replaced during this run.
+            // The manifest that the image names may have been replaced during this run.
             && let Some(manifest) = newest_manifest(self.store, &place, &Listing::of(self.store, &place).await?, None).await?
         {
             (state.end.offset, state.bytes) = (state.start, 0);
@@ -420,7 +421,7 @@ impl<S: Store> Restore<'_, S> {
         Ok(state)
     }
 
-    /// Without the states of its partitions.
+    /// Returns the topic to create, without its partitions' tier states.
     fn plan(&self, saved: &SavedTopic, name: &str, cluster_id: &str) -> RestoredTopic {
         let mut configs = saved.configs.clone();
         for (name, value) in &saved.inherited {

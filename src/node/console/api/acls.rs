@@ -14,7 +14,7 @@ use ringmain_security::acl::validation::{
 };
 use ringmain_security::acl::{Acl, CLUSTER, PatternType, ResourceType};
 
-/// Each is a line in the audit log.
+/// Limited because each ACL adds a line to the audit log.
 const ACLS_MAX: usize = 100;
 
 const FIELDS: &[Field<Acl>] = &[
@@ -72,7 +72,7 @@ pub(super) async fn remove(
 
 type Request = fn(&mut Client, &[Acl]) -> Result<Vec<Status>, ClientError>;
 
-/// Brokers decide on each ACL separately, so those that were changed are logged also if another fails.
+/// Brokers apply each ACL separately, so successful changes are logged even if another one fails.
 async fn change(
     session: Session,
     acls: Vec<Acl>,

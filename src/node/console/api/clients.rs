@@ -37,7 +37,7 @@ pub(super) struct Clients {
 
 #[derive(Debug, Serialize)]
 struct Client {
-    /// The one that it pushes to.
+    /// The node that the client pushes its metrics to.
     node: i32,
     #[serde(flatten)]
     stats: ClientStats,
@@ -64,7 +64,7 @@ pub(super) async fn list(
             }
         }
     }
-    // A client that has turned to another node is known to both for a while.
+    // A client that has switched nodes is listed by both for a while.
     clients.sort_compact_by(|Client { stats: a, .. }, Client { stats: b, .. }| {
         let identity = (&a.instance_id, &a.principal).cmp(&(&b.instance_id, &b.principal));
         identity.then(a.idle_seconds.total_cmp(&b.idle_seconds))

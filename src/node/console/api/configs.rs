@@ -1,4 +1,4 @@
-//! The settings of topics and nodes, as the API shows and takes them.
+//! Topic and node settings, as the API returns and accepts them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -41,7 +41,7 @@ impl From<DescribedConfig> for Config {
     }
 }
 
-/// `None` returns a setting to its default. `plain` converts a value's unit.
+/// `None` resets a setting to its default. `plain` converts a value's unit.
 pub(super) fn changes<E: Display>(
     configs: BTreeMap<String, Option<String>>,
     plain: fn(&str, &str) -> Result<String, E>,

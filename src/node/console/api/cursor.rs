@@ -1,6 +1,7 @@
 //! A scan's cursor as text for a URL.
 //!
-//! It holds positions only and grants nothing. One that is too long for a URL stays in memory, and its text is a key.
+//! A cursor holds only positions and grants no access. If it is too long for a URL, it stays in memory, and its text is
+//! a lookup key.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -27,7 +28,7 @@ static STORED: Mutex<VecDeque<(String, Vec<u8>)>> = Mutex::new(VecDeque::new());
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TopicCursor {
     pub topic: TopicId,
-    /// `None` is all.
+    /// `None` means all partitions.
     pub partition: Option<i32>,
     pub cursor: Cursor,
 }
@@ -38,7 +39,7 @@ struct Encoded {
     partition: Option<i32>,
     from: EncodedOrigin,
     first: usize,
-    /// -1 is none.
+    /// -1 means no offset.
     offsets: Vec<i64>,
 }
 

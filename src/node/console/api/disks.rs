@@ -16,7 +16,7 @@ pub(super) async fn forget(
         !request.dry_run,
         if request.force { " by force" } else { "" },
     );
-    // A task, so that the change is logged also if the caller has gone by then.
+    // Runs as a task, so that the change is logged even if the caller disconnects.
     let forgetting = tokio::spawn(async move {
         let plan = session.state().forget_disk(request).await?;
         if is_change {

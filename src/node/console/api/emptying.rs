@@ -17,7 +17,7 @@ use ringmain_client::survey::Survey;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 use ringmain_security::acl::{Operation, ResourceType};
 
-/// Partitions that an error names.
+/// The most partitions that an error message names.
 const NAMED_MAX: usize = 10;
 
 #[derive(Debug, Serialize)]
@@ -25,7 +25,7 @@ pub(super) struct Emptied {
     name: String,
     /// Committed records.
     deleted: u64,
-    /// Otherwise `deleted` is an upper bound.
+    /// If false, `deleted` is an upper bound.
     is_exact: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn empty(
 ) -> Result<Json<Emptied>, ApiError> {
     check_topic_name(&name)?;
     session.require_changes()?;
-    // An empty topic takes no request that a broker could refuse.
+    // Check explicitly: for an empty topic, no request is sent that a broker could deny.
     session.require(Operation::Delete, ResourceType::Topic, &name)?;
     if name == SCHEMAS_TOPIC {
         return Err(ApiError::bad_request(format!(
@@ -62,7 +62,7 @@ pub(super) async fn empty(
         let outcome = delete_all(cluster, &topic, &memory)?;
         match outcome.failure {
             Some(error) if !outcome.has_deleted && !outcome.is_uncertain => Err(error),
-            // The audit log must have a partial deletion too, and a possible one.
+            // Partial and possible deletions must reach the audit log too.
             _ => Ok((name, outcome)),
         }
     };
@@ -100,17 +100,17 @@ pub(super) async fn empty(
 
 struct Outcome {
     deleted: RecordCount,
-    /// Whether a partition's start has moved.
+    /// Whether any partition's log start offset has advanced.
     has_deleted: bool,
     /// The partitions that are not known to be emptied.
     left: Vec<i32>,
-    /// Why one of them is not.
+    /// The error of one of the partitions in `left`.
     failure: Option<ApiError>,
     /// More records than `deleted` may be gone.
     is_uncertain: bool,
 }
 
-/// Goes on without the partitions that are offline.
+/// Skips offline partitions.
 fn delete_all(
     cluster: &mut Cluster,
     topic: &TopicInfo,

@@ -1,4 +1,4 @@
-//! Gives chosen records whole, as the JSON lines that `ringmain produce --json` reads.
+//! Exports selected records in full, as the JSON lines that `ringmain produce --json` reads.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -14,7 +14,7 @@ use ringmain_security::acl::{Operation, ResourceType};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Selection {
-    /// A new topic of the same name has other records at these offsets.
+    /// Detects a recreated topic, which has different records at these offsets.
     topic_id: Option<String>,
     records: Vec<Position>,
 }

@@ -1,7 +1,8 @@
 //! Lists consumer groups and share groups.
 //!
-//! A long list is filtered and sorted by what the coordinators measure every few seconds anyway. Only the groups of the
-//! page are described, and those without a measurement: new ones, and those on a node of an earlier release.
+//! A long list is filtered and sorted by the totals that the coordinators measure every few seconds anyway. Only the
+//! groups on the page are described, plus groups without a measurement: new groups, and groups on a node of an earlier
+//! release.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -140,16 +141,16 @@ pub(super) async fn list(
     session.kafka(Need::Describe, describe).await
 }
 
-/// What decides which groups are on the page.
+/// The values by which groups are sorted and filtered into pages.
 enum Ranking {
     /// Fields that ListGroups has.
     Listed,
-    /// The current values, for a list that takes no more requests than a page.
+    /// Current values. Used if describing the whole list takes no more requests than describing one page.
     Described,
     Measured(HashMap<String, GroupTotals>),
 }
 
-/// Of the groups that the user may describe, by id.
+/// Returns the totals of the groups that the user may describe, by group id.
 async fn measured_totals(session: &Session, topic: Option<String>) -> HashMap<String, GroupTotals> {
     let viewer = session.restricted_viewer();
     let answers = session
@@ -169,7 +170,7 @@ struct Pager {
     topic: Option<String>,
     order: Order<GroupSummary>,
     window: Window,
-    /// How many groups may read `topic` unnoticed.
+    /// The number of groups whose offsets could not be fetched, and which may therefore consume `topic`.
     unknown_offsets: usize,
 }
 
@@ -202,7 +203,7 @@ impl Pager {
         let Page { total, items } = self.window.cut(rows);
         let elsewhere = total - items.len();
         let mut shown: HashMap<_, _> = items.into_iter().map(|it| (it.id.clone(), it)).collect();
-        // Their rows are replaced by current ones.
+        // Describe the ranked groups on the page, to replace their rows with current values.
         ranked.retain(|it| shown.remove(&it.listing.name).is_some());
         let mut items = self.describe(cluster, ranked)?;
         items.extend(shown.into_values());
@@ -241,7 +242,8 @@ impl Pager {
                 ));
             }
         }
-        // A classic assignment can name hidden topics, and asking for one would be logged as a denial.
+        // A classic assignment can name topics that the user may not describe, and requesting one would be logged as a
+        // denial.
         read.retain(|name| {
             self.topic.as_deref().is_none_or(|it| it == *name)
                 && self

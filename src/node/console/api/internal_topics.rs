@@ -17,12 +17,12 @@ pub(super) fn refusal(name: &str, action: &str) -> ApiError {
     ))
 }
 
-/// Until it is true there is no group, and asking for a group's coordinator would create a topic.
+/// While this is false, no group exists, and a FindCoordinator request would create the offsets topic.
 pub(super) fn has_group_coordinators(session: &Session) -> bool {
     session.state().image().topic(OFFSETS_TOPIC).is_some()
 }
 
-/// If so, the brokers' lists of groups are incomplete without saying it.
+/// If true, the brokers' group lists are silently incomplete.
 pub(super) fn lacks_group_coordinator(session: &Session) -> bool {
     lacks_leader(session, OFFSETS_TOPIC)
 }
@@ -34,7 +34,7 @@ pub(super) fn lacks_transaction_coordinator(session: &Session) -> bool {
 fn lacks_leader(session: &Session, name: &str) -> bool {
     let state = session.state();
     let image = state.image();
-    // A damaged partition of a node that runs alone keeps its leader.
+    // On a single node, a damaged partition keeps its leader.
     let shards = state.metrics().shards();
     let damaged = Vec::from_iter(shards.iter().flat_map(|it| it.offline_partitions()));
     let is_damaged = |index: usize| damaged.iter().any(|it| it.0 == format!("{name}-{index}"));

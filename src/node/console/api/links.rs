@@ -1,4 +1,4 @@
-//! Lists the links with their progress.
+//! Lists the cluster links with their progress.
 
 use serde::Serialize;
 

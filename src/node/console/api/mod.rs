@@ -35,7 +35,7 @@ use super::{ApiError, Console};
 use ringmain_base::limits::{STRING_BYTES_MAX, TOPIC_NAME_CHARS_MAX};
 use ringmain_client::{Cluster, TopicInfo};
 
-/// How long a broker may take over a change. It is below the time that a connection waits for a response.
+/// The broker-side timeout of a change. It is shorter than the connection's response timeout.
 const CHANGE_TIMEOUT_MS: i32 = 8_000;
 
 pub(super) fn routes() -> Router<Console> {

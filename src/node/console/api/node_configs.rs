@@ -56,7 +56,7 @@ pub(super) async fn alter(
         let scope = Scope::Broker(&broker);
         cluster.alter_broker_configs(scope, &changes)?;
         cluster.await_broker_configs(scope, std::slice::from_ref(&broker), &changes);
-        // The change is made, and is logged as such even if this fails.
+        // The change has been applied, and is logged even if this read fails.
         Ok(read(cluster, &broker))
     };
     session.kafka(need, alter).await?

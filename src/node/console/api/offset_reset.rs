@@ -50,13 +50,13 @@ struct PartitionOffset {
     offset: i64,
 }
 
-/// A partition as a preview has shown it.
+/// A partition's offsets as shown in the preview.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Expected {
     partition: i32,
     current: Option<i64>,
-    /// Without it the target may have moved, as the end of a busy partition does.
+    /// If `None`, the target may have changed since the preview, as the end offset of a busy partition does.
     target: Option<i64>,
 }
 
@@ -114,7 +114,7 @@ impl ResetRequest {
         Ok(partitions)
     }
 
-    /// Refuses if the partitions or their offsets are not those of `expected`.
+    /// Fails if the partitions or their offsets differ from `expected`.
     fn check_preview(&self, resets: &[Reset]) -> Result<(), ApiError> {
         let Some(expected) = &self.expected else {
             return Ok(());

@@ -8,7 +8,7 @@ use crate::console::ApiError;
 pub(super) const LIMIT_DEFAULT: usize = 50;
 pub(super) const LIMIT_MAX: usize = 500;
 
-/// Of a list that takes nothing else.
+/// The query of a list that has no other parameters.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ListQuery {
@@ -55,7 +55,7 @@ impl Window {
         }
     }
 
-    /// For items that are costly to describe: without an order, only those of the page are.
+    /// For items that are costly to describe. Without a sort order, describes only the items on the page.
     pub fn cut_described<S, T>(
         self,
         all: Vec<S>,
@@ -82,7 +82,7 @@ pub(super) fn check_limit(limit: usize) -> Result<usize, ApiError> {
     }
 }
 
-/// Whether a name contains `search`, in any case.
+/// Returns a case-insensitive test of whether a name contains `search`.
 pub(super) fn matcher(search: &str) -> impl Fn(&str) -> bool + use<> {
     let search = search.to_lowercase();
     move |name| search.is_empty() || name.to_lowercase().contains(&search)

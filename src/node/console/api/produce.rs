@@ -17,7 +17,7 @@ use ringmain_registry::client::records::Encoder;
 pub(super) struct NewRecord {
     partition: Option<i32>,
     key: Option<String>,
-    /// Must be present: a forgotten value would be a tombstone.
+    /// Required, because an accidentally omitted value would be a tombstone.
     #[serde(deserialize_with = "Option::deserialize")]
     value: Option<String>,
     #[serde(default)]
@@ -116,7 +116,8 @@ pub(super) async fn produce(
     session.kafka(need, produce).await
 }
 
-/// With the latest schema of the topic's subject. Many topics have plain keys, so a key without a subject stays text.
+/// Encodes with the latest schema of the topic's subject. Many topics have plain keys, so a key without a subject stays
+/// text.
 fn encode(
     client: &RegistryClient,
     topic: &str,

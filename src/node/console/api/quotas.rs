@@ -32,7 +32,7 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    /// The default comes before the names.
+    /// The default entity sorts before named entities.
     fn part(&self, kind: &str) -> Key<'_> {
         let name = self.entity.get(kind);
         name.map_or(Key::Unknown, |it| Key::Text(it.as_deref().unwrap_or("")))
@@ -109,7 +109,7 @@ pub(super) async fn alter(
     session.kafka(need, alter).await
 }
 
-/// Also gives an address the form in which brokers list it.
+/// Also normalizes an IP address to the form in which brokers list it.
 fn check_entity(entity: &mut Entity) -> Result<(), ApiError> {
     use QuotaEntity as E;
     let kinds: Vec<&str> = entity.keys().map(String::as_str).collect();

@@ -26,7 +26,8 @@ struct Reassignment {
 
 pub(super) async fn list(session: Session) -> Result<Json<Reassignments>, ApiError> {
     session.require(Operation::Describe, ResourceType::Cluster, CLUSTER)?;
-    // The brokers' list needs the quorum, which would make the usual, empty page fail without one.
+    // Listing reassignments needs the quorum. Skip the request in the usual, empty case, so that the page works without
+    // one.
     if session.state().image().reassignments().next().is_none() {
         return Ok(Json(Reassignments::default()));
     }

@@ -62,7 +62,7 @@ impl ReadQuery {
         }
     }
 
-    /// A cursor remembers it.
+    /// If the request has a cursor, the partition comes from the cursor.
     fn partition(&self, start: &Start) -> Result<Option<i32>, ApiError> {
         match start {
             Start::After(it) if self.partition.is_none() || self.partition == it.partition => {
@@ -123,7 +123,7 @@ struct Data {
 
 #[derive(Debug, Serialize)]
 struct Decoded {
-    /// As text, since it may be cut off, and so that large numbers stay exact.
+    /// A string, because the JSON may be truncated, and so that large numbers stay exact.
     json: String,
     size: usize,
     schema_type: &'static str,
@@ -217,7 +217,7 @@ pub(super) async fn read(
     let start = query.start()?;
     let partition = query.partition(&start)?;
     check_topic_name(&name)?;
-    // A scan that finds nothing to fetch would not be refused.
+    // Check explicitly: a scan with nothing to fetch sends no request that a broker could deny.
     session.require(Operation::Read, ResourceType::Topic, &name)?;
     let mut decoder = PageDecoder::new(&session, &name);
     let memory = session.memory();

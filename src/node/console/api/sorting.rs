@@ -25,7 +25,7 @@ impl Key<'_> {
     }
 }
 
-/// A name that `sort` takes, and how to read that field.
+/// A valid value of `sort`, and the function that reads that field.
 pub(super) type Field<T> = (&'static str, fn(&T) -> Key<'_>);
 
 pub(super) struct Order<T> {

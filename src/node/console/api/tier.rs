@@ -33,7 +33,7 @@ use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 use ringmain_services::tasks::spawn_blocking;
 
 const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
-/// Verifications and restores at a time.
+/// Limits concurrent verifications and restores.
 static LONG_CALLS: Semaphore = Semaphore::const_new(4);
 
 impl From<TierError> for ApiError {
@@ -61,7 +61,7 @@ fn link(session: &Session, operation: Operation) -> Result<TierLink, ApiError> {
     }
 }
 
-/// On a thread of its own, to its end even if the caller has gone.
+/// Runs the call on its own thread, to completion even if the caller disconnects.
 async fn long_call<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, TierError> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {
@@ -110,7 +110,7 @@ pub(super) async fn status(
     session.kafka(Need::Describe, describe).await
 }
 
-/// Of the tiered topics that the caller may see, or of one.
+/// Returns the partitions of one topic, or of all tiered topics that the caller may see.
 fn partitions(
     cluster: &mut Cluster,
     image: &MetadataImage,
@@ -150,7 +150,7 @@ pub(super) async fn verify(
     session: Session,
     Json(request): Json<VerifyRequest>,
 ) -> Result<Json<Verified>, ApiError> {
-    // The store bills what it reads.
+    // Object store reads cost money, so this needs the right to make changes.
     session.require_changes()?;
     let bucket = link(&session, Operation::Alter)?.bucket;
     let image = move || MetadataImage::clone(&session.state().image());
@@ -185,7 +185,7 @@ pub(super) async fn restore(
     .await
 }
 
-/// The caller reads and writes the registry's topic.
+/// Reads and writes the registry's topic with the caller's principal.
 fn restore_schemas(
     session: &Session,
     request: &SchemasRequest<'_>,
@@ -222,7 +222,7 @@ pub(super) async fn adopt(
         ))?;
         let from = printable(&request.cluster_id);
         session.log_change(&format!("adopt the objects of cluster {from}"));
-        // That cluster may have registered more since the restore.
+        // The former cluster may have registered more schemas since the restore.
         let schemas = SchemasRequest {
             cluster_id: &request.cluster_id,
             used_ids: None,

@@ -87,8 +87,8 @@ pub(super) async fn alter(
     session.kafka(need, alter).await
 }
 
-/// The settings change all or none, so only the new count needs validating in advance. It is applied last, since it
-/// cannot be undone.
+/// The settings change atomically, so only the new partition count needs validating in advance. It is applied last,
+/// since it cannot be undone.
 fn apply(
     cluster: &mut Cluster,
     name: &str,

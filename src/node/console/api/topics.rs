@@ -38,7 +38,7 @@ const PARTITION_FIELDS: &[Field<Partition>] = &[
     ("size_bytes", |it| size(it.size_bytes)),
 ];
 
-/// The worst first. Anything offline is worse than any lack of replicas.
+/// Sorts the worst first. Any offline partition is worse than any number of under-replicated ones.
 fn state(offline: usize, under_replicated: usize) -> Key<'static> {
     Key::Number(-(offline as f64 * f64::from(u32::MAX) + under_replicated as f64))
 }
@@ -114,7 +114,7 @@ pub(super) async fn list(
     session.kafka(Need::Describe, list).await
 }
 
-/// A refused request would be written to the audit log at each refresh of a page.
+/// Checked in advance, because a denied request would be written to the audit log at each page refresh.
 fn may_see_sizes(session: &Session) -> bool {
     session.may(Operation::Describe, ResourceType::Cluster, CLUSTER)
 }

@@ -79,7 +79,7 @@ pub(super) async fn list_hanging(
     session.kafka(Need::Describe, list).await
 }
 
-/// Each with its topic; and a line for each reason why partitions are left out.
+/// Returns the open transactions with their topics, and one message for each reason why partitions were skipped.
 fn open_transactions(
     survey: &mut Survey<'_>,
     topics: &[TopicInfo],
@@ -106,7 +106,7 @@ fn open_transactions(
     (open, errors.collect())
 }
 
-/// A transaction hangs only if no coordinator knows it, so all of them must respond, and hide nothing.
+/// A transaction is hanging only if no coordinator knows it, so all coordinators must respond with unfiltered lists.
 fn select(
     session: &Session,
     cluster: &mut Cluster,

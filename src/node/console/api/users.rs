@@ -172,7 +172,7 @@ fn no_user() -> ApiError {
     ApiError::not_found("there is no such SCRAM user; the list of users shows what there is")
 }
 
-/// Each mechanism takes a request of its own, so a failure may follow a success.
+/// Each mechanism needs its own request, so a change can fail after partial success.
 fn partly(error: ClientError, done: usize) -> ApiError {
     let mut error = ApiError::from(error);
     if done > 0 {

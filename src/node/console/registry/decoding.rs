@@ -17,9 +17,9 @@ use ringmain_registry::client::records::{Decoder, Part};
 use ringmain_registry::client::{RegistryClient, Transport};
 use ringmain_registry::service::Response;
 
-/// A known id takes one, and an unknown id two.
+/// A known schema id needs one lookup, and an unknown id two.
 const LOOKUPS_MAX: usize = 100;
-/// A scan ends by itself before this, unless it is within one batch.
+/// A scan normally ends before this limit, unless it is still decoding a single batch.
 const DECODING_TIME_MAX: Duration = Duration::from_secs(6);
 const REASON_BYTES_MAX: usize = 500;
 /// The `error_code` for either limit.

@@ -1,4 +1,4 @@
-//! The schema registry as one user may use it: this node's own, or else an [`outside`] one.
+//! Per-user access to the schema registry: the node's built-in registry, or else an external one ([`outside`]).
 //!
 //! Handlers get a [`RegistryClient`], and need not know which. [`decoding`] uses one for a page of records.
 
@@ -27,7 +27,7 @@ use ringmain_registry::client::{RegistryClient, Transport, UNREACHABLE};
 use ringmain_registry::service::{Caller, Response};
 use ringmain_services::admin::http_memory::Lease;
 
-/// How long one call may take. When the calls for a request have taken that long together, no further one starts.
+/// The timeout of one call. Once a request's calls have taken that long in total, no further call starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Patience {
     /// For records, which can be shown without the registry.
@@ -44,7 +44,7 @@ impl Patience {
     }
 }
 
-/// Clones are the same.
+/// Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Registry(Kind);
 
@@ -72,12 +72,12 @@ impl Registry {
         Ok(Some(Self(kind)))
     }
 
-    /// The node's own registry logs its changes itself.
+    /// The built-in registry logs its changes itself.
     pub(super) fn is_outside(&self) -> bool {
         matches!(self.0, Kind::Outside(_))
     }
 
-    /// For one request. Create it on the runtime, and call it on a thread that may block.
+    /// Returns a client for one request. Create it on the runtime, and call it on a thread that may block.
     pub(super) fn client(&self, session: &Session, patience: Patience) -> RegistryClient {
         let inner: Box<dyn Transport> = match &self.0 {
             Kind::Own(registry) => Box::new(InProcess {
@@ -125,7 +125,7 @@ impl Transport for InProcess {
     }
 }
 
-/// Reserves the memory to parse all that is read. The caller may keep their schemas until it drops the client.
+/// Reserves the memory to parse all responses, because the caller may keep their schemas until it drops the client.
 struct Reserving {
     inner: Box<dyn Transport>,
     memory: Lease,
@@ -145,7 +145,7 @@ impl Transport for Reserving {
     }
 }
 
-/// Gives up when the registry has been unavailable once, or has used up its time.
+/// Fails all further calls once the registry has been unavailable, or the total timeout has passed.
 struct Impatient {
     inner: Box<dyn Transport>,
     time_left: Mutex<Result<Duration, RegistryError>>,
@@ -156,7 +156,7 @@ impl Transport for Impatient {
         let (left, began) = (lock(&self.time_left).clone()?, Instant::now());
         let response = self.inner.send(request);
         *lock(&self.time_left) = match &response {
-            // Without a quorum only unknown ids get 50001.
+            // 50001 does not mean unavailable: without a quorum, only lookups of unknown ids fail with it.
             Err(error) if error.status() >= 500 && error.error_code != 50001 => Err(error.clone()),
             _ => left.checked_sub(began.elapsed()).ok_or_else(too_slow),
         };

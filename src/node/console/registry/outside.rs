@@ -1,4 +1,5 @@
-//! Another registry. It sees only the node's credentials, so the user's ACLs are applied here, as the built-in one would.
+//! An external registry. It sees only the node's credentials, so the user's ACLs are applied here, as the built-in
+//! registry would apply them.
 
 use std::sync::Arc;
 
@@ -56,7 +57,7 @@ impl Outside {
     }
 }
 
-/// Says that a refusal is meant for the node, and not for the user.
+/// Rewrites authentication and authorization errors to say that they concern the node's credentials, not the user's.
 struct AsNode(HttpTransport);
 
 impl Transport for AsNode {
@@ -76,7 +77,7 @@ impl Transport for AsNode {
     }
 }
 
-/// Passes only the routes that the console needs.
+/// Allows only the routes that the console needs.
 pub(super) struct Guarded {
     unguarded: RegistryClient,
     session: Session,
@@ -86,7 +87,7 @@ pub(super) struct Guarded {
 impl Transport for Guarded {
     fn send(&self, request: Request) -> Response {
         let segments = request.segments()?;
-        // A server or a proxy would resolve these, and reach another route than the one that is checked here.
+        // A server or a proxy would normalize these segments, and reach a different route from the one checked here.
         let is_ambiguous = |segment: &String| {
             let has_route =
                 segment.contains('/') && segment.split('/').any(|it| matches!(it, "" | "versions"));
@@ -149,7 +150,7 @@ impl Guarded {
                 .may(Describe, Topic, subject::topic_of(subject))
     }
 
-    /// Of a list of subjects, or of objects that have one. Anything else becomes `null`.
+    /// Filters a list of subjects, or of objects that have a subject. Any other response becomes `null`.
     fn only_visible(&self, response: &str) -> String {
         let list = serde_json::from_str::<Vec<Value>>(response).map(|mut list| {
             list.retain(|it| {

@@ -13,7 +13,7 @@ use ringmain_services::admin::stats::query::{CoreStats, NodeCores};
 use ringmain_services::admin::stats::volume::VolumeStats;
 use ringmain_services::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
 
-/// Of one node. Padding the series of any number of cores would multiply the size of a response.
+/// Per node. Without a limit, padding each core's series could multiply the size of a response.
 const CORES_MAX: usize = 1024;
 const DISKS_MAX: usize = 1024;
 
@@ -38,7 +38,7 @@ struct Node {
     cores_in_use: Option<CoresInUse>,
     warnings: Vec<String>,
     moves: Vec<MovedPartition>,
-    /// Whether its clients' traffic is loopback.
+    /// Whether all the node's client traffic is over loopback.
     is_loopback: bool,
 }
 
@@ -138,7 +138,7 @@ impl Node {
         let network = limit(
             Resource::Network,
             node.network_bytes_per_second,
-            // A node of an earlier release takes any file.
+            // A node of an earlier release reports a saved limit even if it was measured over loopback.
             node.limits.network.filter(|it| !it.may_be_loopback()),
         );
         Self {

@@ -1,4 +1,5 @@
-//! Merges the nodes' series. Their times and lengths are not trusted: only what falls on our steps is used.
+//! Merges the nodes' series. Their timestamps and lengths are not trusted: only points within the requested steps are
+//! used.
 
 use serde::Serialize;
 
@@ -32,8 +33,8 @@ impl Steps {
         )
     }
 
-    /// Ends with the last step that every node has sampled. Nodes scan at different times, so the oldest steps that
-    /// one still has, another has dropped; those are left out.
+    /// Ends with the last step that every node has sampled. Nodes scan at different times, so the oldest steps, which
+    /// some nodes may have dropped already, are left out.
     pub fn of_topic(now_ms: i64) -> Self {
         let count =
             TOPIC_SECONDS * SAMPLE_MS as usize / TOPIC_STEP_MS as usize - TOPIC_STEPS_UNSURE;
@@ -53,7 +54,7 @@ impl Steps {
         }
     }
 
-    /// When a step begins.
+    /// Returns the start time of a step.
     pub fn time_ms(&self, index: usize) -> i64 {
         self.from_ms + index as i64 * self.step_ms
     }
@@ -63,7 +64,7 @@ impl Steps {
         usize::try_from(index).ok().filter(|it| *it < self.count)
     }
 
-    /// The values with their times, from the first that is known.
+    /// Pairs the values with their times, skipping leading unknown values.
     fn timed<T>(self, values: Vec<Option<T>>) -> impl Iterator<Item = (i64, Option<T>)> {
         let times = (0..).map(move |index| self.time_ms(index));
         times.zip(values).skip_while(|(_, value)| value.is_none())
@@ -192,7 +193,7 @@ pub(super) struct TopicHistory {
 }
 
 impl TopicHistory {
-    /// A step is unknown if it is so on any node.
+    /// A step is unknown if it is unknown on any node.
     pub fn merge(points: Vec<TopicPoint>, now_ms: i64) -> Self {
         let steps = Steps::of_topic(now_ms);
         let mut sums: Vec<Option<Option<[f32; 3]>>> = vec![None; steps.count];

@@ -1,5 +1,5 @@
-//! Finds the times for which a merged series lacks a node. Histories are in memory, so a node that is down gives none,
-//! and one that has restarted has none from before.
+//! Finds the time ranges in which a merged series lacks a node's data. Histories are in memory, so a node that is down
+//! contributes nothing, and a restarted node has no data from before its restart.
 
 use serde::Serialize;
 
@@ -34,7 +34,7 @@ impl Coverage {
         self.nodes.push((node_id, self.flags(sampled_ms)));
     }
 
-    /// For a node that has sampled every step since it started. `None` if it does not respond.
+    /// Adds a node that has sampled every step since it started. `started_ms` is `None` if the node does not respond.
     pub fn add_since(&mut self, node_id: i32, started_ms: Option<i64>) {
         let steps = self.steps;
         let times = (0..steps.count).map(|index| steps.time_ms(index));
@@ -44,13 +44,13 @@ impl Coverage {
         );
     }
 
-    /// Of a sum over all nodes.
+    /// Returns the missing ranges of a sum over all nodes.
     pub fn missing_from_sum(&self) -> Vec<MissingRange> {
         self.missing(&vec![false; self.steps.count])
     }
 
-    /// Of a series to which one node at a time contributes, so that only its holes can lack a node. A single step is
-    /// not reported: it may be the current one, or lie between the starts of two nodes.
+    /// Returns the missing ranges of a series to which one node at a time contributes, so that only its gaps can lack a
+    /// node. A gap of one step is not reported: it may be the current step, or lie between the starts of two nodes.
     pub fn missing_from_holes(&self, known_ms: impl Iterator<Item = i64>) -> Vec<MissingRange> {
         let mut ranges = self.missing(&self.flags(known_ms));
         ranges.retain(|it| it.to_ms - it.from_ms > self.steps.step_ms);
@@ -65,7 +65,7 @@ impl Coverage {
         flags
     }
 
-    /// By node and time, from the first step that any node has.
+    /// Returns the ranges ordered by node and time, starting at the first step that any node has.
     fn missing(&self, is_complete: &[bool]) -> Vec<MissingRange> {
         let has_none = |index: &usize| self.nodes.iter().all(|it| !it.1[*index]);
         let first = (0..self.steps.count).take_while(has_none).count();
@@ -120,7 +120,7 @@ mod tests {
         coverage.add(1, ms(&[20, 30, 50, 60, i64::MAX]));
         coverage.add(2, ms(&[50, 60]));
         coverage.add(3, ms(&[]));
-        // It has only started a moment after the first.
+        // This node merely started a moment after the first.
         coverage.add(4, ms(&[30, 40, 50, 60]));
         assert_eq!(
             in_seconds(&coverage.missing_from_sum()),

@@ -55,7 +55,8 @@ async fn group_lag(
     Ok(Json(history))
 }
 
-/// A node has no lag for the time that it was not the coordinator, so only its uptime tells what it has lost.
+/// A node has no lag samples for times when it was not the coordinator, so only its uptime shows which samples were
+/// lost.
 async fn uptimes(session: &Session, steps: Steps, now_ms: i64) -> Coverage {
     let query = stats::Query::Overview {
         from_ms: now_ms,

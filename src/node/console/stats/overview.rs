@@ -23,13 +23,13 @@ use ringmain_services::tasks::spawn_blocking;
 const WINDOW_SECONDS_DEFAULT: u32 = 900;
 const HOT_TOPICS: usize = 10;
 
-/// What each node has answered, or why it has not.
+/// Each node's response or error.
 pub(super) type Reports = BTreeMap<i32, Result<Box<NodeOverview>, String>>;
 
 #[derive(Deserialize)]
 pub(super) struct Parameters {
     window_seconds: Option<u32>,
-    /// The history and the busiest topics are those of this node alone.
+    /// Restricts the history and the busiest topics to this node.
     node: Option<i32>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Overview {
     nodes: Vec<NodeSummary>,
     dedicated_controllers: Vec<ControllerSummary>,
     problems: Vec<Problem>,
-    /// What the operator should know, and may have chosen. It does not affect `health`.
+    /// Conditions that the operator should know about, but may have chosen. They do not affect `health`.
     notices: Vec<String>,
     history: History,
     hot_topics: Vec<HotTopic>,
@@ -53,7 +53,7 @@ struct ControllerSummary {
     id: i32,
     address: String,
     state: BrokerState,
-    /// `None` without an active controller, since only that can record that a node is down.
+    /// `None` without an active controller, since only the active controller can record that a node is down.
     is_up: Option<bool>,
     is_controller: bool,
 }
@@ -63,7 +63,7 @@ struct NodeSummary {
     id: i32,
     address: String,
     rack: Option<String>,
-    /// As the controller has last recorded it. Without a quorum, a dead node stays active.
+    /// The state that the controller last recorded. Without a quorum, a dead node stays active.
     state: BrokerState,
     /// Whether it has responded, and is not fenced.
     is_up: bool,
@@ -97,7 +97,7 @@ pub(super) async fn get(
     let reports: Reports = answers
         .map(|(id, answer)| match answer {
             Ok(Answer::Overview(mut report)) => {
-                // A node of an earlier release reports totals to everybody.
+                // A node of an earlier release reports unfiltered totals to every caller.
                 let growing = &mut report.symptoms.growing_lag;
                 growing.retain(|it| sees_all || it.is_filtered);
                 (id.0, Ok(report))

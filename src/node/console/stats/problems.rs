@@ -1,4 +1,4 @@
-//! What is wrong with the cluster, and what to do about it. Commands stand between backticks.
+//! Finds the cluster's problems and their remedies. In the texts, commands are enclosed in backticks.
 
 mod registry;
 
@@ -22,17 +22,17 @@ use ringmain_services::admin::problems::{
 use ringmain_services::admin::stats::query::{GrowingLag, NodeOverview};
 use ringmain_services::admin::stats::shell_word;
 
-/// Partitions or cores that one problem names.
+/// The most partitions or cores that one problem names.
 const NAMED_MAX: usize = 3;
-/// Groups that get a problem of their own.
+/// The most groups that are reported as separate problems.
 const GROUPS_MAX: usize = 5;
-/// Of a name or a reason that comes from a client or another node.
+/// The limit for a name or a reason that comes from a client or another node.
 const TEXT_BYTES_MAX: usize = 500;
 /// The same thresholds are in `packaging/monitoring/alerts.yml`.
 const DISK_FREE_PERCENT_MIN: u64 = 10;
 const TRANSACTION_MINUTES_MAX: u64 = 10;
 
-/// The critical ones first, then causes before effects. Topics and groups that fail `may_see` are not named.
+/// Returns critical problems first, and causes before effects. Topics and groups that fail `may_see` are not named.
 pub(super) fn find(
     image: &MetadataImage,
     cluster: &ClusterStatus,
@@ -142,7 +142,7 @@ impl Finder<'_> {
         (self.may_see)(ResourceType::Topic, topic).then_some(topic)
     }
 
-    /// Those that the caller may see, internal topics last.
+    /// Returns the partitions that the caller may see, internal topics last.
     fn examples<'n>(&self, partitions: &'n [String]) -> impl Iterator<Item = &'n String> {
         let internal = partitions.iter().filter(|it| it.starts_with("__"));
         let others = partitions.iter().filter(|it| !it.starts_with("__"));
@@ -224,7 +224,7 @@ impl Finder<'_> {
     fn check_storage(&mut self, id: i32, report: &NodeOverview) {
         let (stats, symptoms) = (&report.summary, &report.symptoms);
         let has = |state| symptoms.disk_problems.iter().any(|it| it.state == state);
-        // A failed disk says why, and what to do.
+        // If a disk has failed, its own problem already gives the cause and the remedy.
         if symptoms.offline_partition_count > 0 && !has(DiskState::Failed) {
             let count = counted(symptoms.offline_partition_count as u64, "partition");
             let mut offline = symptoms.offline_partitions.iter();
@@ -385,7 +385,7 @@ fn leaderless_reason(image: &MetadataImage, cluster: &ClusterStatus, name: &str)
     Some(why_leaderless(&replicas, &in_sync, &down))
 }
 
-/// The last part of `PATH: ERROR`.
+/// Returns the `ERROR` part of `PATH: ERROR`.
 fn without_path(reason: &str) -> String {
     let has_path = reason.contains('/');
     let error = reason.rsplit_once(": ").filter(|_| has_path);
@@ -396,7 +396,7 @@ fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Without backticks, so that foreign text cannot pass for a command of ours.
+/// Truncates the text and removes backticks, so that untrusted text cannot pass for a suggested command.
 fn short(text: &str) -> String {
     shortened_to(text, TEXT_BYTES_MAX).replace('`', "'")
 }

@@ -1,4 +1,4 @@
-//! What the store has of one partition of the former cluster, and what it is known to lack.
+//! Determines which records of a former cluster's partition are in the object store, and which are known to be missing.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use ringmain_cluster::tier::store::Store;
 use ringmain_engine::shard::messages::PartitionKey;
 
 impl<S: Store> Restore<'_, S> {
-    /// With its entry of the [`ringmain_cluster::tier::catalog::RestoredRanges`].
+    /// Returns the partition's newest tier state and its entry for [`ringmain_cluster::tier::catalog::RestoredRanges`].
     pub(super) async fn newest_state(
         &self,
         saved: &SavedTopic,
@@ -87,12 +87,12 @@ impl<S: Store> Restore<'_, S> {
                 .problems
                 .extend(earlier.map(|it| lost(it.start, from)));
         }
-        // Objects outlast the deletion of their records, which a lost manifest no longer tells.
+        // Objects outlive the deletion of their records, so a rebuilt manifest may start too early.
         let known = known.filter(|_| newest.rebuilt_from.is_some());
         let start = known.map_or(manifest.start, |it| {
             it.start.min(manifest.end).max(manifest.start)
         });
-        // Only a manifest tells that earlier objects have expired.
+        // Without the original manifest, it is unknown whether earlier objects expired or were lost.
         let from = newest.rebuilt_from.filter(|it| *it == manifest.start);
         let state = TierState {
             start,

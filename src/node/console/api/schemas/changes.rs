@@ -19,7 +19,7 @@ const LEVELS: [&str; 7] = [
     "FULL_TRANSITIVE",
 ];
 
-/// Serialized as the registry takes it.
+/// Serialized in the format that the registry expects.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all(serialize = "camelCase"))]
 pub(super) struct NewSchema {
@@ -32,7 +32,7 @@ pub(super) struct NewSchema {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewLevel {
-    /// Must be present: a forgotten level would remove the subject's own.
+    /// Required, because an accidentally omitted level would remove the subject's own level.
     #[serde(deserialize_with = "Option::deserialize")]
     compatibility: Option<String>,
 }

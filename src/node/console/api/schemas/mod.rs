@@ -45,7 +45,8 @@ struct VersionQuery {
     version: u32,
 }
 
-/// For a path. The name of a context is refused, since the same routes would act on all its subjects.
+/// Encodes a subject as a path segment. Rejects the name of a context, because the same routes would act on all its
+/// subjects.
 fn segment(name: &str) -> Result<String, ApiError> {
     super::check_text("name", name)?;
     match subject::is_context(name) {

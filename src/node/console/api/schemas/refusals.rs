@@ -1,5 +1,5 @@
-//! Takes apart the messages of a compatibility check. Registries give only text, in Confluent's form:
-//! `{errorType:'RULE', description:'…'}` for each refusal, followed by notes such as `{oldSchemaVersion: 2}`.
+//! Parses the messages of a compatibility check. Registries return only text, in Confluent's format:
+//! `{errorType:'RULE', description:'…'}` for each incompatibility, followed by notes such as `{oldSchemaVersion: 2}`.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ const NOTES: [&str; 4] = [
     "{validateFields:",
     "{compatibility:",
 ];
-/// In a description, the first of these is followed by the place.
+/// In a description, the location of the incompatibility follows the first of these words.
 const PLACE_WORDS: [&str; 6] = ["field", "fields", "property", "path", "item", "message"];
 
 #[derive(Debug, Deserialize)]
@@ -21,7 +21,7 @@ pub(super) struct Checked {
 #[derive(Debug, Serialize)]
 pub(super) struct Verdict {
     is_compatible: bool,
-    /// The one that refuses the schema.
+    /// The version with which the schema is incompatible.
     version: Option<i32>,
     refusals: Vec<Refusal>,
 }

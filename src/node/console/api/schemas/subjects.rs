@@ -9,7 +9,7 @@ use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_registry::client::{Registered, RegistryClient, escaped};
 use ringmain_registry::{RegistryError, subject};
 
-/// Any other field would take a call for each subject.
+/// Sorting by any other field would need a registry call per subject.
 const FIELDS: [Field<String>; 1] = [("name", |it| Key::Text(it))];
 
 #[derive(Debug, Default, Deserialize)]

@@ -9,7 +9,7 @@ use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_registry::client::{Registered, RegistryClient, escaped};
 use ringmain_registry::{RegistryError, subject};
 
-/// Each takes a call.
+/// Limited because each id needs a registry call.
 const REFERRING_IDS_MAX: usize = 50;
 
 #[derive(Debug, Serialize)]
@@ -80,7 +80,7 @@ pub(super) async fn find(
     let find = move |client: &RegistryClient| {
         let mut versions = Vec::new();
         if let Ok(id) = query.id.parse() {
-            // As the decoder looks for it.
+            // The decoder's lookup order: the subject's context, then the default context.
             versions = match if_found(uses(client, id, &query.subject, true))? {
                 Some(versions) => versions,
                 None => uses(client, id, "", true)?,

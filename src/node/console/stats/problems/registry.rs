@@ -1,4 +1,4 @@
-//! What the nodes' schema registries report.
+//! The problems that the nodes' schema registries report.
 
 use super::{Finder, NodeOverview, Reports, Warning, short};
 
@@ -35,7 +35,7 @@ impl Finder<'_> {
     }
 }
 
-/// It is no problem, since every migration passes through this state.
+/// A notice rather than a problem, since every migration passes through this state.
 pub(crate) fn read_only_notice(reports: &Reports) -> Option<String> {
     let mut reports = reports.values().flatten();
     let link = reports.find_map(|it| it.symptoms.schema_registry.as_ref()?.link.as_ref())?;

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// The problems of a cluster whose node 1 reports this, and whose other nodes do not respond.
+/// Returns the problems of a cluster whose node 1 sends `report`, and whose other nodes do not respond.
 fn problems(cluster: &ClusterStatus, report: Value) -> Vec<Problem> {
     let mut reports = Reports::from([(1, Ok(serde_json::from_value(report).unwrap()))]);
     reports.extend([2, 3].map(|id| (id, Err("refused".to_owned()))));
