@@ -6,13 +6,13 @@ use std::sync::Arc;
 /// The label of a sum over names that are not shown. No topic can have this name.
 pub const OTHER: &str = "(other)";
 
-/// Those of one kind of resource.
+/// The visible names of one resource type.
 #[derive(Clone)]
 pub enum Names {
     All,
-    /// Those that pass the test.
+    /// The names that the predicate accepts.
     Some(Arc<dyn Fn(&str) -> bool + Send + Sync>),
-    /// Metrics have their sum instead.
+    /// No names. Metrics show only the sum.
     None,
 }
 
@@ -33,7 +33,7 @@ impl Names {
         }
     }
 
-    /// The label under which the resource counts in metrics, if it does.
+    /// Returns the metric label under which the resource is counted, or `None` if it is omitted.
     pub(crate) fn label<'a>(&self, name: &'a str) -> Option<&'a str> {
         match self {
             Self::None => Some(OTHER),
@@ -44,12 +44,12 @@ impl Names {
 
 #[derive(Clone)]
 pub struct Audience {
-    /// Whether it may describe the cluster.
+    /// Whether the reader may describe the cluster.
     pub sees_cluster: bool,
     pub topics: Names,
     pub groups: Names,
     pub transactional_ids: Names,
-    /// The topics whose settings it may see.
+    /// The topics whose settings the reader may see.
     pub topic_settings: Names,
     pub group_settings: Names,
 }
@@ -73,7 +73,7 @@ impl Audience {
         group_settings: Names::None,
     };
 
-    /// Whether it may see text that could name anything, such as a warning or the labels that clients push.
+    /// Whether the reader may see text that could contain any name, such as a warning or the labels that clients push.
     pub fn sees_all_names(&self) -> bool {
         let kinds = [&self.topics, &self.groups, &self.transactional_ids];
         self.sees_cluster && kinds.into_iter().all(Names::is_all)

@@ -1,4 +1,4 @@
-//! How busy each CPU of the machine is, with all processes.
+//! The utilization of each of the machine's CPUs, across all processes.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ impl CpuUse {
         Self(ticks(stat))
     }
 
-    /// The share of the time since `before` in which the CPU was not idle.
+    /// The fraction of the time since `before` in which the CPU was not idle.
     pub fn busy_share(&self, before: &Self, cpu: usize) -> Option<f64> {
         let (before, after) = (before.0.get(&cpu)?, self.0.get(&cpu)?);
         let total = after.1.checked_sub(before.1).filter(|total| *total > 0)?;

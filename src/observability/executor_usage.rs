@@ -1,38 +1,37 @@
-//! What an executor says of itself at each heartbeat, all of it since its start.
+//! The statistics that an executor reports at each heartbeat, cumulative since its start.
 
 use std::time::Duration;
 
-/// Where an executor's time went, and what went through its ring.
+/// An executor's time and I/O ring statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ExecutorUsage {
     pub time: CoreTime,
     pub ring: RingUsage,
 }
 
-/// All of an executor's time.
+/// A complete breakdown of an executor's time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CoreTime {
-    /// Tasks ran, with their system calls.
+    /// Running tasks, including their system calls.
     pub busy: Duration,
-    /// It looked for something to do.
+    /// Busy-polling for work.
     pub polling: Duration,
-    /// It could have gone on, and the kernel gave its core to others.
+    /// Runnable, but waiting for the kernel to schedule it.
     pub delayed: Duration,
-    /// It slept: there was nothing to do.
+    /// Sleeping, with no work to do.
     pub parked: Duration,
 }
 
-/// An executor's ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RingUsage {
-    /// System calls that handed operations to the kernel.
+    /// System calls that submitted operations to the kernel.
     pub submissions: u64,
-    /// Operations handed over by them.
+    /// Operations submitted.
     pub operations: u64,
     /// Files flushed (fdatasync).
     pub flushes: u64,
-    /// Operations that the kernel has now.
+    /// Operations currently in flight in the kernel.
     pub in_flight: u64,
-    /// Operations that wait now because the kernel has as many as the ring allows.
+    /// Operations currently queued because the ring is full.
     pub waiting: u64,
 }

@@ -1,27 +1,26 @@
-//! Whether the broker is ready, and what keeps it from being.
+//! The broker's readiness.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// The reasons for not being ready, each under the name of the part that it concerns. Ready is
-/// who has none.
+/// The reasons why the broker is not ready, by component. The broker is ready if there are none.
 #[derive(Debug, Default)]
 pub struct Health(Mutex<BTreeMap<String, String>>);
 
 impl Health {
-    /// Not ready: the broker is starting. [`Self::clear`] `"broker"` when it accepts connections.
+    /// Starts as not ready. Call [`Self::clear`] with `"broker"` once the broker accepts connections.
     pub fn starting() -> Self {
         let health = Self::default();
         health.set("broker", "the broker is starting");
         health
     }
 
-    /// `part` is not ready, for `reason`; replaces its earlier reason.
+    /// Marks `part` as not ready, replacing its earlier reason.
     pub fn set(&self, part: &str, reason: &str) {
         self.with(|reasons| reasons.insert(part.to_owned(), reason.to_owned()));
     }
 
-    /// `part` is ready.
+    /// Marks `part` as ready.
     pub fn clear(&self, part: &str) {
         self.with(|reasons| reasons.remove(part));
     }
@@ -30,13 +29,13 @@ impl Health {
         self.with(|reasons| reasons.is_empty())
     }
 
-    /// What is not ready, with its reasons.
+    /// Returns the components that are not ready, with their reasons.
     pub fn reasons(&self) -> BTreeMap<String, String> {
         self.with(|reasons| reasons.clone())
     }
 
     fn with<R>(&self, action: impl FnOnce(&mut BTreeMap<String, String>) -> R) -> R {
-        // Whole entries go in and out: a panic elsewhere leaves none half done.
+        // Poisoning can be ignored: entries are inserted and removed whole, so a panic leaves the map consistent.
         action(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -5,7 +5,7 @@
 //! publish periodically), [`executor_usage`], [`process`], [`registry`] with its `collectors` (all of it as Prometheus
 //! text, for an [`audience`]), [`client_metrics`] (what clients push), [`health`] (whether the broker is ready, and why not), [`logging`].
 //!
-//! Deliberately absent: HTTP (see `admin`), and any lock on the way of a record.
+//! Deliberately absent: HTTP (see `admin`), and any lock on the data path.
 
 mod api_metrics;
 pub mod audience;

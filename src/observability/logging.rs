@@ -1,6 +1,6 @@
 //! The log: one line for each event, on stderr.
 //!
-//! `format` writes the lines, `levels` says which are wanted, and `output` takes them to stderr. `recent` keeps the last
+//! `format` formats the lines, `levels` filters them, and `output` writes them to stderr. `recent` retains the last
 //! events and warnings.
 
 mod format;
@@ -22,16 +22,15 @@ use ringmain_config::observability::LogFormat;
 
 pub use output::{defer, flush, start_thread};
 
-/// The variable that says what is logged, as `tracing` writes filters: `debug`, or
-/// `info,ringmain::storage=trace`.
+/// The environment variable with the log filter, in `tracing` syntax: `debug`, or `info,ringmain::storage=trace`.
 pub const LEVEL_VARIABLE: &str = "RINGMAIN_LOG";
 
 const LEVEL_DEFAULT: &str = "info";
 
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
-/// Sends events to stderr, those of level info and above unless `RINGMAIN_LOG` says otherwise. A
-/// second call does nothing: tests of one process share the first one's.
+/// Logs events to stderr, at level info and above unless `RINGMAIN_LOG` overrides that. Later calls do nothing, so the
+/// tests of one process share the first subscriber.
 pub fn init_with(format: LogFormat) {
     let asked = std::env::var(LEVEL_VARIABLE).ok();
     let (filter, complaint) = filter(asked.as_deref());
@@ -39,7 +38,7 @@ pub fn init_with(format: LogFormat) {
     let (filter, handle) = reload::Layer::new(filter);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| output::Output)
-        // It would tell of them on stderr, which is what failed, and panic.
+        // The subscriber would report write errors on stderr, which is what failed, and panic.
         .log_internal_errors(false);
     let lines = match format {
         LogFormat::Text => lines
@@ -85,7 +84,7 @@ pub fn exit(code: u8, message: &str) -> ! {
     std::process::exit(code.into())
 }
 
-/// The filter that was asked for, or the default and what was wrong.
+/// Returns the requested filter, or the default filter and an error message if the request is invalid.
 fn filter(asked: Option<&str>) -> (EnvFilter, Option<String>) {
     let asked = asked.map(str::trim).filter(|asked| !asked.is_empty());
     match EnvFilter::try_new(asked.unwrap_or(LEVEL_DEFAULT)) {

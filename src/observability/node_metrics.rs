@@ -1,4 +1,4 @@
-//! What belongs to the node and to no single core. No lock here is on a record's path.
+//! Node-wide metrics. No lock here is on the data path.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -27,7 +27,7 @@ pub struct NodeMetrics {
     io_backend: OnceLock<IoBackend>,
 }
 
-/// This node's part of one link.
+/// This node's part of one cluster link.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkMetrics {
     pub partitions: u64,
@@ -70,7 +70,7 @@ impl NodeMetrics {
         lock(&self.traffic)
     }
 
-    /// `None` if the file system does not tell.
+    /// `None` if the file system does not report it.
     pub fn disk_space(&self) -> Option<DiskSpace> {
         *lock(&self.disk_space)
     }

@@ -1,11 +1,11 @@
-//! What the kernel says of this process.
+//! The resource usage of this process, from `/proc`.
 
 use std::fs;
 
-/// The kernel's USER_HZ: 100 on all architectures that we run on, whatever its own clock does.
+/// The kernel's USER_HZ, which is 100 on all supported architectures, regardless of the kernel's tick rate.
 const TICKS_PER_S: f64 = 100.0;
 
-/// Read afresh at each call; a number that the kernel does not give is missing.
+/// A field is `None` if the kernel does not report it.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct ProcessUsage {
     pub resident_bytes: Option<u64>,
@@ -22,7 +22,7 @@ impl ProcessUsage {
         Self {
             resident_bytes: resident_bytes_in(&status),
             threads: status_field(&status, "Threads:"),
-            // The listing has itself open too.
+            // The listing includes its own descriptor.
             open_files: fs::read_dir("/proc/self/fd")
                 .ok()
                 .map(|entries| (entries.count() as u64).saturating_sub(1)),
@@ -45,8 +45,8 @@ fn status_field(status: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Fields 14 and 15 of `/proc/self/stat`, in ticks. The name in field 2 may hold anything, a `)`
-/// included: what follows the last one counts.
+/// Parses fields 14 and 15 of `/proc/self/stat`, which are in ticks. The name in field 2 may contain `)`, so the fields
+/// are counted from the last `)`.
 fn cpu_s(stat: &str) -> Option<f64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_whitespace().skip(11);

@@ -29,7 +29,7 @@ impl<const LINES: u16, const SECONDS: u64> RateLimit<LINES, SECONDS> {
         }
     }
 
-    /// For a line that does not report how many were left out.
+    /// Like [`Self::admit`], for a line that does not report how many lines were suppressed.
     pub fn allows(&self) -> bool {
         self.admit().is_some()
     }
@@ -70,7 +70,7 @@ mod tests {
         assert_eq!([0, 0, 1].map(admit), [Some(None); 3]);
         assert_eq!([1, 500, 999].map(admit), [None; 3]);
         assert_eq!(admit(1000), Some(Some(3)));
-        // A late caller counts in the current second.
+        // A caller with an earlier timestamp counts in the current window.
         assert_eq!([999, 1001, 999].map(admit), [Some(None), Some(None), None]);
     }
 

@@ -15,7 +15,7 @@ use super::snapshot::GroupLag;
 /// The `Content-Type` of [`MetricsRegistry::render`]'s text.
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
-/// Everything that `/metrics` shows. The numbers are read when it is asked for.
+/// Everything that `/metrics` shows. The values are read at each scrape.
 #[derive(Debug)]
 pub struct MetricsRegistry {
     shards: Vec<Arc<ShardMetrics>>,
@@ -24,7 +24,7 @@ pub struct MetricsRegistry {
 }
 
 impl MetricsRegistry {
-    /// Counters for one shard a core, in the order of the cores. The uptime counts from here.
+    /// Creates the counters of one shard per core, in the order of `cores`. The uptime starts now.
     pub fn new(cores: &[usize]) -> Self {
         let started = Instant::now();
         let node = Arc::<NodeMetrics>::default();
@@ -48,7 +48,7 @@ impl MetricsRegistry {
         &self.node
     }
 
-    /// Of all groups that this node coordinates, whatever `/metrics` leaves out.
+    /// The lag of all groups that this node coordinates, including those that `/metrics` omits.
     pub fn group_lags(&self) -> Vec<Arc<[GroupLag]>> {
         let now = Instant::now();
         let shards = self.shards.iter();

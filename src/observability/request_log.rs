@@ -12,7 +12,7 @@ use super::request_trace::Client;
 use ringmain_base::PartitionIndex;
 use ringmain_base::text::shortened;
 
-/// What was refused, as far as the handler tells.
+/// The details of a rejection, as far as the handler provides them.
 #[derive(Debug, Default)]
 pub struct Refused {
     pub topic: Option<String>,
@@ -20,7 +20,7 @@ pub struct Refused {
     pub reason: Option<String>,
 }
 
-/// Whether the code is a step of the protocol that healthy clients take all the time, such as a redirection.
+/// Whether the code is a normal protocol step for healthy clients, such as a redirection.
 pub(super) fn is_routine(api: ApiKey, code: i16) -> bool {
     use ResponseError as Code;
     match ResponseError::try_from_code(code) {
@@ -103,7 +103,7 @@ pub(super) fn slow(
     );
 }
 
-/// For a request that can get no response, and so ends its connection.
+/// Logs a request that cannot get a response, and so closes its connection.
 pub fn invalid(peer: SocketAddr, reason: &str) {
     static LIMIT: RateLimit<10, 1> = RateLimit::new();
     if let Some(admitted) = LIMIT.admit() {

@@ -41,11 +41,12 @@ pub(super) struct Client {
     pub id: Option<String>,
 }
 
-/// A connection's client, noted at its first request and at its log-in so that no other request copies a name.
+/// A connection's client identity, recorded at the first request and at authentication so that other requests copy no
+/// names.
 #[derive(Debug, Default)]
 pub struct ConnectionTrace {
     client: RefCell<Option<Client>>,
-    /// When the last wait that the client asked for ended.
+    /// When the last client-requested wait ended.
     waited_until_ns: Cell<u64>,
 }
 
@@ -54,7 +55,7 @@ pub struct ConnectionTrace {
 pub struct AppendTimes {
     pub started_ns: u64,
     pub ended_ns: u64,
-    /// The part that waited for followers only; `None` if the request needed none.
+    /// The time spent waiting only for followers; `None` if the request needed no followers.
     pub replication_ns: Option<u64>,
 }
 
@@ -90,7 +91,8 @@ impl RequestTrace {
         self.received_ns.set(at_ns);
     }
 
-    /// The handler starts. A Produce request reads no clock here: its queue ends on the partitions' core.
+    /// Marks the start of the handler. A Produce request reads no clock here, because its queue time ends on the
+    /// partitions' core.
     pub fn begin(
         &self,
         observer: &Rc<RequestObserver>,
@@ -113,7 +115,7 @@ impl RequestTrace {
         self.started_ns.set((api != ApiKey::Produce).then(now_ns));
     }
 
-    /// So much of the handler's time is a wait that the client has asked for, and does not make the request slow.
+    /// Excludes a client-requested wait from the time that makes a request count as slow.
     pub fn allow_wait(&self, wait: Duration) {
         self.allowed_wait_ns.set(nanoseconds(wait));
     }
@@ -135,7 +137,7 @@ impl RequestTrace {
         self.error_of(code, Refused::default);
     }
 
-    /// The same; `refused` is called only if a line is logged.
+    /// Like [`Self::error`]. `refused` is called only if a line is logged.
     pub fn error_of(&self, code: i16, refused: impl FnOnce() -> Refused) {
         if code == 0 {
             return;
@@ -176,7 +178,8 @@ impl RequestTrace {
         }
     }
 
-    /// The request's own allowed wait, and its time behind that of an earlier one: responses leave in order.
+    /// The request's own allowed wait, plus its time queued behind an earlier request's wait, since responses are sent
+    /// in order.
     fn excused_ns(&self, handle_ns: u64) -> u64 {
         let waited_until = &self.connection.waited_until_ns;
         let behind_ns = waited_until.get().saturating_sub(self.received_ns.get());
@@ -204,7 +207,7 @@ impl RequestTrace {
     }
 }
 
-/// A request whose client has gone may be the slowest of all. Its stages are unknown.
+/// Records a request whose client disconnected, which may be the slowest of all. Its stage times are unknown.
 impl Drop for RequestTrace {
     fn drop(&mut self) {
         let client = self.connection.client.borrow();

@@ -4,18 +4,18 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistryStatus {
-    /// With the address that is bound.
+    /// Has the address that is actually bound.
     pub url: String,
-    /// With the soft-deleted ones, as `versions`.
+    /// `subjects` and `versions` include soft-deleted ones.
     pub subjects: usize,
     pub versions: usize,
-    /// In `_schemas`.
+    /// The next offset to read in `_schemas`.
     pub next_offset: i64,
-    /// Unreadable ones, and those that contradict earlier ones.
+    /// Unreadable records, and records that contradict earlier ones.
     pub skipped_records: u64,
-    /// The link that still copies `_schemas`, which makes the registry read-only.
+    /// The cluster link that still copies `_schemas`, which makes the registry read-only.
     pub link: Option<String>,
-    /// Why it cannot read or write `_schemas`.
+    /// Why the registry cannot read or write `_schemas`.
     pub problem: Option<String>,
     /// Names another registry that has recently written to `_schemas`.
     pub other_writer: Option<String>,

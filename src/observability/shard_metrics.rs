@@ -19,15 +19,14 @@ use ringmain_base::time::nanoseconds;
 
 /// The counters of one shard, written by that shard and read by the admin thread.
 ///
-/// Each is a relaxed atomic of its own: a scrape may see one of two that belong together a moment
-/// before the other. The struct has cache lines to itself, so that the counting of one core does
-/// not slow another.
+/// Each counter is a separate relaxed atomic, so a scrape may see related counters slightly out of step. The struct has
+/// its own cache lines, to avoid false sharing between cores.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct ShardMetrics {
-    /// The shard's place among the shards.
+    /// The shard's index.
     shard: u16,
-    /// The number of the core that it is pinned to.
+    /// The core that the shard is pinned to.
     core: usize,
     node: Arc<NodeMetrics>,
     snapshots: Snapshots,
@@ -39,7 +38,7 @@ pub struct ShardMetrics {
     pub(super) connections_opened: Count,
     pub(super) connections_closed: Count,
     pub(super) connections_rejected: Count,
-    /// From and to other cores, also those that were sent back.
+    /// Connections moved from and to other cores, including those that were sent back.
     connections_arrived: Count,
     connections_departed: Count,
     pub(super) connection_moves: Count,
@@ -94,10 +93,9 @@ pub struct ShardMetrics {
     /// In milliseconds since 1970; 0 for none.
     pub(super) oldest_transaction_start: Count,
     pub(super) commit_log: CommitLogMetrics,
-    /// `topic-partition` to reason. Touched when a partition opens, fails or goes: never on the
-    /// way of a record.
+    /// The reason by `topic-partition`. Locked when a partition opens, fails or is removed, never on the data path.
     offline_partitions: Mutex<BTreeMap<String, String>>,
-    /// Touched at stalls only.
+    /// Locked only when a stall occurs.
     last_stall: Mutex<Option<String>>,
 }
 
@@ -193,7 +191,7 @@ impl ShardMetrics {
         &self.snapshots
     }
 
-    /// Of the Produce requests on this core's connections.
+    /// The latency of Produce requests on this core's connections.
     pub fn produce_latency(&self) -> HistogramSnapshot {
         let produce = self.apis.get(ApiKey::Produce);
         produce.map(|api| api.total.snapshot()).unwrap_or_default()
@@ -211,19 +209,19 @@ impl ShardMetrics {
         self.disk_full.get() != 0
     }
 
-    /// A batch accepted into a log of this shard: its records and its bytes.
+    /// Counts a batch appended to one of this shard's logs.
     pub fn count_append(&self, records: u64, bytes: u64) {
         self.appended_batches.add(1);
         self.appended_records.add(records);
         self.appended_bytes.add(bytes);
     }
 
-    /// A request whose header was understood.
+    /// Counts a request whose header was parsed.
     pub fn count_request(&self, api_key: i16) {
         self.requests.count(api_key);
     }
 
-    /// A request that ended its connection at once.
+    /// Counts a request that closed its connection immediately.
     pub fn count_error(&self, api_key: i16) {
         self.request_errors.count(api_key);
     }
@@ -285,36 +283,37 @@ impl ShardMetrics {
         self.connections_closed.add(1);
     }
 
-    /// Bytes of batches that memory had for consumers.
+    /// Counts batch bytes served to consumers from memory.
     pub fn count_fetched_from_memory(&self, bytes: u64) {
         self.fetched_memory_bytes.add(bytes);
     }
 
-    /// Bytes of batches that consumers got from files: spliced, by direct reads, and those of the latter that were read ahead.
+    /// Counts batch bytes served to consumers from files: spliced, read directly, and the part of the direct reads that
+    /// was read ahead.
     pub fn count_fetched_from_files(&self, spliced: u64, direct: u64, read_ahead: u64) {
         self.fetched_spliced_bytes.add(spliced);
         self.fetched_direct_bytes.add(direct);
         self.fetched_read_ahead_bytes.add(read_ahead);
     }
 
-    /// A group of batches of one partition became committed, with one flush.
+    /// Counts one flush that committed a group of one partition's batches.
     pub fn count_commit(&self) {
         self.commits.add(1);
     }
 
-    /// A partition came from another core; its clients waited for so long at most.
+    /// Counts a partition's move from another core. `pause_us` is the longest that its clients waited.
     pub fn count_move(&self, pause_us: u64) {
         self.moves.add(1);
         self.move_pause_us.add(pause_us);
     }
 
-    /// What waits in the mailbox at a heartbeat: requests of other shards, and answers to this one's.
+    /// Records the mailbox depth at a heartbeat: other shards' requests, and replies to this shard's.
     pub fn mailbox_depth(&self, messages: u64) {
         self.mailbox_depth.set(messages);
         self.mailbox_depth_sum.add(messages);
     }
 
-    /// What the executor has done since the start.
+    /// Sets the executor's cumulative statistics.
     pub fn set_executor(&self, usage: &ExecutorUsage) {
         let ExecutorUsage { time, ring } = usage;
         let metrics = &self.executor;
@@ -329,23 +328,22 @@ impl ShardMetrics {
         metrics.operations_waiting.set(ring.waiting);
     }
 
-    /// A task kept all others of the core waiting; `what` says which, and for how long.
+    /// Counts a task that blocked the core. `what` describes the task and the duration.
     pub fn count_stall(&self, what: &str) {
         self.stalls.add(1);
         self.set_last_stall(what);
     }
 
-    /// More is known of the stall that was counted last.
+    /// Updates the description of the last stall.
     pub fn set_last_stall(&self, what: &str) {
         *lock(&self.last_stall) = Some(what.to_owned());
     }
 
-    /// The stall that was counted last.
     pub fn last_stall(&self) -> Option<String> {
         lock(&self.last_stall).clone()
     }
 
-    /// What the commit log has done since the start, and how full it is.
+    /// Sets the commit log's cumulative statistics and current usage.
     pub fn set_commit_log(&self, usage: CommitLogUsage) {
         let metrics = &self.commit_log;
         metrics.groups.set(usage.groups);
@@ -355,7 +353,7 @@ impl ShardMetrics {
         metrics.used_bytes.set(usage.used_bytes);
     }
 
-    /// Transactions that have begun and not ended everywhere, and when the oldest began.
+    /// Sets the number of transactions not yet completed in all partitions, and the start time of the oldest.
     pub fn set_open_transactions(&self, count: u64, oldest: Option<TimestampMs>) {
         self.open_transactions.set(count);
         let started_at = oldest.and_then(|at| u64::try_from(at.0).ok());
@@ -375,7 +373,8 @@ impl ShardMetrics {
         self.coordinator_bytes.set(bytes);
     }
 
-    /// The use of `ringmain.producer.state.bytes`, and what it cost since the last call.
+    /// Reports the usage of `ringmain.producer.state.bytes`, and the producers rejected and evicted since the last
+    /// call.
     pub fn report_producer_state(&self, bytes: u64, refused: u64, evicted: u64) {
         self.producer_state_bytes.set(bytes);
         self.producers_refused.add(refused);
@@ -427,7 +426,7 @@ impl ShardMetrics {
         self.disk_full.set(is_disk_full.into());
     }
 
-    /// The executor's heartbeat, `late` behind its time: how long a ready task waits at worst.
+    /// Records how late the executor's heartbeat ran, which is the worst-case wait of a ready task.
     pub fn heartbeat_late_ns(&self, late: u64) {
         self.heartbeats.add(1);
         self.heartbeat_late_ns.add(late);
@@ -439,12 +438,12 @@ impl ShardMetrics {
         self.heartbeat_late_ns(nanoseconds(late));
     }
 
-    /// A partition (`topic-0`) that cannot be served, and why, with what to do.
+    /// Marks a partition (`topic-0`) as offline. `reason` includes the remedy.
     pub fn partition_offline(&self, partition: &str, reason: &str) {
         lock(&self.offline_partitions).insert(partition.to_owned(), reason.to_owned());
     }
 
-    /// The partition is served again, or gone.
+    /// Clears a partition's offline state, after it has recovered or was removed.
     pub fn partition_not_offline(&self, partition: &str) {
         lock(&self.offline_partitions).remove(partition);
     }
@@ -456,12 +455,12 @@ impl ShardMetrics {
 
     /// Connections that are open now.
     pub fn open_connections(&self) -> u64 {
-        // The closed are read first: each was opened before it was closed.
+        // Read the closed count first, so that it cannot exceed the opened count.
         let closed = self.connections_closed.get() + self.connections_departed.get();
         (self.connections_opened.get() + self.connections_arrived.get()).saturating_sub(closed)
     }
 
-    /// What the shard has done since the start.
+    /// Returns the shard's cumulative statistics.
     pub fn activity(&self) -> ShardActivity {
         ShardActivity {
             received_bytes: self.received_bytes.get(),
@@ -488,7 +487,7 @@ impl ShardMetrics {
         }
     }
 
-    /// API keys and numbers of requests, where there were any; `None` is all unknown keys.
+    /// The nonzero request counts by API key. `None` stands for all unknown keys.
     pub(super) fn requests(&self) -> impl Iterator<Item = (Option<i16>, u64)> + '_ {
         self.requests.counted()
     }
@@ -512,7 +511,7 @@ pub struct ShardActivity {
     pub fetched_direct_bytes: u64,
     pub requests: u64,
     pub heartbeats: u64,
-    /// Summed up: with the number of heartbeats, how long a ready task waits.
+    /// The sum over all heartbeats. Divided by `heartbeats`, it is the mean wait of a ready task.
     pub heartbeat_late_ns: u64,
     /// See [`CoreTime`](super::CoreTime).
     pub busy_ns: u64,
@@ -520,13 +519,13 @@ pub struct ShardActivity {
     pub parked_ns: u64,
     pub delayed_ns: u64,
     pub stalls: u64,
-    /// What waited in the mailbox at each heartbeat, summed up.
+    /// The sum of the mailbox depths at all heartbeats.
     pub mailbox_depth_sum: u64,
     /// See [`RingUsage`](super::RingUsage).
     pub submissions: u64,
     pub operations: u64,
     pub flushes: u64,
-    /// Now.
+    /// This field and the next are current values, not cumulative.
     pub operations_in_flight: u64,
     pub operations_waiting: u64,
 }
@@ -534,13 +533,13 @@ pub struct ShardActivity {
 /// See [`ShardMetrics::set_commit_log`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CommitLogUsage {
-    /// Groups written and flushed.
+    /// Commit groups written and flushed.
     pub groups: u64,
-    /// Entries in them: batches, references and the rest.
+    /// Entries in those groups: batches, references and others.
     pub entries: u64,
     /// Bytes of the groups, padding included.
     pub bytes: u64,
-    /// From submission until they were on stable media, summed up.
+    /// The total time from submission until the groups were durable.
     pub write_time: Duration,
     /// Bytes of commit files whose entries are still needed.
     pub used_bytes: u64,
@@ -569,7 +568,6 @@ pub(super) struct ExecutorMetrics {
     pub operations_waiting: Count,
 }
 
-/// One number.
 #[derive(Debug, Default)]
 pub(super) struct Count(AtomicU64);
 
@@ -591,7 +589,7 @@ impl Count {
     }
 }
 
-/// One number for each API key; the last place is for those that we do not know.
+/// A counter for each API key. The last slot is for unknown keys.
 #[derive(Debug)]
 struct PerApi([Count; API_KEYS + 1]);
 

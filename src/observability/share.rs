@@ -1,4 +1,4 @@
-//! What happens to the records of share groups.
+//! Delivery metrics of share groups.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -47,7 +47,7 @@ impl GroupCounters {
             (&self.letters_dropped, counts.letters_dropped),
             (&self.letter_retries, counts.letter_retries),
         ] {
-            // An idle member does not take the cache line from other cores.
+            // Skip zeros, so that an idle member does not take the cache line from other cores.
             if records > 0 {
                 counter.fetch_add(records, Relaxed);
             }
@@ -76,7 +76,7 @@ pub struct ShareMetrics(Mutex<Groups>);
 #[derive(Debug, Default)]
 struct Groups {
     by_id: BTreeMap<Arc<str>, Arc<GroupCounters>>,
-    /// The sum of those that were removed.
+    /// The sum of the counters of removed groups.
     ended: GroupCounters,
 }
 
@@ -107,7 +107,7 @@ impl ShareMetrics {
         groups.by_id.clone().into_iter().collect()
     }
 
-    /// Of all groups since the start, so it never falls.
+    /// The total of all groups since startup, so it never decreases.
     pub(super) fn total(&self) -> GroupCounters {
         let (groups, total) = (lock(&self.0), GroupCounters::default());
         total.add(&groups.ended.counts());

@@ -18,14 +18,14 @@ const LAG_AGE_MAX: Duration = Duration::from_secs(15);
 pub struct ShardSnapshot {
     /// `None` before the first snapshot.
     pub taken_at: Option<Instant>,
-    /// Bytes in count on the partition's core, bytes out on the connection's.
+    /// Incoming bytes are counted on the partition's core, outgoing bytes on the connection's.
     pub traffic: Traffic,
     /// The core's online replicas, in no order.
     pub partitions: PartitionSnapshots,
     pub disk_writes: DiskWrites,
     /// The bytes of `disk_writes`, by the position of their directory in `log.dirs`.
     pub written_bytes_by_dir: Vec<(u16, u64)>,
-    /// Of the directories whose first core this is.
+    /// For the directories whose first core is this core.
     pub schedulers: Vec<SchedulerSnapshot>,
     pub backlog: BacklogSnapshot,
     /// By the position of the directory in `log.dirs`.
@@ -70,7 +70,7 @@ impl PartitionSnapshots {
         self.count
     }
 
-    /// Those with a missing or damaged segment. Without any, nothing is walked.
+    /// Returns the partitions with a missing or damaged segment. Skips the scan if there are none.
     pub fn with_losses(&self) -> impl Iterator<Item = &PartitionSnapshot> {
         let all = self.all.values().filter(|it| it.has_losses());
         all.take(self.with_losses_count)
@@ -101,7 +101,7 @@ pub struct PartitionSnapshot {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub is_leader: bool,
-    /// Of the whole node, so it keeps rising when the partition changes its core or leader.
+    /// Node-wide, so it keeps increasing when the partition changes its core or leader.
     pub traffic: Traffic,
     pub size_bytes: u64,
     pub start_offset: i64,
@@ -109,7 +109,7 @@ pub struct PartitionSnapshot {
     pub high_watermark: i64,
     /// The offsets in missing segments.
     pub gaps: Vec<Range<i64>>,
-    /// Those of a damaged segment, if there is no other replica to rebuild it from.
+    /// The offsets of a damaged segment, if there is no other replica to rebuild it from.
     pub damaged: Option<Range<i64>>,
     pub tier: Option<TierSnapshot>,
 }
@@ -120,22 +120,22 @@ impl PartitionSnapshot {
     }
 }
 
-/// Of a replica of a tiered partition. Only a leader has a lag.
+/// The tiering state of a replica. Only a leader has a lag.
 #[derive(Debug, Clone, Copy)]
 pub struct TierSnapshot {
     pub remote_bytes: u64,
-    /// Of closed segments that are not uploaded.
+    /// The size of the closed segments that are not uploaded.
     pub lag_bytes: u64,
-    /// For how long a segment is due and none was uploaded.
+    /// How long a segment has been eligible for upload without any upload completing.
     pub lag_time: Duration,
-    /// Of the oldest record that is not uploaded, in any segment.
+    /// The age of the oldest record that is not uploaded, in any segment.
     pub pending_age: Duration,
 }
 
 /// What background work has used of a data directory's disk.
 #[derive(Debug, Clone, Default)]
 pub struct SchedulerSnapshot {
-    /// Its position in `log.dirs`, and its path.
+    /// The directory's index in `log.dirs`.
     pub dir_index: u16,
     pub dir: String,
     /// In the order of [`IoClass::ALL`](ringmain_base::io_class::IoClass::ALL).
@@ -159,7 +159,7 @@ pub struct BacklogSnapshot {
     pub fetched_bytes: u64,
     pub written_back_bytes: u64,
     pub commit_log_full_time: Duration,
-    /// Of the data directories whose first core this is, as are the files and the spans.
+    /// The `node_` fields cover the data directories whose first core is this core.
     pub node_bytes: u64,
     pub node_files: u64,
     pub node_spans: u64,
@@ -168,7 +168,7 @@ pub struct BacklogSnapshot {
 /// A core's part of one data directory's backlog. The parts of all cores add up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DirBacklog {
-    /// Of all its files on the directory's first core, and 0 on the others.
+    /// The size of all backlog files on the directory's first core, and 0 on the other cores.
     pub size_bytes: u64,
     pub deferred_bytes: u64,
     pub written_back_bytes: u64,
@@ -205,7 +205,7 @@ pub struct GroupLag {
     pub members: usize,
     /// The topics with committed offsets, by name.
     pub topics: Vec<TopicLag>,
-    /// The other topics of which members have partitions. Metrics leave them out.
+    /// The assigned topics without committed offsets. Metrics omit them.
     pub uncommitted: Vec<TopicLag>,
 }
 
@@ -214,7 +214,7 @@ pub struct TopicLag {
     pub topic: Arc<str>,
     /// High watermark minus committed offset (or log start, without one), summed over the partitions.
     pub records: u64,
-    /// Partitions whose leader did not answer. They count with the last high watermark known, if any.
+    /// Partitions whose leader did not respond. They count with the last known high watermark, if any.
     pub stale_partitions: u32,
     /// False if no partition's offsets are known at all.
     pub is_known: bool,

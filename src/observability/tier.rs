@@ -10,7 +10,7 @@ use ringmain_base::sync::lock;
 
 /// A failure that has not recurred for this long is no longer reported.
 const FAILURE_KEPT: Duration = Duration::from_secs(120);
-/// The same for blocked writes, which are retried within 30 s unless their partition has left the node.
+/// Like `FAILURE_KEPT`, for blocked writes, which are retried within 30 s unless their partition has left the node.
 const BLOCKED_KEPT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum Scope {
 #[derive(Debug, Default)]
 pub struct TierMetrics {
     operations: [Counts; Operation::ALL.len()],
-    /// Why writes are held back although the store works, and when that was last found.
+    /// Why writes are blocked although the object store works, and when that was last observed.
     blocked: Mutex<BTreeMap<Scope, (Instant, String)>>,
     uploaded_bytes: AtomicU64,
     downloaded_bytes: AtomicU64,
@@ -55,7 +55,7 @@ struct Counts {
 struct Failure {
     at: Instant,
     reason: String,
-    /// The next success ends it. That is no news about an object that is missing or damaged.
+    /// Whether the next success clears the failure. A success says nothing about a missing or damaged object.
     is_outage: bool,
 }
 
@@ -84,7 +84,7 @@ impl TierMetrics {
         lock(&self.operations[operation as usize].last_failure).take_if(|it| it.reason == reason);
     }
 
-    /// To be repeated while the reason lasts. Each time counts as a failed write.
+    /// The caller must repeat this call while the reason persists. Each call counts as a failed write.
     pub fn set_blocked(&self, scope: Scope, reason: Option<String>) {
         let Some(reason) = reason else {
             lock(&self.blocked).remove(&scope);
@@ -117,7 +117,7 @@ impl TierMetrics {
         [&self.uploaded_bytes, &self.downloaded_bytes].map(|it| it.load(Relaxed))
     }
 
-    /// Why writes are blocked, or else the latest of the failures that last.
+    /// Returns why writes are blocked, or else the latest unresolved failure.
     pub fn failure(&self) -> Option<String> {
         let mut blocked = lock(&self.blocked);
         blocked.retain(|_, (at, _)| at.elapsed() < BLOCKED_KEPT);

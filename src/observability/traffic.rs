@@ -51,17 +51,17 @@ impl CoreTraffic {
     }
 }
 
-/// The node's counters. A topic gets series of its own with its first traffic while there is room, and keeps them
-/// until it is deleted. So no exported counter ever falls, not even the sum of the other topics.
+/// The node's counters. A topic gets its own series with its first traffic, if the limit allows, and keeps them until
+/// it is deleted. So no exported counter ever decreases, not even the sum of the other topics.
 #[derive(Debug, Default)]
 pub struct TrafficTotals {
-    /// Of the newest metadata image that a core has shown.
+    /// The version of the newest metadata image that any core has reported.
     image_version: Option<i64>,
     partitions: ByPartition,
     exported: HashMap<TopicId, (Arc<str>, Traffic)>,
     omitted: HashSet<TopicId>,
     omitted_traffic: Traffic,
-    /// With that of deleted topics.
+    /// Includes the traffic of deleted topics.
     total: Traffic,
     /// The partitions whose totals have risen since their owner's last snapshot.
     risen: HashMap<ShardId, HashSet<PartitionKey>>,

@@ -9,12 +9,12 @@ use super::{Client, SWEEP_INTERVAL, Source};
 
 /// A source gets this fraction of one core. Beyond it: THROTTLING_QUOTA_EXCEEDED, after which clients try again.
 const CORE_SHARE_DIVISOR: u32 = 4;
-/// The CPU time that a source can use at once.
+/// The CPU time that a source can use in a burst.
 const BURST: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub struct CpuBudget {
-    /// When each source's share will have covered what it has used. Past times are swept.
+    /// When each source's budget will have repaid the CPU time that it used. Past times are swept.
     repaid_at: BTreeMap<Source, Instant>,
     swept_at: Option<Instant>,
 }

@@ -23,14 +23,14 @@ pub(super) fn append(
     }
 }
 
-/// Those of each of the client's series, in the text format.
+/// The labels on each of the client's series, in the text format.
 pub(super) fn client_labels(client: &Client) -> String {
     let mut labels = format!("client_instance_id=\"{}\"", client.instance_id);
     append_label(&mut labels, "client_id", &client.client_id);
     labels
 }
 
-/// Those that only the client's `ringmain_client_info` has, each after a comma.
+/// The labels that only `ringmain_client_info` has, each preceded by a comma.
 pub(super) fn info_labels(client: &Client, pushed: &Pushed) -> String {
     let mut labels = pushed.resource_labels.clone();
     append_label(&mut labels, "principal", &client.principal);
@@ -44,7 +44,7 @@ pub(super) fn info_labels(client: &Client, pushed: &Pushed) -> String {
     labels
 }
 
-/// Of the HELP and TYPE lines of a pushed metric.
+/// The size of a pushed metric's HELP and TYPE lines.
 pub(super) fn description_bytes(name: &str) -> usize {
     "# HELP  \n# TYPE  \n".len() + 2 * name.len() + PUSHED_HELP.len() + type_of(name).len()
 }
@@ -133,7 +133,7 @@ fn type_of(name: &str) -> &'static str {
         .iter()
         .any(|it| name.ends_with(it))
     {
-        // Prometheus reserves these for histograms, and objects to a gauge that has one.
+        // Prometheus reserves these suffixes for histograms, and objects to a gauge that has one.
         "untyped"
     } else {
         "gauge"

@@ -1,7 +1,7 @@
-//! The node's table of client instances: when each may send a request, what it has pushed, and when it is forgotten.
+//! The node's table of client instances: their throttling state, pushed series and expiry.
 //!
-//! A client can make up instance ids, so room is shared fairly among **sources**, which are pairs of a principal and a
-//! host. When the table is full, the source that has the most gives way to one that has less.
+//! A client can make up instance ids, so capacity is divided fairly among **sources**, which are pairs of a principal
+//! and a host. When the table is full, the largest source is evicted in favor of a smaller one.
 //!
 //! A request reaches only the instances of its own source. A client whose address changes starts a new instance, as it
 //! does on another node.
@@ -19,19 +19,19 @@ use super::shares::Shares;
 use super::subscriptions::Assignment;
 use super::{Client, InstanceKey, SWEEP_INTERVAL, Source};
 
-/// As in Kafka. A client that finds no room is served, but not remembered.
+/// As in Kafka. If the table is full, a client is served but not stored.
 pub(super) const INSTANCES_MAX: usize = 16_384;
-/// A further one replaces the connection's least recent one.
+/// A further instance evicts the connection's least recently used one.
 pub(super) const INSTANCES_PER_CONNECTION_MAX: usize = 4;
 /// One instance gets this fraction of the node's bytes.
 const INSTANCE_SHARE_DIVISOR: usize = 32;
 /// For a series' value and punctuation in `/metrics`, or its struct in memory.
 const SERIES_OVERHEAD_BYTES: usize = 64;
 
-/// An instance is kept for so many intervals after its last request, as in Kafka, but at least for [`KEPT_MIN`].
-/// Its series are kept as long after its last stored push.
+/// An instance is retained for this many push intervals after its last request, as in Kafka, but at least for
+/// [`KEPT_MIN`]. Its series are retained equally long after its last stored push.
 const KEPT_INTERVALS: u32 = 3;
-/// Also the time for which the last push of a client that terminates can be scraped.
+/// Also how long a terminating client's last push can be scraped.
 const KEPT_MIN: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -55,20 +55,20 @@ pub struct Instance {
     pub pushed: Arc<Pushed>,
     pub seen_at: Instant,
     pub is_terminating: bool,
-    /// Of `pushed`.
+    /// When `pushed` was stored.
     stored_at: Option<Instant>,
     subscription_id: i32,
     interval: Duration,
-    /// Of the last request that was not throttled.
+    /// The time of the last request that was not throttled.
     admitted_at: Option<Instant>,
     /// The first push after a subscription may come early, because clients add jitter.
     may_push_early: bool,
-    /// The last push got an error after which the client asks for its subscription at once.
+    /// The last push got an error after which the client requests its subscription at once.
     may_subscribe_early: bool,
     bytes: usize,
 }
 
-/// What is checked of a push before it is decoded.
+/// The fields of a push that are checked before it is decoded.
 #[derive(Debug, Clone, Copy)]
 pub struct PushHeader {
     pub subscription_id: i32,
@@ -115,7 +115,7 @@ impl Instances {
         })
     }
 
-    /// Keeps the series of an admitted push, as far as `bytes_max` for all clients allows.
+    /// Stores the series of an admitted push, within the limit `bytes_max` for all clients.
     pub fn store(&mut self, client: &Client, push: Push<'_>, bytes_max: usize, now: Instant) {
         self.dropped.unsupported += push.dropped.unsupported;
         self.dropped.unrequested += push.dropped.unrequested;
@@ -128,10 +128,10 @@ impl Instances {
         };
         let mut pushed = push.apply(&instance.pushed, now, instance.kept());
         let overhead = SERIES_OVERHEAD_BYTES + client_labels(&instance.client).len();
-        // The bytes of the first 0, 1, 2, ... series. The first brings the client's info series with it.
+        // The total size of the first 0, 1, 2, ... series. The first also includes the client's info series.
         let mut sizes: Vec<usize> = vec![0];
         let mut size = overhead + info_labels(&instance.client, &pushed).len();
-        // Each client pays for its metrics' descriptions, since the others that have them may leave.
+        // Each client is charged for its metrics' descriptions, because other clients with the same metrics may leave.
         let mut names = BTreeSet::new();
         for series in pushed.series.iter().take(SERIES_MAX) {
             if names.insert(&*series.key.name) {
@@ -208,7 +208,7 @@ impl Instances {
         verdict
     }
 
-    /// What a new instance is exported as.
+    /// Returns the id under which a new instance is exported.
     fn unique_id(&mut self, id: &Arc<str>) -> String {
         let lowest = InstanceKey {
             id: Arc::clone(id),
@@ -222,7 +222,7 @@ impl Instances {
         format!("{id}~{}", self.duplicates)
     }
 
-    /// False if there is no room for the instance.
+    /// Evicts another instance if necessary. Returns false if the new instance does not fit.
     fn free_place(&mut self, key: &InstanceKey, new: &Instance) -> bool {
         let of_connection = self.by_connection.get(&new.connection(key));
         let victim = if let Some(keys) =
@@ -240,7 +240,7 @@ impl Instances {
             .is_some()
     }
 
-    /// Takes the series of larger sources until `bytes` more fit.
+    /// Evicts the series of larger sources until `bytes` more fit.
     fn free_bytes(&mut self, source: &Source, bytes: usize, bytes_max: usize) {
         while self.bytes.total() + bytes > bytes_max
             && let Some(key) = self.bytes.victim(source, bytes)
@@ -335,7 +335,7 @@ impl Instance {
         }
     }
 
-    /// Clients count the interval in whole milliseconds, so they may be up to one early.
+    /// Clients count the interval in whole milliseconds, so they may be up to 1 ms early.
     fn is_due(&self, now: Instant) -> bool {
         let rounding = Duration::from_millis(1);
         self.admitted_at

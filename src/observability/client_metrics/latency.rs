@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::series::Point;
 
-/// The ends of the names, before `.avg` and `.max`, the best first.
+/// The suffixes of the metric names before `.avg` and `.max`, in order of preference.
 const SOURCES: [(&str, Requests); 3] = [
     (".producer.request.latency", Requests::Produce),
     (".node.request.latency", Requests::All),
@@ -23,7 +23,7 @@ pub enum Requests {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
     pub requests: Requests,
-    /// Where the client has one for each broker, their mean.
+    /// If the client reports a latency per broker, the mean of those.
     pub mean_seconds: f64,
     pub max_seconds: Option<f64>,
 }
@@ -73,7 +73,8 @@ impl Latencies {
     }
 }
 
-/// Such a connection has only handshakes and requests that wait, like JoinGroup. Java writes `node--1`, and librdkafka `-1`.
+/// A bootstrap connection carries only handshakes and requests that wait, like JoinGroup. Java writes `node--1`, and
+/// librdkafka `-1`.
 fn is_bootstrap_node((name, value): &(String, String)) -> bool {
     let id = value.strip_prefix("node-").unwrap_or(value);
     matches!(&**name, "node_id" | "node.id") && id.starts_with('-')

@@ -1,7 +1,7 @@
 //! The metrics that clients push (KIP-714), from the subscriptions to the text of `/metrics`.
 //!
-//! In reading order: [`subscriptions`] (what a client is asked for), [`series`] (a push as Prometheus series, with its
-//! [`latency`]), [`instances`] (the node's table of clients, and its limits), `shares` (who is evicted),
+//! In reading order: [`subscriptions`] (the metrics requested from a client), [`series`] (a push as Prometheus series,
+//! with its [`latency`]), [`instances`] (the node's table of clients, and its limits), `shares` (fair eviction),
 //! [`cpu_budget`], `export`.
 //!
 //! Calls may wait for a lock or match patterns, so shards make them on a worker thread.
@@ -34,13 +34,13 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// One for each node.
 #[derive(Default)]
 pub struct ClientMetrics {
-    /// With the newest version of the metadata that a request has had.
+    /// With the newest metadata version that any request has seen.
     subscriptions: Mutex<(i64, Arc<Subscriptions>)>,
     cpu_budget: Mutex<CpuBudget>,
     instances: Mutex<Instances>,
 }
 
-/// Who has sent a telemetry request.
+/// The sender of a telemetry request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
     /// As Kafka prints a UUID.
@@ -55,7 +55,7 @@ pub struct Client {
 /// A principal and a host, in canonical form.
 type Source = (Arc<str>, IpAddr);
 
-/// Instance ids are no secret, since `/metrics` shows them. So each source has its own instances.
+/// Instance ids are not secret, since `/metrics` shows them, so instances are scoped to their source.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct InstanceKey {
     id: Arc<str>,
@@ -78,13 +78,14 @@ impl Client {
     }
 }
 
-/// A client's text, short and printable enough for a field of [`Client`].
+/// Truncates a client's text and makes it printable, for a field of [`Client`].
 pub fn bounded(text: &str) -> String {
     label_of(text).into_owned()
 }
 
 impl ClientMetrics {
-    /// Those of the metadata's `version`, or of a newer one that another core has had. Compiles those that have changed.
+    /// Returns the subscriptions at metadata `version`, or at a newer one that another core has seen. Compiles the
+    /// changed ones.
     pub fn subscriptions(&self, stored: &Arc<Stored>, version: i64) -> Arc<Subscriptions> {
         let subscriptions = {
             let (newest_version, newest) = &mut *lock(&self.subscriptions);
@@ -104,7 +105,7 @@ impl ClientMetrics {
         lock(&self.cpu_budget)
     }
 
-    /// Without those that have expired.
+    /// Locks the table, after removing expired instances.
     pub fn instances(&self, now: Instant) -> MutexGuard<'_, Instances> {
         let mut instances = lock(&self.instances);
         instances.expire(now);

@@ -12,15 +12,16 @@ use crate::collectors::label_of;
 
 const PREFIX: &str = "kafka_client_";
 pub(super) const COUNTER_SUFFIX: &str = "_total";
-/// Of the standard metrics; left out.
+/// The prefix of the standard metrics, which is stripped.
 const NAMESPACE: &str = "org.apache.kafka.";
 
-/// A data point with a longer name of its metric or of an attribute, or with more attributes, is dropped.
+/// A data point is dropped if its metric name or an attribute name is longer, or if it has more than `ATTRIBUTES_MAX`
+/// attributes.
 const NAME_BYTES_MAX: usize = 200;
 pub const ATTRIBUTES_MAX: usize = 16;
-/// Of one client. Those without labels are kept first, since they describe the whole client.
+/// The limit per client. Series without labels have priority, since they describe the whole client.
 pub(super) const SERIES_MAX: usize = 2_000;
-/// The series of one push among which those are chosen.
+/// The most series of one push that are considered for those `SERIES_MAX` slots.
 const CANDIDATES_MAX: usize = 5 * SERIES_MAX;
 
 /// The labels that the broker or Prometheus sets. An attribute with such a name gets `exported_` before it.
@@ -70,11 +71,11 @@ pub(super) struct Key {
 pub(super) struct Series {
     pub key: Key,
     pub value: f64,
-    /// For a sum of deltas, which outlasts the pushes that leave it out: when it was last in one.
+    /// For a sum of deltas, which survives pushes that omit it: when a push last included it.
     summed_at: Option<Instant>,
 }
 
-/// All that is kept of a client's pushes.
+/// The retained state of a client's pushes.
 #[derive(Debug, Default)]
 pub struct Pushed {
     pub(super) series: Vec<Series>,
@@ -86,7 +87,7 @@ pub struct Pushed {
 /// A push that is being decoded.
 pub struct Push<'a> {
     assignment: &'a Assignment<'a>,
-    /// Each with whether it is a delta.
+    /// Each value, and whether it is a delta.
     points: BTreeMap<Key, (f64, bool)>,
     resource: BTreeMap<&'static str, String>,
     latencies: Latencies,
@@ -157,8 +158,8 @@ impl<'a> Push<'a> {
         );
     }
 
-    /// The client's series after this push, which replaces all but the sums of deltas. Those last for `kept` without a
-    /// point. They are in the order in which they are to be kept.
+    /// Returns the client's series after this push, in order of retention priority. The push replaces all series except
+    /// sums of deltas, which survive for `kept` without a new point.
     pub(super) fn apply(mut self, before: &Pushed, now: Instant, kept: Duration) -> Pushed {
         let mut series = Vec::new();
         for old in &before.series {

@@ -15,7 +15,7 @@ pub(super) struct Shares {
 #[derive(Default)]
 struct Share {
     amount: usize,
-    /// The instances that use any, least recent first.
+    /// The instances with a nonzero amount, least recent first.
     instances: BTreeSet<(Instant, InstanceKey)>,
 }
 
@@ -34,7 +34,7 @@ impl Shares {
         }
     }
 
-    /// Takes the arguments that [`Self::add`] had.
+    /// The arguments must be those that were passed to [`Self::add`].
     pub fn remove(&mut self, key: &InstanceKey, seen_at: Instant, amount: usize) {
         if amount > 0 {
             self.change(&key.source, |share| {
@@ -45,7 +45,8 @@ impl Shares {
         }
     }
 
-    /// The least recent instance of the source that has the most, if that is more than `source` would have with `added`.
+    /// Returns the least recent instance of the largest source, if that source uses more than `source` would with
+    /// `added`.
     pub fn victim(&self, source: &Source, added: usize) -> Option<InstanceKey> {
         let own = self.by_source.get(source).map_or(0, |it| it.amount);
         let (_, largest) = self.by_amount.last().filter(|it| it.0 > own + added)?;

@@ -1,4 +1,4 @@
-//! What the cluster's subscriptions ask of one client.
+//! Matches the cluster's subscriptions against a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -28,12 +28,12 @@ pub struct Assignment<'a> {
     pub interval_ms: i32,
     /// Prefixes of names, sorted; or only `*`.
     pub metrics: Vec<&'a str>,
-    /// Those that begin with no other.
+    /// The prefixes in `metrics` that no shorter prefix covers.
     shortest: Vec<&'a str>,
 }
 
 impl Subscriptions {
-    /// Shares the unchanged ones, and compiles nothing.
+    /// Reuses the unchanged subscriptions, and compiles nothing.
     pub(super) fn changed_to(&self, stored: &Arc<Stored>) -> Self {
         let compiled = stored.iter().map(|(name, entries)| {
             let is_unchanged = self.stored.get(name) == Some(entries);
@@ -46,7 +46,7 @@ impl Subscriptions {
         }
     }
 
-    /// Waits for one that another thread is compiling.
+    /// Blocks if another thread is compiling one of the subscriptions.
     pub(super) fn compile(&self) {
         for ((name, entries), compiled) in self.stored.iter().zip(self.compiled.values()) {
             compiled.get_or_init(|| {

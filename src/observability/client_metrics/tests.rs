@@ -77,7 +77,7 @@ impl Node {
             .admit_push(client, &assignment, header, self.now)
     }
 
-    /// One interval after the last.
+    /// Pushes one interval after the previous push.
     fn push(&mut self, client: &Client, points: &[Sent<'_>]) {
         self.pass_ms(1000);
         let subscriptions = self.metrics.subscriptions(&self.stored, 0);

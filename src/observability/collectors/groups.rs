@@ -93,7 +93,7 @@ pub(super) fn encode(
     Ok(omitted)
 }
 
-/// Leaves out or sums up the groups and topics whose names the audience may not see.
+/// Omits or aggregates the groups and topics whose names the audience may not see.
 fn seen_by(audience: &Audience, lags: &[Arc<[GroupLag]>]) -> Arc<[GroupLag]> {
     let mut groups = BTreeMap::<&str, (usize, BTreeMap<&str, TopicLag>)>::new();
     for group in lags.iter().flat_map(|it| it.iter()) {

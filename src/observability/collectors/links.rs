@@ -1,4 +1,4 @@
-//! The links, as far as this node copies for them.
+//! This node's metrics for cluster links.
 
 use std::fmt;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ const COUNTERS: [Family; 2] = [
 #[derive(Debug)]
 pub(super) struct Links {
     pub node: Arc<NodeMetrics>,
-    /// Otherwise they are summed up.
+    /// If false, all links are summed into one series.
     pub has_names: bool,
 }
 

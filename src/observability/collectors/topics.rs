@@ -129,7 +129,7 @@ pub(super) fn encode_partitions(
         (it.topic.starts_with("__"), &it.topic, it.partition)
     }
     let mut snapshots: Vec<_> = shards.iter().map(|it| it.snapshots().latest()).collect();
-    // A partition that has just migrated is in two snapshots, and the newer one counts.
+    // A partition that has just moved between cores is in two snapshots, and the newer one wins.
     snapshots.sort_compact_by_key(|snapshot| std::cmp::Reverse(snapshot.taken_at));
     let mut partitions: Vec<_> = snapshots.iter().flat_map(|it| &it.partitions).collect();
     partitions.sort_compact_by(|left, right| order(left).cmp(&order(right)));
@@ -157,7 +157,7 @@ pub(super) fn encode_partitions(
     Ok(omitted)
 }
 
-/// The sum of the sizes. Offsets have none, and `tier_*` has those of tiered partitions.
+/// Encodes the sum of the sizes. Offsets cannot be summed, and `tier_*` has the sums for tiered partitions.
 fn encode_sizes(encoder: &mut DescriptorEncoder, partitions: &[&PartitionSnapshot]) -> fmt::Result {
     let (name, help, read) = PARTITIONS[0];
     let sum: u64 = partitions.iter().map(|it| read(it)).sum();

@@ -108,7 +108,7 @@ impl JsonLine {
             self.target,
             self.members
         );
-        // JSON itself lets DEL, the C1 controls and the Unicode separators pass.
+        // JSON does not escape DEL, the C1 controls or the Unicode separators.
         let mut line = String::with_capacity(object.len() + 1);
         for character in object.chars() {
             if needs_escape(character) {

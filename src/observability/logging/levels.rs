@@ -24,7 +24,7 @@ pub const LEVELS: [(&str, LevelFilter); 6] = [
     ("WARN", LevelFilter::WARN),
 ];
 
-/// Those that `RINGMAIN_LOG` names are loggers, too.
+/// The targets that `RINGMAIN_LOG` names are also loggers.
 const TARGETS: [&str; 22] = [
     "audit",
     "events",
@@ -83,7 +83,7 @@ impl Loggers {
             }
         };
         let mut levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
-        // So that a change is on record whether it turns this line off or on.
+        // Log before or after the change, so that it is recorded whether it disables or enables this line.
         let logs_before = enabled!(target: "events::log", Level::WARN);
         if logs_before {
             log();
@@ -99,7 +99,7 @@ impl Loggers {
     }
 }
 
-/// False for a dependency's.
+/// False for a dependency's target.
 pub(super) fn is_own_target(target: &str) -> bool {
     let root = target.split_once("::").map_or(target, |(root, _)| root);
     TARGETS.contains(&root)

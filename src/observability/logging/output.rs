@@ -1,5 +1,5 @@
-//! Takes lines to stderr. A broker writes them on a thread of its own, so that a slow disk or a full pipe stalls
-//! neither a core nor the quorum. What does not fit the queue is dropped and counted.
+//! Writes log lines to stderr. A broker uses a dedicated thread, so that a slow disk or a full pipe stalls neither a
+//! core nor the quorum. Lines that do not fit the queue are dropped and counted.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -13,9 +13,9 @@ use jiff::Timestamp;
 use ringmain_base::log::warn;
 
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// What a line counts for until it is formatted.
+/// The assumed size of a line that is not formatted yet.
 const DEFERRED_LINE_BYTES: usize = 400;
-/// How long a process that ends waits for its stderr.
+/// How long an exiting process waits for stderr.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 static HAS_THREAD: AtomicBool = AtomicBool::new(false);
@@ -24,7 +24,7 @@ static ADDED: Condvar = Condvar::new();
 static WRITTEN: Condvar = Condvar::new();
 
 thread_local! {
-    /// Set while the log thread itself logs: when the events happened.
+    /// The original time of the deferred events, set while the log thread logs them.
     static DEFERRED_AT: Cell<Option<Timestamp>> = const { Cell::new(None) };
 }
 
@@ -74,7 +74,8 @@ impl Queue {
         }
     }
 
-    /// Once it is full it takes nothing until it is empty, so that the log has one gap, and the report is in its place.
+    /// A full queue drops everything until it is empty, so that the log has a single gap, with the report of dropped
+    /// lines at that point.
     fn offer(&mut self, item: Item) {
         if self.dropped_lines > 0 || self.bytes >= QUEUE_BYTES_MAX {
             self.dropped_lines += item.lines();
@@ -145,8 +146,8 @@ impl Write for Output {
     }
 }
 
-/// Runs `log`, which logs about so many lines, on the log thread: formatting thousands would hold up the caller. The
-/// lines keep their place in the log, and have the time of this call.
+/// Runs `log`, which logs about `lines` lines, on the log thread, because formatting thousands would stall the caller.
+/// The lines keep their position in the log, and have the time of this call.
 pub fn defer(lines: usize, log: impl FnOnce() + Send + 'static) {
     if writes_directly() {
         log();
@@ -155,7 +156,7 @@ pub fn defer(lines: usize, log: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// From now on no caller waits for stderr. The process has to [`flush`] before it ends.
+/// Starts the log thread, after which no caller blocks on stderr. The process must call [`flush`] before it exits.
 pub fn start_thread() -> io::Result<()> {
     thread::Builder::new()
         .name("log".to_owned())

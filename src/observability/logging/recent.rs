@@ -14,7 +14,7 @@ use crate::audience::{Audience, Names};
 use ringmain_base::text::NAME_BYTES_MAX;
 use ringmain_config::secrets::HIDDEN;
 
-/// Of each ring. The oldest lines make room.
+/// The size limit of each ring. The oldest lines are evicted.
 const RING_BYTES_MAX: usize = 512 << 10;
 
 /// Two rings, so that a repeated warning does not displace the events that led to it.
@@ -25,18 +25,18 @@ static WARNINGS: Mutex<Ring> = Mutex::new(Ring::new());
 /// and the number of those that are `hidden` from the audience.
 pub fn json(audience: &Audience) -> String {
     let [events, warnings] = [&EVENTS, &WARNINGS].map(|ring| {
-        // A copy, so that no thread that logs waits for the ACLs.
+        // Copy the ring, so that logging threads do not wait for the ACL checks.
         let ring = ring.lock().unwrap_or_else(PoisonError::into_inner).clone();
         ring.json(audience)
     });
     format!(r#"{{"events":{events},"warnings":{warnings}}}"#)
 }
 
-/// The line as the audience may see it. Only an event's fields tell which names it has.
+/// Returns the line as the audience may see it. Only an event's fields show which names a line contains.
 fn seen_by<'a>(audience: &Audience, line: &'a str) -> Option<Cow<'a, str>> {
     let mut fields: Value = serde_json::from_str(line).ok()?;
     let text = |field: &str| fields[field].as_str();
-    // A name that was cut could pass an ACL that the whole name does not.
+    // A truncated name could match an ACL that the full name does not.
     let allows = |names: &Names, name: &str| {
         names.is_all() || (name.len() <= NAME_BYTES_MAX && names.has(name))
     };
@@ -68,14 +68,14 @@ fn seen_by<'a>(audience: &Audience, line: &'a str) -> Option<Cow<'a, str>> {
     is_visible.then_some(line.into())
 }
 
-/// Sees the lines that the log levels let through.
+/// Retains the lines that pass the log filter.
 pub(super) struct Keeper;
 
 impl<S: Subscriber> Layer<S> for Keeper {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let ring = match metadata.target() {
-            // It says who did what, which is not for those who may only describe the cluster.
+            // Audit lines show which user did what, so Describe on the cluster is not enough to see them.
             "audit" => return,
             target if target.starts_with("events::") && *metadata.level() <= Level::INFO => &EVENTS,
             _ if *metadata.level() <= Level::WARN => &WARNINGS,
