@@ -1,7 +1,7 @@
 //! ApiVersions, versions 0 to 5 (KIP-511, KIP-584, KIP-1242): the handshake.
 //!
-//! Its response always has header version 0, and a request of a version that we do not know is
-//! answered in version 0, because nothing newer can be assumed of the client.
+//! The response always has header version 0. A request of an unknown version gets a version 0 response, because the
+//! client may not support anything newer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -12,7 +12,7 @@ use super::wire::{Reader, WireError, Writer};
 const FLEXIBLE_FROM: i16 = 3;
 pub const VERSION_MAX: i16 = 5;
 
-/// What a client says of itself, from version 3 on.
+/// The client's software name and version, from version 3 on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClientSoftware {
     pub name: String,
@@ -70,17 +70,17 @@ impl ClientSoftware {
     }
 }
 
-/// What a client learns of features, from version 3 on.
+/// The response's feature fields, from version 3 on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Features<'a> {
     pub supported: &'a [FeatureRange],
-    /// The levels in force; features that are off are not among them.
+    /// The levels in effect. Disabled features are omitted.
     pub finalized: Vec<(&'a str, i16)>,
-    /// Rises when the levels change: clients believe the newest answer.
+    /// Increases when the levels change. Clients use the response with the highest epoch.
     pub epoch: i64,
 }
 
-/// Writes the whole response frame. A client whose version is refused learns the ranges all the same.
+/// Writes the whole response frame. It lists the ranges even if the request's version is unsupported.
 pub fn encode_response(
     request: &RequestHeader,
     error_code: i16,
@@ -90,7 +90,7 @@ pub fn encode_response(
     encode_response_with(request, error_code, apis, &[], features)
 }
 
-/// Likewise, with rows of [`NEWER_APIS`](super::versions::NEWER_APIS).
+/// Like [`encode_response`], and adds rows of [`NEWER_APIS`](super::versions::NEWER_APIS).
 pub fn encode_response_with(
     request: &RequestHeader,
     error_code: i16,
@@ -137,7 +137,7 @@ fn put_features(buffer: &mut BytesMut, features: &Features, version: i16) {
         .filter(|feature| version > 3 || feature.min() > 0)
         .map(|feature| (feature.name, feature.min(), feature.max))
         .collect();
-    // The highest level stands before the lowest here; they are the same.
+    // Here the maximum level precedes the minimum, but they are equal.
     let finalized = features.finalized.iter();
     let of_finalized = finalized.map(|(name, level)| (*name, *level, *level));
     let fields = [
@@ -154,7 +154,7 @@ fn put_features(buffer: &mut BytesMut, features: &Features, version: i16) {
     }
 }
 
-/// An array of names with two levels each; none where it would be empty.
+/// Encodes an array of names with two levels each. Returns `None` if it would be empty.
 fn levels<'a>(rows: impl ExactSizeIterator<Item = (&'a str, i16, i16)>) -> Option<Vec<u8>> {
     if rows.len() == 0 {
         return None;

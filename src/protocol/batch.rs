@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! byte  0  base offset               i64   outside the CRC: patched by the broker
-//!       8  batch length              i32   bytes behind this field
+//!       8  batch length              i32   bytes after this field
 //!      12  partition leader epoch    i32   outside the CRC: patched by the broker
 //!      16  magic                     i8    2
 //!      17  CRC-32C                   u32   of everything from byte 21 to the end
@@ -25,12 +25,12 @@ use ringmain_base::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs, crc,
 };
 
-/// Bytes in front of what the batch length counts.
+/// The size of the base offset and length fields, which the batch length excludes.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
 const LENGTH_AT: usize = 8;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
-/// What the CRC covers begins here.
+/// The first byte that the CRC covers.
 pub const CHECKED_FROM: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 /// The only batch format that is written today.
@@ -66,7 +66,7 @@ impl Compression {
     }
 }
 
-/// Whether the batch at the front of `bytes` is part of a transaction; no, where there is none.
+/// Whether the batch at the front of `bytes` is transactional. False if there is no batch.
 pub fn is_transactional(bytes: &[u8]) -> bool {
     let flags = bytes.get(CHECKED_FROM..).and_then(<[u8]>::first_chunk);
     flags.is_some_and(|flags| Attributes(i16::from_be_bytes(*flags)).is_transactional())
@@ -83,7 +83,7 @@ impl Attributes {
     pub const CONTROL: i16 = 1 << 5;
     const DELETE_HORIZON: i16 = 1 << 6;
 
-    /// `None` for a code that no one has defined.
+    /// `None` for an unknown codec.
     pub fn compression(self) -> Option<Compression> {
         Compression::from_code(self.0 & Self::COMPRESSION)
     }
@@ -92,8 +92,8 @@ impl Attributes {
         self.0 & Self::LOG_APPEND_TIME != 0
     }
 
-    /// Whether the base timestamp says when the batch's delete markers may go (KIP-534); records'
-    /// timestamps count from it all the same.
+    /// Whether the base timestamp is the delete horizon, after which tombstones may be removed (KIP-534). Record
+    /// timestamps are still relative to it.
     pub fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
@@ -107,7 +107,7 @@ impl Attributes {
     }
 }
 
-/// Why bytes are not a sound batch.
+/// Why bytes are not a valid batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     #[error("{available} bytes are too few for a record batch, which has a header of 61")]
@@ -141,13 +141,13 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads a header from the front of `bytes`, which may hold less than the whole batch, and
-    /// more. Checks the magic and that the length holds a header.
+    /// Parses a header from the front of `bytes`, which may be shorter or longer than the batch. Checks the magic, and
+    /// that the length covers a header.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let short = BatchError::Short {
             available: bytes.len(),
         };
-        // The length and the magic come first: they explain older formats better than "short".
+        // Checks the length and the magic first, so that an older format is not reported as too short.
         let length = i32::from_be_bytes(field(bytes, 8).ok_or(short)?);
         let [magic] = field::<1>(bytes, MAGIC_AT).ok_or(short)?;
         if magic as i8 != MAGIC {
@@ -183,7 +183,7 @@ impl BatchHeader {
         header().ok_or(short)
     }
 
-    /// Like [`BatchHeader::parse`], for a batch that must be there whole.
+    /// Like [`BatchHeader::parse`], and requires the whole batch.
     pub fn parse_whole(bytes: &[u8]) -> Result<Self, BatchError> {
         let header = Self::parse(bytes)?;
         match bytes.len() {
@@ -195,7 +195,7 @@ impl BatchHeader {
         }
     }
 
-    /// Like [`BatchHeader::parse_whole`], for a batch that must have a right CRC, too.
+    /// Like [`BatchHeader::parse_whole`], and verifies the CRC.
     pub fn parse_checked(bytes: &[u8]) -> Result<Self, BatchError> {
         let header = Self::parse_whole(bytes)?;
         header.check_crc(crc::crc32c(&bytes[CHECKED_FROM..header.total_bytes]))?;
@@ -215,7 +215,7 @@ impl BatchHeader {
         self.base_offset.plus(i64::from(self.last_offset_delta))
     }
 
-    /// The offset behind the batch.
+    /// Returns the offset after the batch.
     pub fn next_offset(&self) -> Offset {
         self.last_offset().next()
     }
@@ -256,8 +256,8 @@ pub fn assign(batch: &mut [u8], base_offset: Offset, leader_epoch: LeaderEpoch) 
     batch[12..MAGIC_AT].copy_from_slice(&leader_epoch.0.to_be_bytes());
 }
 
-/// Sets the greatest timestamp of the batch and the CRC anew. `log_append_time` says whether it is
-/// the broker's clock, which then counts for every record.
+/// Sets the batch's max timestamp and recomputes the CRC. `log_append_time` marks it as the broker's time, which then
+/// applies to every record.
 pub fn set_max_timestamp(batch: &mut [u8], timestamp: TimestampMs, log_append_time: bool) {
     let mut attributes = i16::from_be_bytes([batch[CHECKED_FROM], batch[CHECKED_FROM + 1]]);
     if log_append_time {
@@ -270,8 +270,8 @@ pub fn set_max_timestamp(batch: &mut [u8], timestamp: TimestampMs, log_append_ti
     write_crc(batch);
 }
 
-/// Says in a header how many records there are, which times they have, and whether the first of these is
-/// [the delete markers'](Attributes::has_delete_horizon). The CRC is wrong then: see [`with_records`].
+/// Sets a header's record count, timestamps and [delete horizon flag](Attributes::has_delete_horizon). This invalidates
+/// the CRC: see [`with_records`].
 pub(super) fn set_records(
     header: &mut [u8],
     count: i32,
@@ -290,7 +290,7 @@ pub(super) fn set_records(
     header[57..BATCH_HEADER_BYTES].copy_from_slice(&count.to_be_bytes());
 }
 
-/// Puts a batch together from the header of another one and its records in another compression.
+/// Builds a batch from an existing header and records that are already compressed with `compression`.
 pub fn with_records(header: &[u8], compression: Compression, records: &[u8]) -> BytesMut {
     let mut batch = BytesMut::with_capacity(BATCH_HEADER_BYTES + records.len());
     batch.extend_from_slice(&header[..BATCH_HEADER_BYTES]);

@@ -8,7 +8,7 @@ use super::wire::Writer;
 use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{ProducerEpoch, ProducerId, TimestampMs};
 
-/// Gathers records and makes a batch of them, with base offset 0 and no leader epoch.
+/// Builds a batch with base offset 0 and no leader epoch.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     base_timestamp: TimestampMs,
@@ -37,7 +37,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Makes the batch an idempotent producer's (KIP-98).
+    /// Sets the idempotent producer fields (KIP-98).
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: i32) -> Self {
         self.producer_id = id;
         self.producer_epoch = epoch;
@@ -45,7 +45,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets attribute bits beside the compression's.
+    /// Sets the attribute bits other than compression.
     pub fn attributes(mut self, attributes: i16) -> Self {
         self.attributes = attributes;
         self
@@ -109,8 +109,8 @@ impl BatchBuilder {
     }
 }
 
-/// Puts a record behind others; `record` is memory for it alone. `deltas` are its timestamp's, in
-/// milliseconds, and its offset's.
+/// Appends a record, with `record` as scratch space. `deltas` are the timestamp delta, in milliseconds, and the offset
+/// delta.
 pub(super) fn put_record<'a>(
     records: &mut BytesMut,
     record: &mut BytesMut,

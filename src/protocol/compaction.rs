@@ -1,7 +1,7 @@
-//! What compaction leaves of a batch, as Kafka's cleaner does it (KIP-534 for delete markers).
+//! Compacts one batch, as Kafka's log cleaner does (KIP-534 for tombstones).
 //!
-//! A batch keeps its first and last offset and its producer's sequence numbers, whatever is left of its
-//! records; these keep their offsets and timestamps.
+//! A batch keeps its first and last offsets and its producer's sequence numbers, however few records remain. Those keep
+//! their offsets and timestamps.
 
 use std::borrow::Cow;
 
@@ -14,34 +14,34 @@ use super::contents::{BatchContents, ContentsError, RecordContents};
 use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-/// When a delete marker (a record without a value) may go: `delete.retention.ms` after the compaction
-/// that first saw it, which notes that time in its batch.
+/// When tombstones and transaction markers expire: `delete.retention.ms` after the compaction that first saw them,
+/// which stores that time in the batch as its delete horizon.
 #[derive(Debug, Clone, Copy)]
 pub struct Markers {
     pub now: TimestampMs,
     pub retention_ms: i64,
 }
 
-/// What is left of a batch.
+/// The result of compacting a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remains {
     All,
-    /// The batch as it is now.
+    /// The rewritten batch.
     Some(Bytes),
     Nothing,
 }
 
-/// A batch whose records have this much without compression, in bytes, is not compacted. Produce accepts less.
+/// A batch whose decompressed records reach this many bytes is not compacted. Produce accepts less.
 pub const RECORDS_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX;
 
-/// Records that are looked at together.
+/// Records per call of `wanted`.
 pub const RECORDS_AT_A_TIME: usize = 256;
 
-/// Leaves out the records that `wanted` does not want, and delete markers whose time is over. `wanted` is asked
-/// of some records at a time, and answers for each. Where nothing else is left and `is_needed`, the batch's header stays.
+/// Removes the records that `wanted` rejects, and expired tombstones. `wanted` gets a chunk of records, and returns a
+/// flag for each. If no record remains and `is_needed`, the header is retained. The batch's CRC must be valid.
 ///
 /// # Errors
-/// The batch, whose CRC must be right, has records that cannot be read, or more than [`RECORDS_BYTES_MAX`].
+/// The records are unreadable, or exceed [`RECORDS_BYTES_MAX`].
 pub fn compact(
     batch: &[u8],
     markers: Markers,
@@ -98,8 +98,8 @@ pub fn compact_contents(
     with_records(batch, header, horizon, kept.map(|(record, _)| record)).map(Remains::Some)
 }
 
-/// What is left of the marker of a transaction that has nothing else in the log. It goes when
-/// `delete.retention.ms` have passed since that was noticed, unless `is_needed`.
+/// Compacts the marker of a transaction that has no records left in the log. It is removed `delete.retention.ms` after
+/// that was first detected, unless `is_needed`.
 ///
 /// # Errors
 /// As for [`compact`].
@@ -125,7 +125,7 @@ pub fn compact_marker(
     with_records(batch, header, Some(TimestampMs(horizon)), records).map(Remains::Some)
 }
 
-/// The batch with these of its records, and the time at which its delete markers may go.
+/// Rebuilds the batch with these records and this delete horizon.
 fn with_records<'a>(
     batch: &[u8],
     header: &BatchHeader,
@@ -162,7 +162,7 @@ fn with_records<'a>(
     Ok(batch::with_records(&head, compression, &packed).freeze())
 }
 
-/// An empty batch without a producer, which stands for offsets whose batches compaction has removed.
+/// Returns an empty batch without a producer, which covers offsets that compaction has removed.
 pub fn gap_filler(base_offset: Offset, last_offset_delta: i32, epoch: LeaderEpoch) -> Bytes {
     filler(base_offset, last_offset_delta, epoch, -1)
 }
@@ -170,7 +170,7 @@ pub fn gap_filler(base_offset: Offset, last_offset_delta: i32, epoch: LeaderEpoc
 /// The base sequence of a filler that stands for a missing segment. Only followers get one, and they do not store it.
 pub const MISSING_SEQUENCE: i32 = -2;
 
-/// An empty batch without a producer, and with this base sequence.
+/// Returns an empty batch without a producer, with the given base sequence.
 pub fn filler(
     base_offset: Offset,
     last_offset_delta: i32,
@@ -186,7 +186,7 @@ pub fn filler(
     emptied(&head)
 }
 
-/// The header alone: it tells the offsets and the producer's last sequence number, and no time.
+/// Returns only the header, with the offsets and the producer's last sequence number but no timestamp.
 fn emptied(batch: &[u8]) -> Bytes {
     let mut head = BytesMut::from(&batch[..BATCH_HEADER_BYTES]);
     batch::set_records(&mut head, 0, TimestampMs::NONE, TimestampMs::NONE, false);
@@ -206,7 +206,7 @@ mod tests {
         retention_ms: 100,
     };
 
-    /// Keys a, b, c at offsets 40, 41, 42; b is deleted.
+    /// Keys a, b, c at offsets 40, 41, 42; b is a tombstone.
     fn batch(compression: Compression) -> Bytes {
         let mut builder =
             BatchBuilder::new(TimestampMs(1000)).producer(ProducerId(9), ProducerEpoch(1), 7);
@@ -343,7 +343,7 @@ mod tests {
         assert_eq!((empty.len(), header.record_count), (BATCH_HEADER_BYTES, 0));
         assert_eq!(header.last_offset(), Offset(42));
         assert_eq!(header.last_sequence(), 9);
-        // Once more changes nothing.
+        // Compacting again changes nothing.
         assert_eq!(
             compact(&empty, MARKERS, true, nothing).unwrap(),
             Remains::All

@@ -1,5 +1,5 @@
-//! The five compressions of record batches, read as streams: the whole expansion of a batch is
-//! never in memory, unless it is a single block, whose size is bounded.
+//! The five compression types of record batches, decoded as streams. A batch is never fully decompressed in memory,
+//! unless it is a single block of bounded size.
 
 mod decoder;
 mod single_block;
@@ -10,11 +10,11 @@ use super::batch::Compression;
 pub(crate) use decoder::{Decoder, Framing};
 pub(crate) use single_block::with_single_block;
 
-/// The expansion of a batch at which it is refused, in bytes: what a compressed bomb may cost.
+/// The decompressed size at which a batch is rejected, in bytes. It bounds the cost of a decompression bomb.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
 
-/// The start of snappy in the framing of Java's xerial library; then come two versions of four
-/// bytes, and blocks with a length of four bytes each. Others send one bare block.
+/// The magic of snappy in the framing of Java's xerial library. Two 4-byte versions follow, then blocks with a 4-byte
+/// length each. Other clients send one raw block.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
@@ -33,7 +33,7 @@ pub fn decompressor<'a>(
     Ok(Box::new(stream.take(DECOMPRESSED_BYTES_MAX)))
 }
 
-/// All that `packed` holds. It fails beyond `bytes_max`, and gzip also once `is_overdue`.
+/// Decompresses all of `packed`. Fails beyond `bytes_max`, and for gzip also once `is_overdue`.
 pub fn decompress_within(
     compression: Compression,
     packed: &[u8],
@@ -55,7 +55,7 @@ pub fn is_cheap_to_decode(compression: Compression, packed_bytes: usize) -> bool
     match compression {
         // Ten bits of deflate can make the decoder build its Huffman tables, with no output.
         Compression::Gzip => packed_bytes <= 16 << 10,
-        // The same takes some twenty bytes of Zstandard.
+        // Zstandard needs about twenty bytes to cause the same work.
         Compression::Zstd => packed_bytes <= 256 << 10,
         Compression::None | Compression::Snappy | Compression::Lz4 => packed_bytes <= 2 << 20,
     }
@@ -80,7 +80,7 @@ pub fn compress(compression: Compression, records: impl Read) -> io::Result<Vec<
     compress_at(compression, None, records)
 }
 
-/// The same at a level of gzip (0 to 9) or Zstandard; the others have none.
+/// Like [`compress`], at a given level of gzip (0 to 9) or Zstandard. The other codecs have no levels.
 pub fn compress_at(
     compression: Compression,
     level: Option<i32>,
@@ -89,8 +89,8 @@ pub fn compress_at(
     compress_sized(compression, level, records, None)
 }
 
-/// The same where the length of `records` may be known. A Zstandard frame then declares it, which sizes the
-/// encoder's tables and the consumer's buffer.
+/// Like [`compress_at`], with the length of `records` if it is known. A Zstandard frame then declares it, which sizes
+/// the encoder's tables and the consumer's buffer.
 pub(crate) fn compress_sized(
     compression: Compression,
     level: Option<i32>,

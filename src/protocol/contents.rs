@@ -1,6 +1,6 @@
-//! What is in a batch, for those who read records: keys, values and headers.
+//! Decodes the keys, values and headers of a batch's records.
 //!
-//! Of clients' records the broker itself only looks at the places ([`super::records`]).
+//! To validate produced records, the broker only checks their structure ([`super::records`]).
 
 use std::borrow::Cow;
 use std::io::{self, Read};
@@ -38,7 +38,7 @@ pub struct BatchContents<B = Bytes> {
     records: B,
 }
 
-/// One record; its parts lie in the batch.
+/// One record, borrowed from its batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordContents<'a> {
     pub offset: Offset,
@@ -48,16 +48,16 @@ pub struct RecordContents<'a> {
     pub headers: Headers<'a>,
 }
 
-/// A record's headers, as they lie in it: a record may have millions.
+/// A record's headers, left encoded because a record may have millions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Headers<'a> {
     count: usize,
-    /// Sound, and no more than the headers.
+    /// Exactly the encoded headers, already validated.
     bytes: &'a [u8],
 }
 
 impl<'a> Headers<'a> {
-    /// Names and values. Names are text by the protocol's word; clients send other bytes all the same.
+    /// Returns names and values. The protocol says that names are text, but clients send other bytes too.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
         let mut reader = Reader::new(self.bytes);
         (0..self.count).map(move |_| {
@@ -69,7 +69,7 @@ impl<'a> Headers<'a> {
 }
 
 impl BatchContents {
-    /// Reads the batch at the front of `bytes`, which must be whole with a right CRC.
+    /// Reads the batch at the front of `bytes`, which must be complete and have a valid CRC.
     pub fn read(bytes: &Bytes) -> Result<Self, ContentsError> {
         BatchHeader::parse_checked(bytes)?;
         let BatchContents { header, records } =
@@ -83,8 +83,8 @@ impl BatchContents {
 }
 
 impl<'a> BatchContents<Cow<'a, [u8]>> {
-    /// Reads the batch at the front of `bytes`, which must be whole and whose CRC is known to be right, where its
-    /// records have less than `records_bytes_max` without compression.
+    /// Reads the complete batch at the front of `bytes`, without checking its CRC. Fails unless the decompressed
+    /// records are smaller than `records_bytes_max`.
     pub fn of_sound(bytes: &'a [u8], records_bytes_max: u64) -> Result<Self, ContentsError> {
         let header = BatchHeader::parse_whole(bytes)?;
         let packed = &bytes[BATCH_HEADER_BYTES..header.total_bytes];
@@ -193,7 +193,7 @@ impl<'a> Records<'a> {
                 value: length as i64,
             });
         }
-        // With the broker's clock all records of a batch have the batch's time.
+        // With LogAppendTime, all records have the batch's timestamp.
         let timestamp = match self.header.attributes.is_log_append_time() {
             true => self.header.max_timestamp,
             false => self.header.timestamp_at(timestamp_delta),

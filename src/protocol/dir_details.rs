@@ -1,4 +1,4 @@
-//! What Ringmain tells its own commands about a data directory beyond DescribeLogDirs' fields.
+//! Extra details of a data directory, which Ringmain adds to DescribeLogDirs for its own commands.
 //!
 //! A request with the tagged field [`TAG`] gets that field in each result, as JSON. Kafka ignores it.
 
@@ -14,11 +14,11 @@ pub struct DirDetails {
     pub holds_metadata: bool,
     pub is_cordoned: bool,
     pub is_full: bool,
-    /// Why it is offline.
+    /// Why the directory is offline.
     pub failure: Option<String>,
-    /// With those that are offline.
+    /// Includes offline replicas.
     pub replica_count: usize,
-    /// Of its replicas, until they are asked to move again.
+    /// Failed disk moves of its replicas. Each is listed until the replica is asked to move again.
     pub failed_moves: Vec<FailedMove>,
 }
 

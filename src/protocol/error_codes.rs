@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages as api;
 
-/// Dispatch encodes only responses that have this, so no API's errors can go uncounted.
+/// Dispatch encodes only responses that implement this, so no API's errors can go uncounted.
 pub trait ErrorCodes {
     /// Calls `visit` with each error code field, zeros included.
     fn visit_error_codes(&self, visit: &mut impl FnMut(i16));

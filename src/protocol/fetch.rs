@@ -38,7 +38,7 @@ pub struct FetchTopic {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPartition {
     pub partition: PartitionIndex,
-    /// -1 where not given.
+    /// -1 if absent.
     pub current_leader_epoch: LeaderEpoch,
     pub fetch_offset: Offset,
     pub last_fetched_epoch: LeaderEpoch,
@@ -163,7 +163,7 @@ pub struct FetchPartitionResponse<Records> {
     pub log_start_offset: Offset,
     /// Producers and first offsets of aborted transactions, by offset; for read_committed only.
     pub aborted: Option<Vec<(ProducerId, Offset)>>,
-    /// Where the records lie, and how many bytes they are.
+    /// The location of the records; `record_bytes` is their size.
     pub records: Records,
     pub record_bytes: usize,
 }
@@ -175,7 +175,7 @@ pub enum Piece<Records> {
     Records(Records),
 }
 
-/// Writes the response frame around the records, which are handed through.
+/// Writes the response frame around the records, which are passed through without copying.
 pub fn encode_response<Records>(
     request: &RequestHeader,
     response: FetchResponse<Records>,
@@ -228,7 +228,7 @@ pub fn encode_with_hints<Records>(
     pieces
 }
 
-/// All of a partition up to its records.
+/// Writes a partition's fields up to its records.
 fn put_partition<Records>(
     buffer: &mut BytesMut,
     partition: &FetchPartitionResponse<Records>,

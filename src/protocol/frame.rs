@@ -1,4 +1,4 @@
-//! Request headers in, response frames out.
+//! Parses request headers and builds response frames.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
@@ -63,19 +63,19 @@ impl ResponseFrame {
         Self { buffer }
     }
 
-    /// The frame, complete in memory.
+    /// Returns the complete frame.
     pub fn finish(self) -> Bytes {
         self.finish_with(0)
     }
 
-    /// The frame's start, where `bytes_beside` more bytes of the frame are sent from elsewhere.
+    /// Returns the start of a frame whose remaining `bytes_beside` bytes are sent separately.
     pub fn finish_with(mut self, bytes_beside: usize) -> Bytes {
         patch_length(&mut self.buffer, bytes_beside);
         self.buffer.freeze()
     }
 }
 
-/// With a length that has yet to be patched.
+/// The length is a placeholder: see [`patch_length`].
 pub(super) fn put_response_header(buffer: &mut BytesMut, request: &RequestHeader) {
     buffer.put_i32(0);
     buffer.put_i32(request.correlation_id);
@@ -91,8 +91,8 @@ pub fn patch_length(buffer: &mut BytesMut, bytes_beside: usize) {
     buffer[..4].copy_from_slice(&len.to_be_bytes());
 }
 
-/// Encodes a message of the crate `kafka-protocol` as the response to `request`. Fails only on a
-/// field that the version cannot hold: a defect of ours, which the caller logs.
+/// Encodes a `kafka-protocol` message as the response to `request`. Fails only if a field does not exist in the
+/// version, which is a broker bug that the caller logs.
 pub fn encode_response(
     request: &RequestHeader,
     response: &impl Encodable,

@@ -14,7 +14,7 @@ pub fn request_version(api_key: i16, version: i16) -> i16 {
     transcode::request_version(api_key, version)
 }
 
-/// Rewrites such a body into `version`.
+/// Rewrites a body from its [`request_version`] into `version`.
 pub fn upgrade_request(api_key: i16, version: i16, body: Vec<u8>) -> Option<Bytes> {
     transcode::upgrade_request(api_key, version, body.into()).ok()
 }
@@ -33,7 +33,7 @@ pub fn ingest(
         level: Some(1),
         schema_validation: SchemaValidation {
             key: None,
-            // Collecting ids changes no result, so both walks meet the same oracle.
+            // Collecting ids does not change the result, so both walks are checked against the same oracle.
             value: is_inline.then_some(SubjectStrategy::TopicName),
         },
     };
@@ -60,7 +60,7 @@ pub fn check_share_request(api: ApiKey, version: i16, body: &[u8]) -> bool {
     }
     let again =
         share::ShareRequest::decode(&request.encode(), api, share::member::VERSION).unwrap();
-    // The encoder cuts ids that are too long.
+    // The encoder truncates ids that are too long.
     assert_eq!(
         (again.partitions, again.forgotten, again.limits),
         (request.partitions, request.forgotten, request.limits)
@@ -68,7 +68,7 @@ pub fn check_share_request(api: ApiKey, version: i16, body: &[u8]) -> bool {
     true
 }
 
-/// The same for a response of version 2.
+/// Like [`check_share_request`], for a version 2 response.
 pub fn check_share_response(api: ApiKey, body: &[u8]) -> bool {
     let is_fetch = api == ApiKey::ShareFetch;
     let Ok(response) = share::ShareResponse::decode(&Bytes::copy_from_slice(body), is_fetch) else {

@@ -1,9 +1,8 @@
 //! Checks the counts of a request before it is decoded.
 //!
-//! The crate `kafka-protocol` reserves memory for an array by the count on the wire, so that a few
-//! bytes can ask for gigabytes. This walks the body by a table of the requests' shapes and demands
-//! that every length and count fits into the bytes behind it. The crate also refuses strings that
-//! are not UTF-8, so the walk notes them for replacement.
+//! `kafka-protocol` allocates an array by the count on the wire, so a few bytes can request gigabytes. This module
+//! walks the body using a table of request shapes, and requires every length and count to fit the remaining bytes. The
+//! crate also rejects strings that are not UTF-8, so the walk records them for replacement.
 
 use std::borrow::Cow;
 
@@ -15,7 +14,7 @@ use super::wire::{Reader, WireError};
 
 /// A field's shape.
 pub(super) enum Shape {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(usize),
     Text,
     Bytes,
@@ -111,7 +110,7 @@ const ACL: &[Field] = &[
     all(INT8),
 ];
 
-/// The type and name of each.
+/// The type and name of each principal.
 const PRINCIPALS: Shape = Shape::Array(&[all(TEXT), all(TEXT)]);
 
 const SCHEMAS: &[Schema] = &[
@@ -684,7 +683,7 @@ pub(super) fn walk_fields(
             Shape::Optional(fields) => match reader.read_i8()? {
                 1 => walk(fields, reader, version, flexible, found)?,
                 ..=-1 => {}
-                // Kafka takes it for present and the crate for null, which would decode unchecked bytes.
+                // Kafka reads this as present but the crate as null, which would then decode unchecked bytes.
                 other => {
                     let (at, value) = (reader.position() - 1, other.into());
                     return Err(WireError::Length { at, value });

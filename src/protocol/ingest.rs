@@ -1,5 +1,5 @@
-//! From a producer's batch to the bytes that the log stores: validation, then recompression where the topic or
-//! the batch's framing calls for it. It needs no partition state, so an expensive batch can take another thread.
+//! Turns a producer's batch into the bytes that the log stores: validation, then recompression if the topic or the
+//! batch's framing requires it. It needs no partition state, so an expensive batch can run on another thread.
 
 use bytes::BytesMut;
 
@@ -15,9 +15,9 @@ use ringmain_base::schema_ids::SchemaValidation;
 /// How much work [`Ingest::run_within`] does before it gives up.
 #[derive(Debug, Clone, Copy)]
 pub struct Effort {
-    /// What it decompresses.
+    /// The most bytes to decompress.
     records_bytes_max: u64,
-    /// It takes on so many times what is cheap for the codec.
+    /// Multiplies the size that counts as cheap for the codec.
     factor: u16,
 }
 
@@ -34,17 +34,17 @@ impl Effort {
     };
 }
 
-/// What a topic does with a produced batch.
+/// A topic's rules for processing a produced batch.
 #[derive(Debug, Clone, Copy)]
 pub struct Ingest {
     pub rules: ValidationRules,
-    /// `max.decompressed.message.bytes`: of one record in a compressed batch.
+    /// `max.decompressed.message.bytes`: the limit for one record in a compressed batch.
     pub record_bytes_max: Option<u32>,
     /// `compression.type`; `None` keeps the producer's.
     pub compression: Option<Compression>,
     /// The level of that compression.
     pub level: Option<i32>,
-    /// Which schema ids to collect. The caller judges them.
+    /// Which schema ids to collect. The caller validates them.
     pub schema_validation: SchemaValidation,
 }
 
@@ -77,9 +77,9 @@ impl Ingest {
         self.finish(records, &inspected, ids)
     }
 
-    /// The same as [`run`](Self::run), if that takes no more than `effort`. The caller's clock,
-    /// `is_overdue`, bounds the decoding of gzip, so that ordinary batches need not be judged by the worst case.
-    /// A batch is also expensive unless the caller `can_judge` its schema ids at once.
+    /// Like [`run`](Self::run), if that takes no more than `effort`. The caller's deadline, `is_overdue`, bounds gzip
+    /// decoding, so that ordinary batches need not be treated as the worst case. A batch is also expensive unless
+    /// `can_judge` says that the caller can validate its schema ids immediately.
     pub fn run_within(
         &self,
         effort: Effort,
@@ -123,7 +123,7 @@ impl Ingest {
         validation.is_on().then_some((validation, ids))
     }
 
-    /// The codec with which the records must be compressed again, if they must.
+    /// Returns the codec with which the records must be recompressed, if any.
     fn recompression(&self, inspected: &Inspected) -> Option<Compression> {
         let sent = inspected.valid.header.attributes.compression();
         let stored = self.compression.or(sent);

@@ -15,12 +15,13 @@ const DIVERGING_EPOCH_TAG: u32 = 0;
 /// Empty for earlier versions.
 #[derive(Debug, Default)]
 pub struct LeaderHints {
-    /// By the partition's place in the response, counted through all topics.
+    /// Keyed by the partition's index in the response, counted across all topics.
     pub leaders: BTreeMap<usize, (NodeId, LeaderEpoch)>,
     pub endpoints: BTreeMap<NodeId, NodeEndpoint>,
-    /// Of a Fetch response: the preferred read replicas (KIP-392), by place.
+    /// Fetch only: the preferred read replicas (KIP-392), keyed like `leaders`.
     pub read_replicas: BTreeMap<usize, NodeId>,
-    /// Of a Fetch response: the last epoch that the client's log has in common with ours, and its end (KIP-595), by place.
+    /// Fetch only: the last epoch that the client's log shares with this one, and its end offset (KIP-595), keyed like
+    /// `leaders`.
     pub diverging_epochs: BTreeMap<usize, (LeaderEpoch, Offset)>,
 }
 
@@ -44,7 +45,7 @@ impl LeaderHints {
         put_only_tag(buffer, tag, &field);
     }
 
-    /// Ends a partition of a Fetch response. One that diverges has no error, and so no current leader.
+    /// Ends a partition of a Fetch response. A diverging partition has no error, and so no current leader.
     pub(super) fn put_fetch_tags(&self, buffer: &mut BytesMut, place: usize, flexible: bool) {
         const CURRENT_LEADER_TAG: u32 = 1;
         let Some((epoch, end_offset)) = self.diverging_epochs.get(&place) else {

@@ -1,11 +1,9 @@
 //! Kafka's wire protocol and record batches: pure functions over bytes.
 //!
-//! Reading order: [`versions`] (which APIs, which versions), [`wire`] (primitive types), [`frame`]
-//! (request and response headers), [`guard`] (counts checked before anything is allocated), the
-//! codecs of the hot messages ([`api_versions`], [`produce`], [`fetch`], `share`), and record batches:
-//! [`batch`] (the header), [`compression`], [`records`] (what the broker checks inside a batch),
-//! [`contents`] (what readers of records want), [`marker`] (the ends of transactions), [`compaction`],
-//! [`builder`].
+//! Reading order: [`versions`] (supported APIs and versions), [`wire`] (primitive types), [`frame`] (request and
+//! response headers), [`guard`] (counts checked before anything is allocated), the codecs of the hot messages
+//! ([`api_versions`], [`produce`], [`fetch`], `share`), and record batches: [`batch`] (the header), [`compression`],
+//! [`records`] (validation), [`contents`] (decoding), [`marker`] (transaction markers), [`compaction`], [`builder`].
 //!
 //! All other messages are the crate `kafka-protocol`'s, decoded through [`decode`]; `transcode` adds the
 //! versions that it lacks.
@@ -52,8 +50,8 @@ pub enum DecodeError {
     Malformed(String),
 }
 
-/// Decodes a message of the crate `kafka-protocol`, after [`guard::check`] found its counts honest.
-/// Malformed UTF-8 in strings becomes U+FFFD, as in Kafka.
+/// Decodes a `kafka-protocol` message, after [`guard::check`] has validated its counts. Malformed UTF-8 in strings
+/// becomes U+FFFD, as in Kafka.
 pub fn decode<T: Decodable>(api_key: i16, version: i16, body: Bytes) -> Result<T, DecodeError> {
     let body = transcode::downgrade_request(api_key, version, body)?;
     let version = transcode::request_version(api_key, version);

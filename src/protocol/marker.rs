@@ -30,12 +30,12 @@ pub enum TransactionResult {
     Abort,
 }
 
-/// What a marker says.
+/// A transaction marker's fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct EndMarker {
     pub producer: ProducerSession,
     pub result: TransactionResult,
-    /// The leader epoch of the coordinator's partition: a marker of an older one is refused.
+    /// The leader epoch of the coordinator's partition. A marker from an older epoch is rejected.
     pub coordinator_epoch: i32,
 }
 
@@ -74,8 +74,8 @@ impl EndMarker {
         Self::of(&BatchContents::read(batch)?)
     }
 
-    /// What a control batch says; `None` for one that ends no transaction, or of which compaction left
-    /// the header only.
+    /// Decodes a control batch. Returns `None` if it is not a transaction marker, or if compaction left only its
+    /// header.
     ///
     /// # Errors
     /// Its record is not what Kafka writes.
@@ -89,7 +89,7 @@ impl EndMarker {
         let result = match key.read_i16()? {
             ABORT => TransactionResult::Abort,
             COMMIT => TransactionResult::Commit,
-            // Kafka's controllers have kinds of their own.
+            // Kafka's controllers use other control record types.
             _ => return Ok(None),
         };
         let mut value = Reader::new(record.value.unwrap_or_default());

@@ -70,14 +70,14 @@ impl Pattern {
         Ok(Self { dfa, cache })
     }
 
-    /// What is wrong with a pattern, as far as parsing shows it.
+    /// Returns the pattern's parse error, if any, without compiling it.
     pub fn parse_error(pattern: &str, subject: Subject) -> Option<PatternError> {
         parser::parse(pattern, subject).err()
     }
 
     /// The most work that one byte of a name can cause, in visited NFA states.
     pub fn steps_per_byte_max(&self) -> usize {
-        // By memory, since one state can have thousands of transitions.
+        // Estimated from memory use, since one state can have thousands of transitions.
         self.dfa
             .get_nfa()
             .memory_usage()
@@ -96,7 +96,7 @@ impl Pattern {
         })
     }
 
-    /// Matches without a pause: not for an executor.
+    /// Matches without yielding, so it must not run on an executor.
     pub fn is_match(&mut self, name: &str) -> Result<bool, PatternError> {
         let mut search = self.search()?;
         search.advance(name.as_bytes())?;

@@ -1,5 +1,5 @@
-//! Produce, versions 3 to 13: our own codec, so that record batches are neither copied nor looked
-//! at here. From version 13 topics are named by id (KIP-516).
+//! Produce, versions 3 to 13: our own codec, so that record batches are neither copied nor parsed here. From version 13
+//! topics are named by id (KIP-516).
 
 use std::ops::Range;
 
@@ -48,7 +48,7 @@ impl TopicRef {
         }
     }
 
-    /// The least that a topic of a request takes, in bytes: a length, and an empty array.
+    /// The minimum encoded size of a request's topic, in bytes: a length, and an empty array.
     pub(super) const BYTES_MIN: usize = 2;
 }
 
@@ -69,19 +69,19 @@ pub struct ProduceTopic {
 #[derive(Debug)]
 pub struct ProducePartition {
     pub index: PartitionIndex,
-    /// The record batches, cut out of the frame; null counts as empty.
+    /// The record batches, sliced from the frame; null counts as empty.
     pub records: BytesMut,
 }
 
 impl ProduceRequest {
-    /// Takes the request from a frame whose header was read.
+    /// Decodes the request from a frame whose header has been parsed.
     pub fn decode(frame: BytesMut, header: &RequestHeader) -> Result<Self, WireError> {
         let mut request = Self::default();
         request.decode_from(frame, header, &mut Vec::new())?;
         Ok(request)
     }
 
-    /// The same, into the memory of an earlier request.
+    /// Like [`Self::decode`], reusing the memory of an earlier request.
     pub fn decode_from(
         &mut self,
         mut frame: BytesMut,

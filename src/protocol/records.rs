@@ -1,4 +1,4 @@
-//! Inside a batch: what Kafka checks of the records that a client sends (its `LogValidator`).
+//! Validates produced records, as Kafka's `LogValidator` does.
 
 #[cfg(test)]
 mod equivalence_tests;
@@ -20,16 +20,16 @@ use ringmain_base::{Offset, TimestampMs};
 use schema_ids::BatchIds;
 use walk::{SliceSource, Source, StreamSource, SummedSource, damaged, walk, walk_fields};
 
-/// What a topic demands of records.
+/// A topic's requirements for records.
 #[derive(Debug, Clone, Copy)]
 pub struct ValidationRules {
     /// Version of the Produce request: zstd needs 7 (KIP-110).
     pub produce_version: i16,
-    /// `max.message.bytes`: of a whole batch.
+    /// `max.message.bytes`: the limit for a whole batch.
     pub batch_bytes_max: usize,
     /// Whether every record needs a key (`cleanup.policy` contains `compact`).
     pub keys_required: bool,
-    /// `message.timestamp.type=LogAppendTime`: records' own timestamps do not count.
+    /// `message.timestamp.type=LogAppendTime`: the records' own timestamps are ignored.
     pub log_append_time: bool,
     /// `message.timestamp.before.max.ms`, `message.timestamp.after.max.ms`.
     pub timestamp_before_ms_max: i64,
@@ -37,7 +37,7 @@ pub struct ValidationRules {
     pub now: TimestampMs,
 }
 
-/// Why records are refused. The broker has a code for each.
+/// Why records are rejected. The broker maps each to an error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsError {
     #[error(transparent)]
@@ -48,7 +48,7 @@ pub enum RecordsError {
     TooLarge { bytes: usize, bytes_max: usize },
     #[error("compression {0} is not supported in this version of the Produce request")]
     UnsupportedCompression(i16),
-    /// Single records are wrong.
+    /// Individual records are invalid.
     #[error("{message}")]
     Records {
         message: String,
@@ -60,13 +60,13 @@ pub enum RecordsError {
 /// What is wrong with one record (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordError {
-    /// The record's place in its batch, from 0.
+    /// The record's index in its batch.
     pub batch_index: i32,
     pub message: &'static str,
 }
 
 impl RecordError {
-    /// For a message that is not static: a response repeats the batch's in place of an empty one.
+    /// For a message that is not static. The response substitutes the batch's message for the empty one.
     pub fn with_message_of_batch(batch_index: i32) -> Self {
         Self {
             batch_index,
@@ -75,22 +75,22 @@ impl RecordError {
     }
 }
 
-/// What the validation learnt.
+/// The result of a successful validation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidBatch {
     pub header: BatchHeader,
-    /// The greatest timestamp of the records, and the place in the batch of the first that has it.
+    /// The records' maximum timestamp, and the offset delta of the first record that has it.
     pub max_timestamp: TimestampMs,
     pub max_timestamp_delta: i32,
 }
 
-/// A valid batch, and what decompressing it showed.
+/// A valid batch, with the details found while decompressing it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Inspected {
     pub valid: ValidBatch,
     /// Size of the records without compression.
     pub records_bytes: u64,
-    /// Of a record in a compressed batch, without its length field. 0 for an uncompressed batch.
+    /// The size of the largest record in a compressed batch, without its length field. 0 for an uncompressed batch.
     pub largest_decompressed_bytes: u64,
     pub framing: Framing,
 }
@@ -98,15 +98,15 @@ pub(super) struct Inspected {
 /// Which schema ids to collect, and where.
 pub(super) type IdCollection<'a> = Option<(SchemaValidation, &'a mut BatchIds)>;
 
-/// The most single errors that a reply lists.
+/// The most record errors that a response lists.
 const RECORD_ERRORS_MAX: usize = 100;
 
-/// Checks the records of one partition in a Produce request: exactly one sound batch of magic 2.
+/// Validates one partition's records in a Produce request, which must be exactly one valid batch of magic 2.
 pub fn validate(records: &[u8], rules: &ValidationRules) -> Result<ValidBatch, RecordsError> {
     inspect(records, rules, None).map(|inspected| inspected.valid)
 }
 
-/// [`validate`], with all that it learnt.
+/// Like [`validate`], with more details.
 pub(super) fn inspect(
     records: &[u8],
     rules: &ValidationRules,
@@ -122,7 +122,8 @@ pub(super) fn inspect(
     })
 }
 
-/// The same, or `None` where the records decompress to more than `records_bytes_max`, or decoding `is_overdue`.
+/// Like [`inspect`], but returns `None` if the records decompress to more than `records_bytes_max`, or decoding
+/// `is_overdue`.
 pub(super) fn inspect_within(
     records: &[u8],
     rules: &ValidationRules,
@@ -135,7 +136,7 @@ pub(super) fn inspect_within(
     if compression == Compression::None {
         let mut source = SummedSource::new(records);
         let checked = check_records(&header, &mut source, rules, &mut ids);
-        // A wrong checksum explains all else that is wrong.
+        // A CRC mismatch takes precedence, because it explains any other error.
         header.check_crc(source.crc())?;
         return Ok(Some(Inspected {
             valid: checked?.0,
@@ -181,7 +182,7 @@ fn inspect_stream(
     mut ids: IdCollection<'_>,
 ) -> Result<Option<Inspected>, RecordsError> {
     let mut decoder = Decoder::new(compression, packed, is_overdue).map_err(unreadable)?;
-    // Given room for a whole frame, libzstd skips checks that a consumer with a smaller buffer makes.
+    // With a buffer that fits a whole frame, libzstd skips checks that a consumer with a smaller buffer makes.
     let mut first = [0];
     let checked = decoder
         .read_exact(&mut first)
@@ -220,7 +221,7 @@ fn check_envelope(
         ));
     }
     let header = match BatchHeader::parse(records) {
-        // Formats that once were have their own word; what never was is damage.
+        // Magic 0 and 1 get their own message. Any other magic is corruption.
         Err(BatchError::Magic {
             magic: magic @ 0..=1,
         }) => {
@@ -270,11 +271,11 @@ fn unreadable(error: io::Error) -> RecordsError {
     RecordsError::Invalid(format!("the records of a batch are damaged: {error}"))
 }
 
-/// A valid batch with its records in another compression, at the level that `compress_at` takes. `records_bytes` is
-/// their size without compression, if known.
+/// Recompresses a valid batch, with `level` as for `compress_at`. `records_bytes` is the records' uncompressed size, if
+/// known.
 ///
 /// # Errors
-/// [`RecordsError::TooLarge`]: it has more than `bytes_max` then.
+/// [`RecordsError::TooLarge`] if the result exceeds `bytes_max`.
 pub fn recompress_sized(
     batch: &[u8],
     compression: Compression,
@@ -287,7 +288,7 @@ pub fn recompress_sized(
     let former = header.attributes.compression().unwrap_or(Compression::None);
     let records = decompressor(former, &batch[BATCH_HEADER_BYTES..]).map_err(damaged)?;
     let packed = match compression {
-        // As much as shows that it is too much.
+        // Reads only enough to show that the limit is exceeded.
         Compression::None => compress(compression, records.take(bytes_max as u64)),
         _ => compress_sized(compression, level, records, records_bytes),
     };
@@ -364,7 +365,7 @@ fn check_records(
     Ok((checks.finish(header)?, largest_bytes))
 }
 
-/// The checks of every record, and what they gather.
+/// Validates each record, and accumulates the results.
 struct RecordChecks<'a> {
     rules: &'a ValidationRules,
     next_delta: i32,
@@ -438,7 +439,7 @@ impl RecordChecks<'_> {
     }
 }
 
-/// What is looked at of a record.
+/// The fields of a record that validation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordView {
     pub offset_delta: i32,
@@ -446,8 +447,8 @@ pub struct RecordView {
     pub has_key: bool,
 }
 
-/// Walks the records of a batch, decompressing as it goes. An error names what does not fit; the
-/// records before it were visited.
+/// Visits the records of a batch, decompressing as it goes. After an error, the records before the malformed one have
+/// been visited.
 pub fn for_each_record(
     header: &BatchHeader,
     compression: Compression,
@@ -504,7 +505,7 @@ mod tests {
     #[test]
     fn a_flipped_bit_is_a_wrong_checksum_wherever_it_is() {
         let mut builder = BatchBuilder::new(NOW);
-        // Shorter and longer than what is summed at a time.
+        // Both shorter and longer than the checksum window.
         for value_bytes in [0, 10, 1_000, 40_000, 16_300, 3, 70_000] {
             builder.push(NOW, Some(b"key"), Some(&vec![7; value_bytes]), &[]);
         }

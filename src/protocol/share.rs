@@ -1,5 +1,5 @@
 //! ShareFetch and ShareAcknowledge, versions 1 and 2 (KIP-932, KIP-1206, KIP-1222). All are flexible. ShareAcknowledge
-//! is a ShareFetch without the fields that fetch, so both have the same types.
+//! is a ShareFetch without the fetch fields, so both use the same types.
 
 pub mod member;
 
@@ -46,7 +46,7 @@ pub struct FetchLimits {
 pub struct AcknowledgementBatch {
     pub first: Offset,
     pub last: Offset,
-    /// One for all offsets, or one for each.
+    /// One type for all offsets, or one per offset.
     pub types: Vec<i8>,
 }
 
@@ -191,7 +191,7 @@ pub struct Status {
 pub struct ShareResponse {
     pub status: Status,
     pub lock_ms: i32,
-    /// Those of a topic are neighbours.
+    /// A topic's partitions are adjacent.
     pub partitions: Vec<(TopicId, PartitionIndex, PartitionResponse)>,
     pub hints: LeaderHints,
 }
@@ -230,7 +230,7 @@ impl ShareResponse {
                 }
                 put_status(&mut out, &partition.acknowledge);
                 let leader = self.hints.leaders.get(&place);
-                // Clients look at it only after an error. Kafka leaves it at zero otherwise.
+                // Clients read the current leader only after an error. Kafka leaves it at zero otherwise.
                 let none = if [partition.fetch.code, partition.acknowledge.code]
                     .contains(&NotLeaderOrFollower.code())
                 {
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(first.partitions, [(TOPIC, 5, vec![batch(3, 4, &[1, 2])])]);
         assert_eq!(first.forgotten, [(TOPIC, 6)]);
         assert_eq!(first.limits.unwrap().records_max, 9);
-        // Behind the two ids and six numbers.
+        // After the two ids and six numbers.
         body.splice(28..28, [1, 1]);
         let second = ShareRequest::decode(&body, ApiKey::ShareFetch, 2).unwrap();
         assert!(second.has_renewals && second.limits.unwrap().acquire_mode == 1);

@@ -5,8 +5,8 @@ use kafka_protocol::messages::ApiKey;
 
 use super::versions::response_header_is_flexible;
 
-/// `head` is the start of a response frame. It stays as it is where the field is missing or has no fixed position, as
-/// in Produce.
+/// `head` is the start of a response frame. It is returned unchanged if the field is absent or has no fixed position,
+/// as in Produce.
 pub fn with_throttle_time(head: Bytes, api: ApiKey, version: i16, milliseconds: i32) -> Bytes {
     let Some(in_body) = position(api, version) else {
         return head;
@@ -29,7 +29,7 @@ fn position(api: ApiKey, version: i16) -> Option<usize> {
         | RenewDelegationToken
         | ExpireDelegationToken
         | DescribeDelegationToken => return None,
-        // Behind the error code.
+        // After the error code.
         OffsetDelete => return Some(2),
         Metadata | OffsetCommit | OffsetFetch => 3,
         ListOffsets | JoinGroup => 2,

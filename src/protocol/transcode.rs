@@ -110,14 +110,14 @@ fn find(api_key: i16, version: i16) -> Option<&'static Response> {
     row.map(|(_, _, response)| response)
 }
 
-/// The encoded field that a struct of a rewritten request has gained. Ask only in the version that has the field: in
-/// others, the tag would be the client's.
+/// Returns the encoded field that the newer version adds to a struct of a rewritten request. Call it only for the
+/// version that has the field: in others, the tag would come from the client.
 pub fn added_field(tagged: &TaggedFields) -> Option<&[u8]> {
     tagged.get(&ADDED_TAG).map(Bytes::as_ref)
 }
 
-/// Sets the encoded field that a struct of a response has gained, only in the version that has it. Unset, it is zero or
-/// null.
+/// Sets the encoded field that the newer version adds to a struct of a response. Call it only for the version that has
+/// the field. The default is zero or null.
 pub fn set_added_field(tagged: &mut TaggedFields, value: &[u8]) {
     tagged.insert(ADDED_TAG, Bytes::copy_from_slice(value));
 }
@@ -161,7 +161,7 @@ pub(super) fn downgrade_request(
     rewrite_request(api_key, version, request_version(api_key, version), body)
 }
 
-/// The reverse, which makes samples.
+/// The inverse of [`downgrade_request`], for generating test samples.
 #[cfg(any(test, fuzzing))]
 pub(super) fn upgrade_request(api_key: i16, version: i16, body: Bytes) -> Result<Bytes, WireError> {
     rewrite_request(api_key, request_version(api_key, version), version, body)
@@ -216,7 +216,7 @@ impl<'a> Rewrite<'a> {
         out: &mut BytesMut,
     ) -> Result<(), WireError> {
         let is_upgrade = self.to > self.from;
-        // The new field: its value in a downgrade, its place in an upgrade.
+        // The new field's value in a downgrade, or its position in an upgrade.
         let (mut taken, mut gap) = (None, None);
         for field in fields {
             match (field.is_in(self.from), field.is_in(self.to), &field.shape) {

@@ -13,10 +13,9 @@ use super::wire::{Reader, WireError, Writer};
 pub const API_KEY: i16 = 94;
 pub const NAME: &str = "UnregisterController";
 pub const VERSION: i16 = 0;
-/// The error code.
 pub const CONTROLLER_ID_NOT_REGISTERED: i16 = 136;
 
-/// The controller's id.
+/// Returns the controller's id.
 pub fn decode_request(body: &[u8]) -> Result<i32, WireError> {
     let mut reader = Reader::new(body);
     let id = reader.read_i32()?;
@@ -24,7 +23,7 @@ pub fn decode_request(body: &[u8]) -> Result<i32, WireError> {
     Ok(id)
 }
 
-/// The whole frame.
+/// Returns the whole frame.
 pub fn encode_response(request: &RequestHeader, error_code: i16, message: Option<&str>) -> Bytes {
     let mut frame = ResponseFrame::start(request);
     frame.buffer.put_i32(0);

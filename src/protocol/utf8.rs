@@ -29,11 +29,11 @@ pub fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(STRING_BYTES_MAX)]
 }
 
-/// Decoded strings, by the number of bytes that follow each in the request body.
+/// Decoded strings, keyed by the number of bytes that follow each in the request body.
 pub(super) type Replacements = BTreeMap<usize, String>;
 
-/// A request body that gives `kafka-protocol` the replacement when it takes a malformed string.
-/// Rewriting the body would not do: a replacement can outgrow its 16-bit length field.
+/// A request body that gives `kafka-protocol` the replacement when it reads a malformed string. The body cannot be
+/// rewritten, because a replacement can outgrow its 16-bit length field.
 pub(super) struct LossyBody {
     pub body: Bytes,
     pub replacements: Replacements,

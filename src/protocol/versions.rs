@@ -8,15 +8,14 @@ use kafka_protocol::messages::ApiKey;
 
 use super::unregister_controller;
 
-/// One row of the table.
+/// An API's supported versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiRange {
     pub key: ApiKey,
-    /// The lowest version told to clients.
+    /// The lowest version advertised to clients.
     pub advertised_min: i16,
-    /// The lowest version answered. Produce is advertised from 0 although 0 to 2 are refused:
-    /// librdkafka before 2.11 takes a higher minimum for a broker without compression
-    /// (KAFKA-18659).
+    /// The lowest version served. Produce is advertised from 0 although 0 to 2 are rejected, because librdkafka before
+    /// 2.11 otherwise assumes that the broker lacks compression (KAFKA-18659).
     pub served_min: i16,
     pub max: i16,
 }
@@ -124,7 +123,7 @@ pub struct FeatureRange {
     pub max: i16,
 }
 
-/// Sorted by name. A row belongs here when all that clients do at its highest level works.
+/// Sorted by name. A feature is listed only if its highest level is fully supported.
 pub const FEATURES: &[FeatureRange] = &[
     FeatureRange {
         name: "group.version",
@@ -182,8 +181,8 @@ impl ApiRange {
     }
 }
 
-/// Whether the request header carries tagged fields (header version 2). ControlledShutdown version
-/// 0, the one request with header version 0, is no API of a broker any more.
+/// Whether the request header carries tagged fields (header version 2). ControlledShutdown version 0, the only request
+/// with header version 0, is no longer a broker API.
 pub fn request_header_is_flexible(api_key: i16, version: i16) -> bool {
     ApiKey::try_from(api_key).map_or_else(
         |_| is_newer(api_key),
@@ -217,7 +216,7 @@ mod tests {
             let known = row.key.valid_versions();
             let max = match row.key {
                 ApiKey::ApiVersions => known.max, // has a codec of its own
-                ApiKey::ShareFetch | ApiKey::ShareAcknowledge => known.max, // likewise
+                ApiKey::ShareFetch | ApiKey::ShareAcknowledge => known.max, // have codecs of their own
                 key => crate::transcode::request_version(key as i16, row.max),
             };
             assert!(

@@ -1,5 +1,5 @@
-//! Primitive types of the protocol, read from foreign bytes and written to a buffer
-//! (Kafka protocol guide, "protocol primitive types"; big-endian throughout).
+//! Reads and writes the protocol's primitive types (Kafka protocol guide, "protocol primitive types"; big-endian
+//! throughout). Input is untrusted.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::utf8;
 use ringmain_base::limits::{MALFORMED_STRINGS_BYTES_MAX, REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 
-/// Foreign bytes that do not form what they should.
+/// Malformed input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     #[error("the request ends at byte {at} where {wanted} more bytes are needed")]
@@ -66,7 +66,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// For a client, whose responses list what a whole cluster has: their size is the bound.
+    /// For a client. Responses can list a whole cluster, so only their size bounds the number of elements.
     pub fn of_response(bytes: &'a [u8]) -> Self {
         Self {
             elements_left: usize::MAX,
@@ -283,7 +283,7 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         let count = self.read_unsigned_varint()?;
-        // The codec keeps each unknown one in a map: they count as elements do.
+        // The codec stores each unknown field in a map, so they count as elements.
         self.count_elements(count as usize)?;
         for _ in 0..count {
             let tag = self.read_unsigned_varint()?;
@@ -310,13 +310,13 @@ pub trait Writer {
     fn put_unsigned_varint(&mut self, value: u32);
     fn put_varlong(&mut self, value: i64);
     fn put_varint(&mut self, value: i32);
-    /// STRING, or COMPACT_STRING where `flexible`. Text beyond the type's limit is cut: only our own
-    /// messages can be so long.
+    /// STRING, or COMPACT_STRING where `flexible`. Text beyond the type's limit is truncated; only the broker's own
+    /// messages can be that long.
     fn put_string(&mut self, text: &str, flexible: bool);
     fn put_nullable_string(&mut self, text: Option<&str>, flexible: bool);
     /// The count of an array.
     fn put_count(&mut self, count: usize, flexible: bool);
-    /// Null in the place of an array.
+    /// A null array.
     fn put_no_array(&mut self, flexible: bool);
     /// An empty set of tagged fields.
     fn put_no_tags(&mut self, flexible: bool);

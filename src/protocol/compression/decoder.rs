@@ -1,6 +1,6 @@
 //! Streaming decoders that accept the framings Kafka accepts, and report whether every client can read them.
 //!
-//! Kafka stores whatever Java's decoders take: concatenated streams, and padding behind the end. Other clients
+//! Kafka stores whatever Java's decoders accept, including concatenated streams and trailing padding. Other clients
 //! fail on those or stop after the first stream.
 
 use std::io::{self, BufRead, Read};
@@ -11,7 +11,7 @@ use zstd::zstd_safe;
 use super::{XERIAL_MAGIC, XERIAL_VERSIONS};
 use crate::batch::Compression;
 
-/// The least that snappy needs for a number of bytes: three for a copy of 64.
+/// Snappy's maximum expansion ratio: three bytes encode a copy of 64.
 const SNAPPY_EXPANSION_MAX: usize = 22;
 
 /// librdkafka triples its buffer for a Zstandard frame that does not declare its size, and gives up past 100 MB.
@@ -45,7 +45,7 @@ enum Codec<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// gzip, whose cost no size bounds, fails once `is_overdue`.
+    /// A gzip decoder fails once `is_overdue`, because no size limit bounds its cost.
     pub fn new(
         compression: Compression,
         packed: &'a [u8],
@@ -110,7 +110,7 @@ fn invalid(text: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-/// Hands out the compressed bytes in pieces, and checks the deadline between them.
+/// Supplies the compressed bytes in pieces, and checks the deadline between them.
 #[derive(Clone, Copy)]
 struct GzipInput<'a> {
     rest: &'a [u8],
@@ -137,7 +137,7 @@ impl BufRead for GzipInput<'_> {
     }
 }
 
-/// Continues with the next member where one follows; other trailing bytes are ignored.
+/// Continues with the next gzip member if there is one. Other trailing bytes are ignored.
 fn read_gzip(
     member: &mut GzDecoder<GzipInput<'_>>,
     out: &mut [u8],
@@ -264,7 +264,7 @@ impl<'a> SnappyBlocks<'a> {
                 return Ok(0);
             };
             let len = snap::raw::decompress_len(block).map_err(io::Error::other)?;
-            // The length is the sender's claim: it must not decide how much is allocated.
+            // The length is untrusted, and must not determine the allocation.
             if len > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
                 return Err(invalid("a snappy block claims more than it can hold"));
             }

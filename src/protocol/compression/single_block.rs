@@ -1,8 +1,8 @@
-//! Decodes Zstandard and LZ4 frames that hold one block, as clients send them at their default batch size, in one
-//! call and into memory that the thread keeps. Setting up a streaming decoder costs too much for so little data.
+//! Decodes single-block Zstandard and LZ4 frames, which clients send at their default batch size, in one call into a
+//! thread-local buffer. Setting up a streaming decoder costs too much for so little data.
 //!
-//! The streaming decoders define what is valid. This path takes only frames that they would decode to the same
-//! bytes and call portable. It leaves everything else to them, errors included, at the cost of one block at most.
+//! The streaming decoders define what is valid. This path accepts only frames that they would decode to the same bytes
+//! and consider portable. Everything else, including errors, falls back to them, at a cost of at most one block.
 
 use std::cell::RefCell;
 
@@ -13,7 +13,8 @@ use crate::batch::Compression;
 const ZSTD_BLOCK_BYTES_MAX: usize = 128 << 10;
 const LZ4_BLOCK_BYTES_MAX: usize = 64 << 10;
 
-/// What a thread keeps between batches. Neither part grows: only streaming gives a context buffers.
+/// Thread-local state, reused between batches. Neither part grows, because a context allocates buffers only for
+/// streaming.
 struct Scratch {
     zstd: Option<DCtx<'static>>,
     plain: Box<[u8]>,
@@ -54,13 +55,13 @@ impl Scratch {
         if self.zstd.is_none() {
             self.zstd = DCtx::try_create();
         }
-        // Each call starts from a clean state, whatever became of the last.
+        // Each call starts from a clean state, even if the previous one failed.
         let len = self.zstd.as_mut()?.decompress(plain, packed).ok()?;
         plain.get(..len)
     }
 
     fn decode_lz4<'a>(&'a mut self, packed: &'a [u8]) -> Option<&'a [u8]> {
-        // Independent blocks of up to 64 KiB and no optional field, with the checksum of just that.
+        // Independent blocks of up to 64 KiB, no optional fields, and the matching header checksum.
         const HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
         const END_MARK: [u8; 4] = [0; 4];
         const UNCOMPRESSED: u32 = 1 << 31;
@@ -73,15 +74,15 @@ impl Scratch {
         if length & UNCOMPRESSED != 0 {
             return Some(block);
         }
-        // Which blocks liblz4 accepts depends on the room it has; this is what its frame decoder gives.
+        // Which blocks liblz4 accepts depends on the output capacity, so this uses the capacity of its frame decoder.
         let room = Some(LZ4_BLOCK_BYTES_MAX as i32);
         let len = lz4::block::decompress_to_buffer(block, room, &mut self.plain).ok()?;
         self.plain.get(..len)
     }
 }
 
-/// What the block may decode to, if `packed` is exactly one Zstandard frame with one block of data. libzstd checks
-/// the size of the window, and blocks against it, only when it streams.
+/// Returns the block's maximum decoded size, if `packed` is exactly one Zstandard frame with one data block. libzstd
+/// checks the window size, and blocks against it, only when it streams.
 ///
 /// ```text
 /// magic 4 | flags 1 | [window 1] | [content size 1 to 8] | block header 3 | block | [empty block 3] | [checksum 4]

@@ -52,7 +52,7 @@ fn text(text: &'static str) -> StrBytes {
     StrBytes::from_static_str(text)
 }
 
-/// A request of each guarded API with something in every array, in all versions that it has.
+/// Returns a request of each guarded API, in all its versions, with every array non-empty.
 fn samples() -> Samples {
     let name = || TopicName(text("a-topic"));
     let brokers = vec![BrokerId(1), BrokerId(2)];

@@ -100,7 +100,7 @@ impl Parser<'_> {
             if let Some(item) = self.take_until(":]") {
                 return self.named_class(&POSIX, item.get(2..).unwrap_or_default(), false);
             }
-            // The search in vain went to the end of the pattern.
+            // The failed search scanned to the end of the pattern.
             self.charge(self.rest.len() / 16)?;
         } else if self.skip(r"\")
             && let Some(class) = self.escaped_class()?

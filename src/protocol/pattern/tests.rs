@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Pattern, a name that it matches and one that it does not, as RE2/J 1.8 answers.
+/// A pattern, a name that it matches and one that it does not, according to RE2/J 1.8.
 const MATCHES: &[(&str, &str, &str)] = &[
     (r"\w{1,32}", "a_1", "é"),
     (r"\d\D", "1٣", "٣a"),

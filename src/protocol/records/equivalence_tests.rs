@@ -105,7 +105,7 @@ fn assert_agreement(batch: &[u8], compression: Compression, packed: &[u8], limit
     matches!(chosen, Ok(Some(_)))
 }
 
-/// Gives one byte at a time, so that no record is ever buffered.
+/// Returns one byte at a time, so that no record is ever buffered.
 struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {

@@ -4,7 +4,7 @@
 //! header __key_schema_id or __value_schema_id    1 | GUID, 16 bytes | ...    or    0 | id, i32 big-endian | ...
 //! without it, the key or value itself            0 | id, i32 big-endian | payload
 //! ```
-//! Of several such headers the last counts. One with a null value is like none.
+//! If there are several such headers, the last wins. One with a null value counts as absent.
 
 #[cfg(test)]
 mod tests;
@@ -24,14 +24,14 @@ const NO_KEY_ID: &str = "the record's key has no schema id, and the topic has co
 const NO_VALUE_ID: &str = "the record's value has no schema id, and the topic has confluent.value.schema.validation=true; \
                            write values with a schema registry's serializer, or turn that setting off";
 
-/// The ids of a batch, of the keys or values that its topic validates.
+/// The schema ids of a batch's keys and values, where its topic validates them.
 #[derive(Debug, Default)]
 pub struct BatchIds {
     pub keys: DistinctIds,
     pub values: DistinctIds,
-    /// Records that lack one.
+    /// Records that lack an id.
     errors: Vec<RecordError>,
-    /// The prefixes of the last record that had its ids there. Most records repeat them.
+    /// The prefixes of the last record whose ids were in its prefixes. Most records repeat them.
     last_prefixes: [PackedPrefix; 2],
 }
 
@@ -39,14 +39,14 @@ pub struct BatchIds {
 #[derive(Debug, Default)]
 pub struct DistinctIds {
     first: Option<FoundId>,
-    /// Sorted. With `first`, one more than the limit at most.
+    /// Sorted. Together with `first`, at most one more than the limit.
     others: Vec<FoundId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundId {
     pub id: SchemaId,
-    /// Of the first record that has it.
+    /// The index of the first record with this id.
     pub batch_index: i32,
 }
 
@@ -123,7 +123,7 @@ impl DistinctIds {
     }
 }
 
-/// What one record says of its schemas.
+/// The schema id fields of one record.
 #[derive(Default)]
 pub(super) struct IdFields {
     key: IdField,
@@ -137,7 +137,7 @@ struct IdField {
     header: Option<Option<SchemaId>>,
 }
 
-/// How a key or a value begins. It fits a register.
+/// The prefix of a key or a value, packed to fit a register.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum PackedPrefix {
     #[default]
@@ -205,7 +205,7 @@ impl Fields for IdFields {
 
     #[inline(always)]
     fn read_header<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error> {
-        // One byte more tells a longer name from these.
+        // One extra byte distinguishes a longer name from these.
         let Some(name) = source.read_prefix::<{ VALUE_HEADER.len() + 1 }>()? else {
             return Ok(false);
         };

@@ -16,7 +16,7 @@ pub(super) fn walk(
     walk_fields(header, source, &mut |record, &()| visit(record))
 }
 
-/// [`walk`], with what `F` takes from each record.
+/// Like [`walk`], and also extracts `F` from each record.
 pub(super) fn walk_fields<F: Fields>(
     header: &BatchHeader,
     source: &mut impl Source,
@@ -33,7 +33,7 @@ pub(super) fn walk_fields<F: Fields>(
                 source.consume(buffered.len() - slice.0.len());
                 record
             }
-            // It continues behind the buffer, or it is damaged: only the source can tell.
+            // The record continues beyond the buffer, or is corrupt. Only reading from the source can tell which.
             Err(_) => read_unbuffered_record(header, source, &mut fields).map_err(Into::into)?,
         };
         largest_bytes = largest_bytes.max(bytes);
@@ -94,9 +94,9 @@ fn read_record<S: Source, F: Fields>(
     Ok((record, length))
 }
 
-/// What a walk takes from the key, value and headers of one record. `()` takes nothing.
+/// What a walk extracts from one record's key, value and headers. `()` extracts nothing.
 pub(super) trait Fields: Default {
-    /// False if it is null.
+    /// Returns false if the key is null.
     fn read_key<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error>;
     fn read_value<S: Source>(&mut self, source: &mut S) -> Result<(), S::Error>;
     /// False if the header's key is null.
@@ -142,7 +142,8 @@ impl<const N: usize> Prefix<N> {
     }
 }
 
-/// Why bytes are not a record. Unlike an `io::Error` it allocates nothing: every buffer ends with one.
+/// Why bytes are not a record. Unlike an `io::Error` it does not allocate, which matters because one occurs at the end
+/// of every buffer.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(super) enum Damage {
     #[error("the records end in the middle of one")]
@@ -187,13 +188,13 @@ fn unzigzag(value: u64) -> i64 {
 pub(super) trait Source: Sized {
     type Error: From<Damage> + Into<io::Error>;
 
-    /// The next bytes, as far as they are ready; possibly none.
+    /// Returns the buffered bytes, which may be empty.
     fn buffered(&self) -> &[u8];
     /// Skips `len` of the buffered bytes.
     fn consume(&mut self, len: usize);
     fn read_byte(&mut self) -> Result<u8, Self::Error>;
     fn skip(&mut self, len: u64) -> Result<(), Self::Error>;
-    /// A number that falls by one for every byte read.
+    /// Returns a counter that decreases by one for every byte read.
     fn left(&self) -> u64;
     fn is_at_end(&mut self) -> io::Result<bool>;
 
@@ -336,8 +337,8 @@ impl Source for SliceSource<'_> {
     }
 }
 
-/// A whole batch in memory, whose checksum is taken a window ahead of the walk: so its bytes come into the
-/// processor's cache once.
+/// A whole batch in memory, whose checksum is computed one window ahead of the walk, so that its bytes enter the CPU
+/// cache only once.
 pub(super) struct SummedSource<'a> {
     records: SliceSource<'a>,
     unsummed: &'a [u8],
@@ -346,7 +347,7 @@ pub(super) struct SummedSource<'a> {
 
 impl<'a> SummedSource<'a> {
     const WINDOW_BYTES: usize = 16 * 1024;
-    /// Most of a record's own fields are within so many bytes.
+    /// Most of a record's metadata fields are within this many bytes.
     const MARGIN_BYTES: usize = 64;
 
     pub fn new(batch: &'a [u8]) -> Self {
@@ -379,7 +380,7 @@ impl<'a> SummedSource<'a> {
 impl Source for SummedSource<'_> {
     type Error = Damage;
 
-    /// What has been summed.
+    /// Returns only bytes that are already checksummed.
     #[inline]
     fn buffered(&self) -> &[u8] {
         let records = self.records.0;

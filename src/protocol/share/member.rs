@@ -66,7 +66,7 @@ fn put_structs<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &
 }
 
 impl ShareResponse {
-    /// Reads a body, without the hints to leaders.
+    /// Decodes a body, ignoring the leader hints.
     pub fn decode(body: &Bytes, is_fetch: bool) -> Result<Self, WireError> {
         let reader = &mut Reader::of_response(body);
         reader.read_i32()?; // throttle time
