@@ -14,10 +14,11 @@ use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_protocol::contents::{BatchContents, ContentsError};
 
-/// A batch with several records is no larger, so that it fits the default `max.message.bytes`.
+/// The size limit of a batch with several records, so that it fits the default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// What remains to be copied. The state may change meanwhile, and each record is then as of its own batch.
+/// The keys that remain to be copied. The state may change meanwhile, so each record reflects the state when its batch
+/// was built.
 pub struct Snapshot {
     /// See `state::ids`.
     pub used_ids: i64,
@@ -84,7 +85,7 @@ pub struct Missing {
 pub struct Target(Replica);
 
 impl Target {
-    /// Takes the topic's batches in their order.
+    /// Applies one of the topic's batches. They must be passed in offset order.
     pub fn read(&mut self, batch: &Bytes) -> Result<(), MergeError> {
         Ok((self.0).apply(&BatchContents::read(batch)?, &mut Findings::default())?)
     }
@@ -101,7 +102,8 @@ impl Target {
         self.0.state.used_ids()
     }
 
-    /// What the topic has stays as it is, so a second run adds nothing.
+    /// Returns the saved records that the topic lacks. Existing records are never replaced, so a second run adds
+    /// nothing.
     pub fn missing(&self, saved: &Bytes) -> Result<Missing, MergeError> {
         let (mut batch, mut versions) = (BatchBuilder::new(TimestampMs(0)), 0);
         let saved = BatchContents::read(saved)?;

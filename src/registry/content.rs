@@ -1,4 +1,4 @@
-//! What an id stands for.
+//! The content that a schema id identifies.
 
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use ringmain_schema::Format;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reference {
-    /// What the schema's text calls it.
+    /// The name under which the schema's text refers to it.
     pub name: String,
     /// In the context of the referring subject, unless it names one.
     pub subject: String,
@@ -27,7 +27,7 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// Confluent's: an MD5 that leaves out the format. So equal GUIDs do not prove equal contents.
+    /// Confluent's GUID: an MD5 that omits the format, so equal GUIDs do not prove equal contents.
     pub fn guid(&self) -> Uuid {
         let mut hash = Md5::new_with_prefix(&*self.text);
         for reference in &self.references {

@@ -12,7 +12,7 @@ use ringmain_base::text::shortened;
 
 /// The property that holds the version's number, if a client has asked for one.
 const VERSION_PROPERTY: &str = "confluent:version";
-/// In a hash, it tells an empty part from none.
+/// In a hash, distinguishes an empty part from an absent one.
 const PRESENT: &str = "\x01";
 const RULE_NAME_CHARS_MAX: usize = 64;
 
@@ -100,7 +100,7 @@ pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Defaul
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// Confluent's registry takes numbers and booleans for strings.
+/// Confluent's registry accepts numbers and booleans as strings.
 fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
     let mut texts = BTreeMap::new();
     for (name, value) in or_default::<_, Map<String, Value>>(deserializer)? {
@@ -166,7 +166,8 @@ impl Contract {
         properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
     }
 
-    /// Whether a request with this contract finds `version`, which has `stored`. Either may lack the version's property.
+    /// Whether a request with this contract matches `version`, whose contract is `stored`. Either may lack the version
+    /// property.
     pub fn finds(&self, stored: &Self, version: i32) -> bool {
         let (none, version) = (Metadata::default(), version.to_string());
         let [own, other] = [self, stored].map(|it| it.metadata.as_deref().unwrap_or(&none));

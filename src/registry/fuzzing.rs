@@ -12,7 +12,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Applies another registry's record. Returns whether it counts.
+    /// Applies another registry's record. Returns whether it took effect.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
         let record = Record {
             author: Author::Other,
@@ -21,7 +21,8 @@ impl Machine {
         self.apply(&record)
     }
 
-    /// Returns whether the request succeeds. Repairs must come to an end, and all own records must count.
+    /// Returns whether the request succeeds. Repairs must terminate, and all of this registry's records must take
+    /// effect.
     pub fn request(&mut self, request: &Request) -> bool {
         for round in 0.. {
             let repairs = self.state.repairs();

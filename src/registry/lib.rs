@@ -1,7 +1,7 @@
 //! The schema registry: Confluent's API over the topic `_schemas`.
 //!
-//! Reading order: the vocabulary (`subject`, `content`, `contract`, `settings`), the topic's format (`record`), what a
-//! replay of it gives (`state`), the routes ([`api`]), and then [`service`], which alone has threads and clocks.
+//! Reading order: the basic types (`subject`, `content`, `contract`, `settings`), the topic's format (`record`), the
+//! replayed state (`state`), the routes ([`api`]), and then [`service`], which alone has threads and clocks.
 //! [`archive`] copies the state to another cluster. [`client`] talks to this registry or any other.
 //!
 //! Deliberately absent: the HTTP server and log-ins, which are the node's; running rules; exporters and encryption keys.

@@ -1,7 +1,7 @@
 //! The records of `_schemas`, in Confluent's format. Karapace and Redpanda write the same JSON with other spellings.
 //!
-//! What only Ringmain stores has the key type `NOOP`, which the others skip. An unknown type would stop Confluent's
-//! registry from starting.
+//! Ringmain-only records have the key type `NOOP`, which the other registries skip. An unknown type would stop
+//! Confluent's registry from starting.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -14,7 +14,7 @@ use crate::subject;
 use ringmain_schema::Format;
 use ringmain_schema::json::Quoted;
 
-/// The header that tells Ringmain's records from those of other registries. Its value is an [`Author`].
+/// The header that distinguishes Ringmain's records from those of other registries. Its value is an [`Author`].
 pub(crate) const HEADER: &str = "ringmain";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,8 @@ pub(crate) struct Record {
     pub author: Author,
 }
 
-/// What a key means, however it is spelled. Subjects are normalized, and the empty one is the default context.
+/// A key's meaning, independent of its JSON spelling. Subjects are normalized, and the empty subject is the default
+/// context.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Key {
     Schema(String, i32),
@@ -60,11 +61,11 @@ pub(crate) enum Key {
     Context(String),
     DeleteSubject(String),
     ClearSubject(String),
-    /// An id of this context that is deleted and must not get another schema.
+    /// A deleted id of this context, which must not be reused for another schema.
     Retired(String, i32),
-    /// The ids that a context without any must skip, since lost records may have given them out.
+    /// The number of ids that a context without any ids must skip, since lost records may have assigned them.
     SkippedIds,
-    /// The record at this offset, which contradicted an earlier one. It is kept for people.
+    /// A copy of the record at this offset, which contradicted an earlier one. It is kept for manual inspection.
     Conflict(i64),
     /// `NOOP`, or a type that means nothing here.
     Other,
@@ -84,7 +85,7 @@ struct KeyFields {
 }
 
 impl Key {
-    /// With Redpanda's `seq`: the offset that the writer expected its record to get.
+    /// Also returns Redpanda's `seq`: the offset that the writer expected its record to get.
     pub fn decode(bytes: &[u8]) -> Option<(Self, Option<i64>)> {
         let fields: KeyFields = serde_json::from_slice(bytes).ok()?;
         let subject = subject::normalized(&fields.subject.unwrap_or_default());

@@ -7,7 +7,7 @@ use crate::RegistryError;
 use crate::contract::{Contract, Metadata, RuleSet};
 
 const LEVEL: &str = "compatibilityLevel";
-/// What requests to change a config, and their responses, call [`LEVEL`].
+/// The name of [`LEVEL`] in config update requests and their responses.
 const LEVEL_IN_UPDATES: &str = "compatibility";
 
 #[derive(Clone, Copy)]
@@ -73,7 +73,7 @@ impl Level {
 pub(crate) struct Config(Map<String, Value>);
 
 impl Config {
-    /// Leaves out what is not valid.
+    /// Omits invalid members.
     pub fn of_stored(stored: &Map<String, Value>) -> Self {
         let members = MEMBERS.iter().filter_map(|(name, kind)| {
             let value = stored.get(*name)?;
@@ -98,7 +98,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Takes what is unset from a wider scope.
+    /// Fills in unset members from a wider scope.
     pub fn inherit(&mut self, wider: &Self) {
         for (name, value) in wider.0.iter().filter(|it| it.0 != "alias") {
             self.0.entry(name).or_insert_with(|| value.clone());
@@ -131,7 +131,7 @@ impl Config {
         self.0.get("validateNewSchemas") != Some(&Value::Bool(false))
     }
 
-    /// `own`, between this config's defaults and its overrides.
+    /// Layers the config's defaults, then `own`, then the config's overrides.
     pub fn applied_to(&self, own: Contract) -> Contract {
         let contract = |metadata, rule_set| Contract {
             metadata: self
@@ -152,14 +152,14 @@ impl Config {
         &self.0
     }
 
-    /// As GET shows it. `level` is the one in force.
+    /// The GET response. `level` is the effective level.
     pub fn to_json(&self, level: Level) -> Value {
         let mut members = self.0.clone();
         members.insert(LEVEL.to_owned(), level.0.into());
         members.into()
     }
 
-    /// As PUT shows it.
+    /// The PUT response.
     pub fn to_update_json(&self) -> Value {
         let mut members = self.0.clone();
         if let Some(level) = members.remove(LEVEL) {
@@ -211,7 +211,7 @@ pub(crate) enum Mode {
     ReadOnly,
     /// Read-only, whatever the modes of the subjects below say.
     ReadOnlyOverride,
-    /// Takes ids and versions from requests, and compares nothing.
+    /// Takes ids and versions from requests, and checks no compatibility.
     Import,
 }
 

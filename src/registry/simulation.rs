@@ -1,7 +1,8 @@
-//! Three nodes' replicas and a compacted log, from a seed. An id must mean one schema, forever.
+//! A seeded simulation of three nodes' replicas and a compacted log. The invariant: an id always identifies the same
+//! schema.
 //!
-//! Any node decides at any position, as a leader that is cut off would, and its append arrives late or not at all. Nodes
-//! restart, and compaction overtakes them. The log begins with what racing registries of other kinds have written.
+//! Any node decides at any position, as a partitioned leader would, and its append arrives late or not at all. Nodes
+//! restart, and compaction overtakes them. The log begins with records from racing third-party registries.
 
 use std::collections::{HashMap, HashSet};
 
@@ -298,7 +299,7 @@ fn is_retired(record: &Record) -> bool {
     matches!(Key::decode(&record.key), Some((Key::Retired(..), _)))
 }
 
-/// Stops with `false` at a gap, if it `sees_gaps`.
+/// Returns `false` at a gap, if `sees_gaps` is set.
 fn read(replica: &mut Replica, batch: &[(i64, Record)], sees_gaps: bool) -> bool {
     let runs = batch.chunk_by(|a, b| a.0 + 1 == b.0).map(|run| {
         let records: Vec<_> = run.iter().map(|it| it.1.clone()).collect();
@@ -347,7 +348,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<usize, String> {
         changes: 0,
     };
     world.write_history();
-    // The promise begins here: the other registries may have reused ids.
+    // The invariant applies from here on: the other registries may have reused ids.
     (0..3).for_each(|node| world.catch_up(node));
     for _ in 0..STEPS {
         let node = world.random.random_range(0..3);
@@ -357,7 +358,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<usize, String> {
             6..20 => (0..5).for_each(|_| world.fetch(node)),
             20..30 => world.deliver(node),
             kind => {
-                // One node is often cut off.
+                // One node is often partitioned.
                 if node != 2 || kind > 90 {
                     world.catch_up(node);
                 }

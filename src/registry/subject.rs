@@ -27,7 +27,7 @@ pub fn context_of(subject: &str) -> &str {
 
 pub(crate) fn join(context: &str, name: &str) -> String {
     match context {
-        // Without its context, such a name would read as one of another context.
+        // Without an explicit context, such a name would be parsed as belonging to another context.
         DEFAULT_CONTEXT if !name.starts_with(":.") => name.to_owned(),
         _ => format!(":{context}:{name}"),
     }
@@ -80,7 +80,7 @@ pub fn topic_of(subject: &str) -> &str {
     topic.filter(|it| !it.is_empty()).unwrap_or(name)
 }
 
-/// For a subject or a context that is to get a config or a mode.
+/// Validates a subject or context that is about to get a config or a mode.
 pub(crate) fn check_scope(scope: &str) -> Result<(), RegistryError> {
     let is_reserved =
         matches!(split(scope).1, "__GLOBAL" | "__EMPTY") || scope.starts_with(ANY_CONTEXT);
@@ -90,7 +90,7 @@ pub(crate) fn check_scope(scope: &str) -> Result<(), RegistryError> {
     }
 }
 
-/// For a subject that is to get a version.
+/// Validates a subject that is about to get a version.
 pub fn check_subject(subject: &str) -> Result<(), RegistryError> {
     match is_context(subject) || subject.starts_with(GLOBAL_SCOPE) {
         true => Err(invalid(subject)),

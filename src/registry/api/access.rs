@@ -1,4 +1,4 @@
-//! Which ACLs a request needs. A subject has those of its topic, and a context those of the cluster.
+//! The ACLs that a request needs. A subject uses its topic's ACLs, and a context the cluster's.
 
 use super::Api;
 use crate::{RegistryError, subject};
@@ -9,7 +9,7 @@ use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 pub trait Rights {
     fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool;
 
-    /// A request has failed for want of this right.
+    /// Reports that a request failed because it lacked this permission.
     fn denied(&self, operation: Operation, resource: ResourceType, name: &str);
 }
 
@@ -53,7 +53,7 @@ impl Api<'_> {
         }
     }
 
-    /// Everybody may read the config and the mode of a context, since subjects inherit them.
+    /// Any caller may read a context's config and mode, since subjects inherit them.
     pub(super) fn require_describing(&self, scope: &str) -> Result<(), RegistryError> {
         match subject::is_context(scope) {
             true => Ok(()),
@@ -61,7 +61,7 @@ impl Api<'_> {
         }
     }
 
-    /// For an id of which the caller may see no subject. The error does not name them.
+    /// The error for an id whose subjects are all hidden from the caller. It does not name them.
     pub(super) fn hidden(&self, subject: &str) -> RegistryError {
         let topic = subject::topic_of(subject);
         self.rights

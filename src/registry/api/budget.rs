@@ -1,4 +1,4 @@
-//! How much text one request may parse, since it holds the state's lock meanwhile, and the memory that it needs.
+//! Limits a request's memory, and the text that it may parse, since it holds the state's lock meanwhile.
 
 use std::cell::Cell;
 
@@ -33,7 +33,7 @@ pub(super) struct Budget<'a> {
     response_memory_bytes: Cell<usize>,
     shortage: Cell<Option<Shortage>>,
     parsed_bytes: Cell<usize>,
-    /// For fingerprints, which later requests reuse.
+    /// The bytes parsed for fingerprints, which later requests reuse.
     indexed_bytes: Cell<usize>,
 }
 
@@ -53,7 +53,7 @@ impl<'a> Budget<'a> {
         budget.check().map(|()| budget)
     }
 
-    /// Counts work that takes as long as parsing so many bytes.
+    /// Charges for work that takes as long as parsing `bytes` bytes.
     pub fn spend(&self, bytes: usize) -> Result<(), RegistryError> {
         self.parsed_bytes.update(|it| it + bytes);
         self.check()
@@ -69,7 +69,7 @@ impl<'a> Budget<'a> {
         self.spend(parsed_bytes(text, imports))
     }
 
-    /// The first always fits, if there is memory.
+    /// Whether a schema may be parsed for its fingerprint. The first one is always allowed, if there is memory.
     pub fn may_index(&self, text: &str, imports: &[Import<'_>]) -> bool {
         let is_allowed = !self.is_indexing();
         self.indexed_bytes
@@ -80,7 +80,7 @@ impl<'a> Budget<'a> {
         is_allowed && self.shortage.get().is_none()
     }
 
-    /// For so many more bytes in the response.
+    /// Reserves memory for `bytes` more bytes in the response.
     pub fn respond(&self, bytes: usize) -> Result<(), RegistryError> {
         (self.response_memory_bytes).update(|it| it + RESPONSE_COPIES * bytes);
         self.reserve();

@@ -55,7 +55,8 @@ impl Api<'_> {
         respond_with(body)
     }
 
-    /// What keeps the candidate from following `earlier`, which is in ascending order. It describes the latest version that does.
+    /// Checks the candidate against `earlier`, which is in ascending order. Returns the incompatibilities with the
+    /// latest incompatible version.
     pub(super) fn incompatibilities(
         &self,
         subject: &str,
@@ -113,7 +114,7 @@ fn compare(
     if config.level().is_forward() {
         found.extend(old.incompatibilities(new, Sides::FORWARD, steps)?);
     }
-    // A comparison that has stopped early may have more to find.
+    // A comparison that stopped early may have missed incompatibilities, so nothing is waived then.
     if config.is_lenient() && found.len() < INCOMPATIBILITIES_MAX {
         found.retain(|it| !it.is_waived_if_lenient());
     }

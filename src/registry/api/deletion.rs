@@ -82,7 +82,7 @@ impl Api<'_> {
         self.check_unreferenced(&versions, is_permanent)?;
         let records = match is_permanent {
             true => self.removal(&versions, true),
-            // Up to the last of all versions, since compaction drops the subject's earlier record of this kind.
+            // Cover all versions up to the last, since compaction drops the subject's earlier DELETE_SUBJECT record.
             false => vec![Record::delete_subject(subject, last.number)],
         };
         let numbers: Vec<i32> = versions.iter().map(|it| it.1.number).collect();
@@ -147,7 +147,7 @@ impl Api<'_> {
     ) -> Vec<Record> {
         let going: HashSet<_> = versions.iter().map(|it| (it.0, it.1.number)).collect();
         let (mut records, mut seen) = (Vec::new(), HashSet::new());
-        // First, so that no crash frees an id.
+        // Retire the ids first, so that a crash cannot free an id.
         for (subject, version) in versions {
             let (context, entry) = (
                 subject::context_of(subject),

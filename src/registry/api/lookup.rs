@@ -1,4 +1,4 @@
-//! The schema in a request's body, and the version that it already is.
+//! Parses the schema in a request's body, and finds the registered version that matches it.
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
@@ -27,7 +27,7 @@ pub(super) struct SchemaBody {
     #[serde(deserialize_with = "or_default")]
     pub references: Vec<Reference>,
     pub id: Option<i32>,
-    /// -1 is the next one.
+    /// -1 means the next version.
     #[serde(deserialize_with = "or_default")]
     pub version: i32,
     metadata: Option<Box<Metadata>>,
@@ -131,7 +131,7 @@ impl Api<'_> {
         })
     }
 
-    /// With version numbers in place of -1. A new schema cannot refer to a deleted version.
+    /// Replaces -1 in references with version numbers. A new schema cannot refer to a deleted version.
     fn resolved(
         &self,
         context: &str,
@@ -163,7 +163,8 @@ impl Api<'_> {
         Ok(references)
     }
 
-    /// Another registry's version with exactly the text that was sent. This needs no parsing, which may refuse it.
+    /// Finds a version that another registry stored with exactly the text that was sent. This avoids parsing, which
+    /// might reject the text.
     pub(super) fn find_verbatim(
         &self,
         subject: &str,
@@ -181,7 +182,8 @@ impl Api<'_> {
         })
     }
 
-    /// The version that the candidate is, as sent or with the metadata and rules that registering would give it.
+    /// Finds the version that matches the candidate, as sent or with the metadata and rules that registering would give
+    /// it.
     pub(super) fn find_known(
         &self,
         subject: &str,
@@ -199,7 +201,7 @@ impl Api<'_> {
         })
     }
 
-    /// What a new version gets of the latest one and of the config.
+    /// Adds the metadata and rules that a new version inherits from the latest version and from the config.
     pub(super) fn inherited(&self, subject: &str, own: Contract, config: &Config) -> Contract {
         config.applied_to(match self.state.latest(subject) {
             Some(latest) => own.or(&self.state.entry_of(subject, latest).content.contract),

@@ -32,15 +32,15 @@ use ringmain_base::memory::Reservation;
 use ringmain_schema::{Checks, Format, Schema, SchemaError};
 pub use validation::IdCheck;
 
-/// What the audit log calls the registry.
+/// The registry's name in the audit log.
 pub const VIA: &str = "schema registry";
 
-/// What a request comes to. The response counts once the records are committed.
+/// The result of a request. The response is valid only once the records are committed.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     /// Empty for status 204.
     pub body: String,
-    /// A crash may keep any prefix of them.
+    /// A crash may persist any prefix of these records.
     pub records: Vec<Record>,
     /// Says what the records do, for the audit log.
     pub change: String,
@@ -67,7 +67,7 @@ struct Api<'a> {
     rights: &'a dyn Rights,
     request: &'a Request,
     params: Params,
-    /// Of the path's prefix.
+    /// The context in the path's prefix.
     context: Option<String>,
     budget: Budget<'a>,
 }
@@ -152,7 +152,7 @@ impl Api<'_> {
             ("DELETE", ["mode"] | ["mode", _]) => self.delete_mode(&scope()),
             ("GET", ["contexts"]) => self.list_contexts(),
             ("DELETE", ["contexts", name]) => self.delete_context(&request::context_name(name)?),
-            // Serializers ask for them, and use the topic's name when there is none.
+            // Serializers request associations, and fall back to the topic's name if there are none.
             ("GET", ["associations", "resources" | "subjects", ..]) => respond_with(json!([])),
         }
     }
@@ -162,13 +162,14 @@ impl Api<'_> {
         subject::qualified(context.unwrap_or(subject::DEFAULT_CONTEXT), name)
     }
 
-    /// The subject that a request means: the target, if it names an alias.
+    /// Resolves a request's subject name, following an alias.
     fn subject(&self, name: &str) -> String {
         let subject = self.qualified(name);
         self.state.alias_target(&subject).unwrap_or(subject)
     }
 
-    /// The same name in each other context, unless it names one. Confluent's registry searches those too.
+    /// Returns the same name in each other context, unless the subject names a context. Confluent's registry searches
+    /// those too.
     fn namesakes(&self, subject: &str) -> Vec<String> {
         let is_plain = subject::context_of(subject) == subject::DEFAULT_CONTEXT;
         let contexts = self.state.context_names().into_iter().skip(1);
@@ -178,7 +179,7 @@ impl Api<'_> {
         [subject.to_owned()].into_iter().chain(others).collect()
     }
 
-    /// For a stored schema. The outer error is the budget's.
+    /// Parses a stored schema. The outer error is the budget's.
     fn parse(
         &self,
         context: &str,

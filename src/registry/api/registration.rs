@@ -18,11 +18,11 @@ impl Api<'_> {
     pub(super) fn register(&self, subject: &str) -> Handled {
         let mut body: SchemaBody = self.request.json()?;
         let (config, mode) = (self.state.config(subject), self.state.mode(subject));
-        // Clients that cannot leave a number out send 0 or -1.
+        // Clients that cannot omit a number send 0 or -1.
         body.id = body
             .id
             .filter(|id| *id > 0 || *id == 0 && mode == Mode::Import);
-        // A registered schema needs neither the right to write nor a writable registry.
+        // An already registered schema needs neither write permission nor a writable registry.
         if self.may_see(subject)
             && let Some(version) = self.registered(subject, &body, &config)
         {
@@ -56,7 +56,7 @@ impl Api<'_> {
                 .ok()?;
             self.find(subject, &candidate, false)
         })?;
-        // Otherwise new defaults or overrides make a new version.
+        // If the config's defaults or overrides change the contract, a new version is needed.
         let contract = &self.state.entry_of(subject, found).content.contract;
         let is_current = config.applied_to(contract.clone()) == *contract;
         let is_wanted = match body.version {
@@ -115,7 +115,7 @@ impl Api<'_> {
     }
 
     fn import(&self, subject: &str, id: i32, body: &SchemaBody) -> Handled {
-        // A high id would use up those of the whole context.
+        // Requires cluster permission, because a high id would exhaust the ids of the whole context.
         self.require_cluster()?;
         let content = self
             .candidate(subject, body, &Config::default(), Checks::Lenient)?

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::RegistryError;
 use ringmain_base::text::shortened;
 
-/// The largest schema, with room for its escapes.
+/// Fits the largest schema with its escapes.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub struct Request {
     /// The path and the query, as they were sent.
     pub target: String,
     pub body: String,
-    /// Confluent's earlier Java clients fail on members of a response that they do not know.
+    /// Confluent's earlier Java clients fail on unknown fields in a response.
     pub is_from_old_client: bool,
 }
 
@@ -44,12 +44,11 @@ impl Request {
             )
     }
 
-    /// Of the path, without escapes and without a context's prefix.
+    /// Returns the path's segments, unescaped and without a context prefix.
     pub fn segments(&self) -> Result<Vec<String>, RegistryError> {
         Ok(self.parts()?.1)
     }
 
-    /// Whether carrying it out twice does the same as once.
     pub(crate) fn is_idempotent(&self) -> bool {
         self.method != "DELETE" && !self.body.contains("\"version\"")
     }
@@ -77,7 +76,7 @@ impl Request {
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, RegistryError> {
-        // serde would also take an array for a struct.
+        // serde would also accept an array for a struct.
         if !self.body.trim_start().starts_with('{') {
             let code = if self.body.trim().is_empty() {
                 422

@@ -1,4 +1,4 @@
-//! Whether a topic's records may have an id.
+//! Checks whether a topic's records may use a schema id.
 
 use uuid::Uuid;
 

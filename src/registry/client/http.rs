@@ -17,7 +17,7 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const RINGMAIN_REALM: &str = "realm=\"Ringmain\"";
 
-/// Gives the value of `Authorization` for a request.
+/// Returns the `Authorization` header value for a request.
 pub type Authorization = Box<dyn Fn() -> Result<String, String> + Send + Sync>;
 
 pub struct HttpTransport {
@@ -66,8 +66,9 @@ impl HttpTransport {
         })
     }
 
-    /// For a cluster's credentials, of which somebody else's registry has no use. Any server can name the realm, so the caller
-    /// must trust this one for another reason.
+    /// Sends the credentials only after a challenge with Ringmain's realm, because a third-party registry has no use
+    /// for a cluster's credentials. Any server can name the realm, so the caller must trust this server for another
+    /// reason.
     pub fn authorizing_only_to_ringmain(self) -> Self {
         self.awaits_challenge.store(true, Ordering::Relaxed);
         self

@@ -34,7 +34,7 @@ pub trait Transport: Send + Sync {
 #[derive(Clone)]
 pub struct RegistryClient(pub Arc<dyn Transport>);
 
-/// A response with a schema. One by id may lack the subject, the version and the id.
+/// A response with a schema. A lookup by id may lack the subject, the version and the id.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all(deserialize = "camelCase"))]
 pub struct Registered {
@@ -92,12 +92,12 @@ impl RegistryClient {
         ))
     }
 
-    /// Fetches what the schema refers to.
+    /// Parses the schema, fetching its references.
     pub fn parse(&self, registered: &Registered) -> Result<Schema, RegistryError> {
         self.parse_sized(registered).map(|it| it.0)
     }
 
-    /// With the size of all that was parsed.
+    /// Also returns the total size of the parsed texts.
     fn parse_sized(&self, registered: &Registered) -> Result<(Schema, usize), RegistryError> {
         let mut texts = Vec::new();
         self.collect(registered, 0, &mut HashSet::new(), &mut texts)?;

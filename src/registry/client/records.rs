@@ -18,9 +18,9 @@ use ringmain_schema::limits::TOTAL_BYTES_MAX;
 use ringmain_schema::{Format, Notation, Record, Schema, SchemaError};
 
 const CACHED_SCHEMAS_MAX: usize = 256;
-/// Of their texts and references. Parsed, they may take forty times as much.
+/// Limits the cached schemas' texts and references. Parsed, they may take forty times as much.
 const CACHED_BYTES_MAX: usize = TOTAL_BYTES_MAX;
-/// For how long an id that could not be fetched is not asked for again.
+/// How long a failed fetch of an id is cached.
 const FAILURE_KEPT: Duration = Duration::from_secs(5);
 
 /// A key or a value of a record.
@@ -42,7 +42,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// With what follows the id in the header or in the bytes.
+    /// Returns the schema id, and the bytes that follow it in the header or in the payload.
     pub fn id(&self) -> Option<(SchemaId, &'a [u8])> {
         match self.header.unwrap_or(self.bytes).split_first()? {
             (0, rest) => rest
@@ -69,7 +69,7 @@ impl Decoded<'_> {
         self.schema.1.has_logical_types()
     }
 
-    /// The payload, unless encoding the JSON gives it back. A copy needs it to be exact.
+    /// Returns the payload, unless encoding the JSON reproduces it. An exact copy needs it.
     pub fn irreproducible_payload(&self) -> Option<&[u8]> {
         let again = (self.schema.1).encode(&self.record.json, self.record.message.as_deref());
         (again.as_deref() != Ok(&*self.payload)).then_some(&*self.payload)
@@ -78,7 +78,7 @@ impl Decoded<'_> {
 
 type Fetched = Result<Arc<(Format, Schema)>, RegistryError>;
 
-/// Keeps the schemas that it has fetched. So it must serve only one user.
+/// Caches the schemas that it has fetched, so it must serve only one user.
 pub struct Decoder {
     client: RegistryClient,
     schemas: HashMap<(SchemaId, String), (Instant, Fetched)>,
@@ -94,8 +94,8 @@ impl Decoder {
         }
     }
 
-    /// `None` if the part has no id. Any bytes that start with 0 look as if they had one. `message` decides where Protobuf's
-    /// indexes can mean several.
+    /// Returns `None` if the part has no id. Any bytes that start with 0 appear to have one. `message` chooses the
+    /// Protobuf message if the indexes are ambiguous.
     pub fn decode<'a>(
         &mut self,
         part: Part<'a>,
@@ -147,14 +147,15 @@ impl Decoder {
         fetched
     }
 
-    /// With the size of its texts.
+    /// Also returns the size of the schema's texts.
     fn fetch(
         &self,
         id: SchemaId,
         subject: &str,
     ) -> Result<((Format, Schema), usize), RegistryError> {
         let registered: Registered = match id {
-            // The subject finds the id in other contexts too. Some registries then refuse the ids of other subjects.
+            // With the subject, the lookup finds ids in other contexts too. But some registries then reject the ids of
+            // other subjects.
             SchemaId::Id(id) => match self
                 .client
                 .get(&format!("/schemas/ids/{id}?subject={}", escaped(subject)))
@@ -188,9 +189,9 @@ pub struct Original<'a> {
     /// Whether its schema is the encoder's.
     pub has_same_schema: bool,
     pub message: Option<&'a str>,
-    /// `None` in lines of release 0.4.0, and in those that people write.
+    /// `None` in lines of release 0.4.0, and in handwritten lines.
     pub notation: Option<Notation>,
-    /// Lines that people write seldom have one.
+    /// Handwritten lines seldom have an offset.
     pub has_offset: bool,
     /// See [`Decoded::irreproducible_payload`].
     pub payload: Option<&'a [u8]>,
@@ -204,7 +205,7 @@ impl Encoder {
         Ok(self.with_id(&payload))
     }
 
-    /// Writes the original's payload if that still means `json`. Otherwise it encodes `json`, unless data would be lost.
+    /// Writes the original payload if it still matches `json`. Otherwise encodes `json`, unless data would be lost.
     pub fn copy(&self, json: &str, original: &Original<'_>) -> Result<Vec<u8>, CopyError> {
         let encoded = self.payload(json, original);
         let is_allowed = original.has_same_schema || encoded.is_ok();
@@ -221,7 +222,8 @@ impl Encoder {
         }
     }
 
-    /// A line without a notation is taken for 0.4.0's only if it can be nothing else. A mistyped decimal is valid bytes too.
+    /// A line without a notation is read in 0.4.0's notation only if no other reading fits, because a mistyped decimal
+    /// is also valid bytes.
     fn payload(&self, json: &str, original: &Original<'_>) -> Result<Vec<u8>, CopyError> {
         let encode = |notation| (self.schema).encode_in(notation, json, self.message.as_deref());
         let first = encode(original.notation.unwrap_or(Notation::Logical));
@@ -242,7 +244,8 @@ impl Encoder {
         }
     }
 
-    /// A filter such as `jq` may have changed the order of members and the spelling of values.
+    /// Whether the payload matches `json`. A filter such as `jq` may have changed the order of members and the spelling
+    /// of values.
     fn means(&self, payload: &[u8], json: &str, encoded: Option<&[u8]>) -> bool {
         let message = self.message.as_deref();
         let Ok(record) = self.schema.decode_record(payload, message) else {

@@ -1,4 +1,5 @@
-//! Waits until this node has all that was committed when a request arrived. Requests that wait together share a round.
+//! Waits until this node has applied everything that was committed when a request arrived. Concurrent requests share a
+//! round.
 
 use std::sync::{Mutex, PoisonError};
 use std::thread::sleep;
@@ -12,12 +13,12 @@ use ringmain_client::Client;
 use ringmain_client::error::error_name;
 use ringmain_client::topics::LATEST;
 
-/// For how long a round asks again for the topic's end, as a leader moves.
+/// How long a round retries the request for the topic's high watermark during a leader change.
 const ASKING_TIME_MAX: Duration = Duration::from_secs(1);
 const ASKING_PAUSE: Duration = Duration::from_millis(50);
-/// For the follower to reach that end.
+/// How long a round waits for the follower thread to reach the high watermark.
 const READING_TIME_MAX: Duration = Duration::from_secs(3);
-/// For so long after a failed round, others fail at once.
+/// For this long after a failed round, further rounds fail at once.
 const FAILURE_KEPT: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
@@ -34,19 +35,19 @@ struct Round {
 }
 
 impl Registry {
-    /// As far as the leader in this node's metadata knows. That may have been replaced a moment ago.
+    /// Catches up with the leader in this node's metadata, which may have been replaced a moment ago.
     pub(super) fn catch_up(&self) -> Result<(), String> {
         self.join(&self.quick_rounds, false)
     }
 
-    /// Also asks the controller, so that what is absent afterwards is known not to exist.
+    /// Refreshes the metadata from the controller first, so that anything absent afterwards is known not to exist.
     pub(super) fn catch_up_surely(&self) -> Result<(), String> {
         self.join(&self.sure_rounds, true)
     }
 
     fn join(&self, rounds: &Rounds, asks_controller: bool) -> Result<(), String> {
         let arrived = Instant::now();
-        // During an outage, only one request at a time waits to find that it goes on.
+        // During an outage, only one request at a time probes, and the others fail at once.
         if let Some(Round {
             ended,
             result: Err(reason),
@@ -74,7 +75,7 @@ impl Registry {
         result
     }
 
-    /// `None` waits until a deleted topic is forgotten.
+    /// With `None`, waits until the follower thread has dropped a deleted topic.
     pub(super) fn await_position(&self, wanted: Option<(TopicId, i64)>) -> Result<(), String> {
         let is_reached = |position: Option<(TopicId, i64)>| match (position, wanted) {
             (Some(position), Some(wanted)) => position.0 == wanted.0 && position.1 >= wanted.1,

@@ -1,7 +1,7 @@
 //! The thread that reads the topic from its leader, as a consumer does.
 //!
-//! A load builds a replica aside, and installs it at the high watermark. The thread loads again whenever it may have
-//! missed a record: after compaction has overtaken it, or an unclean election has changed the log.
+//! A load builds a new replica in the background, and installs it at the high watermark. The thread reloads whenever it
+//! may have missed a record: after compaction has overtaken it, or an unclean election has changed the log.
 
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use ringmain_observability::rate_limit::RateLimit;
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::BatchContents;
 
-/// For how long the status names another registry after its last record.
+/// How long the status reports another registry after that registry's last record.
 pub(super) const OTHER_WRITER_KEPT: Duration = Duration::from_secs(3600);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -124,7 +124,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Links, producers and a leader with more memory can add more than this node's registry would take.
+    /// Cluster links, producers and a leader with more memory can add more than this node's registry would accept.
     fn check_size(&self) -> Result<(), String> {
         let size_bytes = |it: &Replica| it.state.size_bytes();
         let bytes = (self.loading.as_ref())
@@ -174,7 +174,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Loads again unless the leader has the batch that was read last.
+    /// Reloads unless the leader still has the batch that was read last.
     fn check_history(&mut self, topic: &Topic) -> Result<(), String> {
         let (next_offset, Some(epoch)) = self.position() else {
             return Ok(());

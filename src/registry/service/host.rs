@@ -1,4 +1,4 @@
-//! What the registry needs of its node.
+//! The interface through which the registry uses its node.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use ringmain_config::memory::HttpBudgets;
 pub trait Host: Send + Sync {
     fn node_id(&self) -> NodeId;
 
-    /// As this node's metadata has it.
+    /// Returns `_schemas` as this node's metadata describes it.
     fn topic(&self) -> Option<Topic>;
 
-    /// Returns when this node's metadata has all that any node has acknowledged.
+    /// Returns once this node's metadata includes every change that any node has acknowledged.
     fn await_current_metadata(&self) -> Result<(), String>;
 
     /// Succeeds if the topic exists already.
@@ -46,12 +46,12 @@ pub trait Host: Send + Sync {
         timeout: Duration,
     ) -> Result<(), AppendError>;
 
-    /// Has another node's [`super::Registry::serve_forwarded`] respond.
+    /// Forwards a request to another node's [`super::Registry::serve_forwarded`], and returns the response.
     fn forward(&self, node: NodeId, request: &str) -> Result<String, ForwardError>;
 
     fn rights<'a>(&'a self, caller: &'a Caller) -> Box<dyn Rights + 'a>;
 
-    /// Ids that were allowed for a topic may not be any more.
+    /// Reports a deletion, after which ids that were allowed for a topic may no longer be.
     fn note_deletion(&self);
 
     /// The client that has last produced to the topic on this node.
@@ -72,9 +72,10 @@ pub struct Topic {
     pub leader_epoch: i32,
     pub partitions: usize,
     pub is_only_compacted: bool,
-    /// The most that a registry has counted. The topic's records account for fewer if some were lost.
+    /// The highest number of used ids that a registry has reported. The topic's records account for fewer if some were
+    /// lost.
     pub used_ids: i64,
-    /// The link that still copies it.
+    /// The cluster link that still copies the topic.
     pub link: Option<String>,
 }
 
@@ -103,7 +104,7 @@ impl Topic {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AppendError {
-    /// The condition does not hold.
+    /// The leader epoch or the log end is not the expected one.
     Conflict,
     Refused(String),
     TooLarge,

@@ -32,7 +32,7 @@ pub struct Registry {
     /// Empty until a load is complete.
     replica: RwLock<Replica>,
     progress: Mutex<Progress>,
-    /// With `progress`: the follower has moved, or should look at the metadata again.
+    /// Paired with `progress`. Signalled when the follower thread has advanced, or should check the metadata again.
     changed: Condvar,
     quick_rounds: Rounds,
     sure_rounds: Rounds,
@@ -42,7 +42,7 @@ pub struct Registry {
     writing: Mutex<()>,
 }
 
-/// What others can learn of the follower without waiting for the replica's lock.
+/// The follower thread's state, readable without the replica's lock.
 #[derive(Debug, Default)]
 struct Progress {
     /// The topic that the replica has, and its next offset.
@@ -52,7 +52,7 @@ struct Progress {
     other_writer: Option<(std::time::Instant, String)>,
 }
 
-/// Why a topic's records may not have an id.
+/// Why a topic's records may not use a schema id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IdRefusal {
     Foreign(SchemaId, String),
@@ -78,7 +78,7 @@ impl Registry {
         Ok(registry)
     }
 
-    /// The schema of a known id, for a request that [`Request::is_read_by_id`]. It waits for no other node.
+    /// Returns the schema of a known id, if [`Request::is_read_by_id`] is true. Waits for no other node.
     pub fn read_known(&self, request: &Request, caller: &Caller) -> Option<Response> {
         let rights = self.host.rights(caller);
         let memory = self.host.memory();
@@ -91,10 +91,10 @@ impl Registry {
 
     /// Catches up and responds. `None` if the request needs [`Self::change`].
     ///
-    /// Without a leader, what is found may be out of date, and what is not found is an error of the store.
+    /// Without a leader, a result may be stale, and "not found" is reported as a storage error instead.
     pub fn read(&self, request: &Request, caller: &Caller) -> Option<Response> {
         let is_absence = |error: &RegistryError| (40400..40500).contains(&error.error_code);
-        // An id that is not known has been looked for already.
+        // A read by id skips the quick round, because `read_known` has already missed.
         if !request.is_read_by_id() {
             let response = self.respond(request, caller, self.catch_up())?;
             if !response.as_ref().is_err_and(is_absence) {
@@ -118,7 +118,7 @@ impl Registry {
         ) {
             (Ok(outcome), _) if !outcome.records.is_empty() => None,
             (Ok(outcome), Ok(())) => Some(Ok(outcome.body)),
-            // A change that seems to change nothing may be needed after all.
+            // On a stale replica, a change that seems to be a no-op may be needed after all.
             (Ok(outcome), Err(_)) if replica.topic.is_some() && outcome.change.is_empty() => {
                 Some(Ok(outcome.body))
             }
@@ -149,7 +149,7 @@ impl Registry {
         lock(&self.progress).position
     }
 
-    /// Of all that is committed.
+    /// Returns a snapshot of everything that is committed.
     pub fn snapshot(&self) -> Result<Snapshot, String> {
         self.catch_up_surely()?;
         Ok(Snapshot::of(&self.replica().state))
@@ -206,7 +206,7 @@ impl Registry {
     }
 }
 
-/// Logs no denial, for a request that is looked at again if it fails.
+/// Logs no denial, for a request that is evaluated again if it fails.
 struct Quiet<'a>(&'a dyn api::Rights);
 
 impl api::Rights for Quiet<'_> {

@@ -17,17 +17,17 @@ pub(crate) struct Replica {
     /// `None` while there is no topic, or its first load is not complete.
     pub topic: Option<TopicId>,
     pub next_offset: i64,
-    /// Of the batch before `next_offset`.
+    /// The leader epoch of the batch before `next_offset`.
     pub last_epoch: Option<i32>,
     pub skipped_records: u64,
 }
 
-/// What a batch has shown beside its changes.
+/// What applying a batch revealed, apart from its changes.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// The offset and the key of the last record that another registry has written.
     pub foreign: Option<(i64, Vec<u8>)>,
-    /// The first offsets whose records do not count, and why.
+    /// The first offsets whose records were skipped, and why.
     pub skipped: Vec<(i64, String)>,
 }
 

@@ -1,4 +1,5 @@
-//! Changes. The topic's leader decides on the state at the log's end, and appends only if that is still the end.
+//! The write path. The topic's leader decides on the state at the log end offset, and appends only if that offset is
+//! unchanged.
 //!
 //! So every decision has seen all records before its own, whatever other nodes, former leaders and other registries do.
 
@@ -21,13 +22,13 @@ use ringmain_security::{acl, audit};
 
 /// Long enough for an election after a crash, and shorter than clients wait.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(15);
-/// For a leader that works for another node, which tries again by itself.
+/// The leader's time limit for a forwarded request. The forwarding node does the retries.
 const FORWARDED_TIME_MAX: Duration = Duration::from_secs(2);
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A batch with several records is no larger, so that it fits the default `max.message.bytes`.
+/// The size limit of a batch with several records, so that it fits the default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// The request, its JSON and its frame, or the same of the response.
+/// The copies of a forwarded request or response in memory: the value, its JSON and its frame.
 const FORWARDED_COPIES: usize = 3;
 
 #[derive(Serialize, Deserialize)]
@@ -58,7 +59,7 @@ impl Registry {
             reserved.map_err(|it| Failure::Final(it.into()))?;
             let (request, caller) = (request.clone(), caller.clone());
             let body = self.forward(leader, &Forwarded { request, caller })?;
-            // So that this node no longer serves an id that was deleted. The change is made in any case.
+            // Catch up, so that this node no longer serves a deleted id. The change is committed even if this fails.
             let _ = self.catch_up();
             Ok(body)
         });
@@ -67,8 +68,8 @@ impl Registry {
         )
     }
 
-    /// On the topic's leader, counts the used ids, and undoes another registry's conflicting records without waiting for
-    /// the next change. What fails is tried again at the next call.
+    /// On the topic's leader, records the used ids, and undoes another registry's conflicting records without waiting
+    /// for the next change. Failures are retried at the next call.
     pub fn maintain(&self) {
         let is_led_here = |it: &Topic| it.leader == Some(self.host.node_id());
         let Some(topic) = self.host.topic().filter(is_led_here) else {
@@ -149,7 +150,7 @@ impl Registry {
     fn write(&self, topic: &Topic, request: &Request, caller: &Caller) -> Result<String, Failure> {
         self.catch_up().map_err(retriable)?;
         let writing = lock(&self.writing);
-        // If the replica moves on meanwhile, the append is refused.
+        // If the replica advances meanwhile, the append is rejected.
         let mut log_end = self.repair(topic, &writing)?;
         let outcome = self.decide(request, caller).map_err(Failure::Final)?;
         let mut rest = &outcome.records[..];
@@ -164,7 +165,7 @@ impl Registry {
                 api::VIA,
                 format_args!("{}", outcome.change),
             );
-            // The change is committed, and the next read waits for it again.
+            // A failure can be ignored: the change is committed, and the next read waits for it again.
             let _ = self.await_position(Some((topic.id, log_end)));
             drop(writing);
             self.count_used_ids(topic);
@@ -249,7 +250,7 @@ impl Registry {
     }
 }
 
-/// Deletions always pass. So does a change of mode that they may need, within a margin.
+/// Checks the size limit. Deletions always pass, and so does a change of mode that they may need, within a margin.
 fn check_room(
     state: &State,
     request: &Request,
@@ -294,7 +295,7 @@ fn retry(
     }
 }
 
-/// At least one.
+/// Returns how many of the records fit in one batch; at least one.
 fn batch_length(records: &[Record]) -> usize {
     let mut bytes = 0;
     let fits = |it: &&Record| {

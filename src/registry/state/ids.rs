@@ -1,7 +1,8 @@
-//! Keeps the ids of lost records from being given out again.
+//! Prevents the ids of lost records from being reused.
 //!
-//! The cluster's metadata has the highest [`State::used_ids`] that a registry has reached. Each of its terms only rises.
-//! So if a state has less, no context can have been further ahead than by the difference, and all skip that many ids.
+//! The cluster's metadata has the highest [`State::used_ids`] that a registry has reached. That is a sum whose terms
+//! never decrease. So if a state's sum is lower, no context can have been ahead by more than the difference, and every
+//! context skips that many ids.
 
 use uuid::Uuid;
 
@@ -14,13 +15,13 @@ impl State {
         highest.sum::<i64>() + i64::from(self.skipped_ids)
     }
 
-    /// The next id of the context follows it.
+    /// Returns the id that precedes the context's next id.
     pub fn last_id(&self, context: &str) -> i32 {
         let highest = self.context(context).map(|it| it.highest_id);
         highest.filter(|it| *it > 0).unwrap_or(self.skipped_ids)
     }
 
-    /// What must be appended, as one batch, if `counted` ids were in use once.
+    /// Returns the records to append, as one batch, if `counted` ids were once in use.
     pub fn skips(&self, counted: i64) -> Vec<Record> {
         let lost = counted
             .saturating_sub(self.used_ids())
@@ -38,12 +39,13 @@ impl State {
         records
     }
 
-    /// The inner value is what the id stood for, if that is known.
+    /// `Some` if the id is retired. The inner value is its former schema's GUID, if known.
     pub fn retired(&self, context: &str, id: i32) -> Option<Option<Uuid>> {
         self.context(context)?.retired.get(&id).copied()
     }
 
-    /// Those whose records replay to this state. Versions come first, by id, so a new one moves few of the others.
+    /// Returns the keys whose records replay to this state. Versions come first, sorted by id, so a new version shifts
+    /// few other keys.
     pub fn keys(&self) -> Vec<Key> {
         let (mut versions, mut others) = (Vec::new(), Vec::new());
         for (name, context) in &self.contexts {

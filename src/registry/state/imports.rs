@@ -100,13 +100,13 @@ impl State {
         Ok(())
     }
 
-    /// For a stored schema.
+    /// Parses a stored schema.
     pub fn parse(&self, context: &str, content: &Content) -> Result<Schema, SchemaError> {
         let imports = self.imports(context, &content.references)?;
         Schema::parse(content.format, &content.text, &imports, Checks::Lenient)
     }
 
-    /// `None` if the schema does not parse, or if it is not known yet and `may_parse` refuses its texts.
+    /// `None` if the schema does not parse, or if its fingerprint is not cached and `may_parse` rejects its texts.
     pub fn fingerprint_of(
         &self,
         context: &str,

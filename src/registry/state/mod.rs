@@ -1,4 +1,4 @@
-//! What the records of `_schemas` add up to. Only `replay` changes it.
+//! The state that results from replaying `_schemas`. Only `replay` changes it.
 //!
 //! `imports` resolves references. `repairs` has the records that make a compacted topic replay to the same state.
 //! `ids` keeps lost ids from being used again, and `size` estimates the memory.
@@ -32,9 +32,9 @@ pub(crate) struct State {
     repairs: Repairs,
     /// See [`Key::SkippedIds`](crate::record::Key::SkippedIds).
     skipped_ids: i32,
-    /// Of the entries, the versions and the configs.
+    /// The estimated size of the entries, the versions and the configs.
     counted_bytes: usize,
-    /// Rises when a subject may have lost an id.
+    /// Incremented when a subject may have lost an id.
     pub deletions: u64,
 }
 
@@ -54,9 +54,9 @@ pub(crate) struct Context {
     entries: HashMap<i32, Box<Entry>>,
     /// In ascending order. Imports can give one schema several ids.
     ids_by_guid: HashMap<Uuid, Vec<i32>>,
-    /// Ids that a record says are deleted for good, with what they were.
+    /// Permanently deleted ids, with their former schemas' GUIDs.
     retired: HashMap<i32, Option<Uuid>>,
-    /// Of all ids that were ever seen.
+    /// The highest id ever seen.
     pub highest_id: i32,
     /// Whether a `CONTEXT` record names it.
     pub is_declared: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Context {
 pub(crate) struct Entry {
     pub content: Content,
     pub guid: Uuid,
-    /// Of the content in memory.
+    /// The content's size in memory.
     pub size_bytes: usize,
     /// Subjects and version numbers, sorted.
     pub uses: Vec<(Arc<str>, i32)>,
@@ -77,7 +77,7 @@ pub(crate) struct Entry {
 }
 
 impl State {
-    /// With the soft-deleted ones, in ascending order.
+    /// Includes soft-deleted versions. In ascending order.
     pub fn versions(&self, subject: &str) -> &[Version] {
         self.subjects.get(subject).map_or(&[], Vec::as_slice)
     }
@@ -112,7 +112,7 @@ impl State {
         subjects
     }
 
-    /// Of subjects and of versions, with the soft-deleted ones.
+    /// Returns the numbers of subjects and of versions, including soft-deleted ones.
     pub fn counts(&self) -> (usize, usize) {
         (
             self.subjects.len(),
@@ -151,7 +151,7 @@ impl State {
         ids.map_or(&[], Vec::as_slice)
     }
 
-    /// The lowest, if there are several.
+    /// Returns the content's id; the lowest, if there are several.
     pub fn id_of(&self, context: &str, content: &Content) -> Option<i32> {
         let mut ids = self.ids_with_guid(context, content.guid()).iter().copied();
         ids.find(|id| {
@@ -160,7 +160,7 @@ impl State {
         })
     }
 
-    /// Whether `id` stands, or once stood, for something else.
+    /// Whether `id` identifies, or once identified, different content.
     pub fn is_id_taken(&self, context: &str, id: i32, content: &Content) -> bool {
         let retired = self.context(context).and_then(|it| it.retired.get(&id));
         match self.entry(context, id) {
@@ -169,7 +169,7 @@ impl State {
         }
     }
 
-    /// The versions that refer to a subject that `is_wanted`.
+    /// Returns the versions that refer to a subject that `is_wanted` accepts.
     pub fn referrers(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<Referrer<'_>> {
         let mut referrers = Vec::new();
         for (name, context) in &self.contexts {
@@ -194,7 +194,7 @@ impl State {
         self.configs.get(scope)
     }
 
-    /// In force, with what is inherited.
+    /// The effective config, including inherited members.
     pub fn config(&self, scope: &str) -> Config {
         let mut config = self.own_config(scope).cloned().unwrap_or_default();
         for wider in &subject::scopes(scope)[1..] {
@@ -218,7 +218,7 @@ impl State {
         self.modes.get(scope).copied()
     }
 
-    /// In force.
+    /// The effective mode.
     pub fn mode(&self, scope: &str) -> Mode {
         let modes = subject::scopes(scope).map(|it| self.own_mode(&it));
         let mut modes = modes.into_iter().flatten();
@@ -230,7 +230,7 @@ impl State {
         self.modes.keys().map(String::as_str)
     }
 
-    /// After a reload of the same topic, which may have lost records.
+    /// Keeps the former state's highest ids after a reload of the same topic, which may have lost records.
     pub fn inherit_highest_ids(&mut self, former: &Self) {
         for (name, former) in &former.contexts {
             let context = self.contexts.entry(name.clone()).or_default();

@@ -15,7 +15,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Repairs {
     /// The spellings whose last record has a value. A key is absent while it has only Confluent's spelling.
     spellings: HashMap<Key, Vec<Box<[u8]>>>,
-    /// The keys whose records say something else than the state, with a copy of the last record that was refused.
+    /// The keys whose records disagree with the state, with a copy of the last rejected record.
     pending: HashMap<Key, Option<Record>>,
 }
 
@@ -26,7 +26,7 @@ impl Repairs {
         }
     }
 
-    /// After [`Self::note_value`].
+    /// Must be called after [`Self::note_value`].
     pub fn note_conflict(&mut self, key: &Key, record: Stored<'_>, value: &[u8]) {
         self.add_spelling(key, record.key, false);
         let copy = Record::raw(Key::Conflict(record.offset).encode(), Some(value.to_vec()));
@@ -47,7 +47,7 @@ impl Repairs {
         }
     }
 
-    /// For a key whose records alone would replay to something else than the state has.
+    /// Marks a key whose records alone would replay to a different state.
     pub fn note_stale(&mut self, existed: bool, key: Key) {
         self.spellings_of(&key, existed);
         self.pending.entry(key).or_default();
@@ -75,7 +75,7 @@ fn is_tracked(key: &Key) -> bool {
 }
 
 impl State {
-    /// What must be appended, as one batch, before any change. Empty when nothing is left.
+    /// Returns the records to append, as one batch, before any change. Empty if no repair remains.
     pub fn repairs(&self) -> Vec<Record> {
         let mut records = Vec::new();
         for (name, context) in &self.contexts {
@@ -98,7 +98,7 @@ impl State {
         records
     }
 
-    /// Whether compaction could let a refused record replace one that counts.
+    /// Whether compaction could let a rejected record replace an accepted one.
     pub fn has_conflicts(&self) -> bool {
         self.repairs.pending.values().any(Option::is_some)
     }

@@ -39,7 +39,7 @@ pub(crate) enum Applied {
     Done,
     /// The record changes nothing, for this reason.
     Skipped(&'static str),
-    /// It contradicts an earlier record, which stands.
+    /// The record contradicts an earlier one, which stays in effect.
     Conflict(String),
 }
 
@@ -70,7 +70,7 @@ impl State {
             },
         };
         self.repairs.note_value(&key, record.key, existed);
-        // Otherwise compaction could let this record replace the one that counts.
+        // Schedule a repair, or compaction could let this record replace the accepted one.
         match applied {
             Applied::Conflict(_) => self.repairs.note_conflict(&key, record, value),
             Applied::Skipped(_) if existed => self.repairs.note_conflict(&key, record, value),
@@ -139,7 +139,7 @@ impl State {
         record: Stored<'_>,
     ) -> Applied {
         let Ok(value) = serde_json::from_slice::<SchemaValue>(value) else {
-            // Its id may be in use even so, with a type of schema that is unknown here.
+            // The id may still be in use, with a schema type that is unknown here.
             let value = serde_json::from_slice::<Value>(value).unwrap_or_default();
             if let Some(id) = value["id"].as_i64().and_then(|it| it.try_into().ok()) {
                 self.raise_highest_id(subject, id);
@@ -159,7 +159,7 @@ impl State {
             if let Some(conflict) = self.conflict(subject, &version, &content) {
                 return Applied::Conflict(conflict);
             }
-            // The first text stands, and must be the one that compaction keeps.
+            // The first text stays in effect, and must be the one that compaction keeps.
             let entry = self.entry(subject::context_of(subject), version.id);
             if entry.is_some_and(|it| it.content != content) {
                 let key = Key::Schema(subject.to_owned(), number);
@@ -316,7 +316,7 @@ impl State {
     }
 }
 
-/// Most of these lists have one item, and `Vec` would make room for four.
+/// Most of these lists have one item, and `Vec` would allocate capacity for four.
 fn insert_sparingly<T>(list: &mut Vec<T>, place: usize, item: T) {
     if list.is_empty() {
         list.reserve_exact(1);

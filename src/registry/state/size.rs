@@ -8,7 +8,7 @@ use crate::content::Content;
 use crate::contract::Contract;
 use crate::settings::Config;
 
-/// With its places in the tables.
+/// The overhead of one item, including its table entries.
 const ITEM_BYTES: usize = 256;
 /// A mode or a context, with the longest name.
 const SCOPE_BYTES: usize = ITEM_BYTES + 1024;

@@ -6,7 +6,7 @@ use super::{Machine, record, referring, with};
 use crate::api::Rights;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
-/// May describe the topic `own`, and do one more thing.
+/// A user who may describe the topic `own`, and has one optional further permission.
 struct User(Option<(Operation, &'static str)>, Cell<usize>);
 
 impl Rights for User {

@@ -178,7 +178,7 @@ fn a_permanent_deletion_outlasts_compaction_whatever_the_spellings() {
         r#"{"subject":"s","magic":0,"keytype":"CONFIG"}"#,
         r#"{"compatibilityLevel":"NONE"}"#,
     );
-    // The other registry's own tombstone misses the spelling, and it keeps no trace of its highest id.
+    // The other registry's tombstone has a different key spelling, and it keeps no record of its highest id.
     it.foreign(&karapace("t", 1), &value(7, record("B")));
     it.foreign(&confluent("t", 1), "");
     it.ask("DELETE /subjects/s/versions/1");

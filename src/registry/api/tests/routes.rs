@@ -77,7 +77,7 @@ fn old_java_clients_get_only_the_members_that_they_know() {
 
 #[test]
 fn each_level_compares_its_versions_in_its_directions() {
-    // The earlier versions, the new one, and the levels that accept it beside NONE.
+    // The earlier versions, the new one, and the levels that accept it besides NONE.
     for (first, second, new, accepting) in [
         (
             "A",
