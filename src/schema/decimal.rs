@@ -68,7 +68,7 @@ impl Decimal {
         }
     }
 
-    /// A divisor of more than 37 digits divides only numbers with the same digits.
+    /// A divisor of more than 37 digits is treated as dividing only numbers with the same digits.
     pub fn is_multiple_of(&self, divisor: &Self) -> bool {
         let shift = self.exponent - divisor.exponent;
         if self.is_zero() || divisor.is_zero() || shift < 0 {
@@ -95,12 +95,13 @@ impl fmt::Display for Decimal {
     }
 }
 
-/// Whether a string has a number, which may differ from JSON's by a `+` and by leading zeros.
+/// Whether a string is a number. Unlike JSON, a `+` and leading zeros are allowed.
 pub(crate) fn is_number(text: &str) -> bool {
     text.parse::<f64>().is_ok() && text.contains(|it: char| it.is_ascii_digit())
 }
 
-/// The nearest `f32` or `f64`. `None` if that is infinite, zero for a number that is not, or another integer than the one written.
+/// Returns the nearest `f32` or `f64`. `None` on overflow, on underflow to zero, or if it is a different integer than
+/// the one written.
 pub(crate) fn nearest_real<T: FromStr + Into<f64> + fmt::LowerExp + Copy>(text: &str) -> Option<T> {
     let value: T = text.parse().ok()?;
     let wide: f64 = value.into();
@@ -146,7 +147,7 @@ fn spell(is_negative: bool, digits: &str, exponent: i64) -> String {
     spell_with_zeros(is_negative, digits, exponent, 5)
 }
 
-/// It has an exponent if that is positive, or if more than `zeros_max` zeros would follow the point.
+/// Uses an exponent if the exponent is positive, or if more than `zeros_max` zeros would follow the point.
 pub(crate) fn spell_with_zeros(
     is_negative: bool,
     digits: &str,

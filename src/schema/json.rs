@@ -16,7 +16,7 @@ pub enum Json {
     Number(String),
     String(String),
     Array(Vec<Json>),
-    /// A repeated name has the place of its first member and the value of its last.
+    /// A repeated name keeps the position of its first member and the value of its last.
     Object(Vec<(String, Json)>),
 }
 
@@ -30,7 +30,7 @@ impl Json {
         Parser::new(text, Dialect::UniqueNames).document()
     }
 
-    /// Also takes `//` and `/* */` comments, as Java's Avro does.
+    /// Also accepts `//` and `/* */` comments, as Java's Avro does.
     pub(crate) fn parse_with_comments(text: &str) -> Result<Self, SchemaError> {
         Parser::new(text, Dialect::WithComments).document()
     }

@@ -44,7 +44,8 @@ impl Format {
     }
 }
 
-/// A referenced schema. A list of them is transitive, has each name once, and has each entry after those that it needs.
+/// A referenced schema. A list of imports is transitively closed, has each name once, and has each entry after its
+/// dependencies.
 #[derive(Debug, Clone, Copy)]
 pub struct Import<'a> {
     pub name: &'a str,
@@ -80,7 +81,8 @@ pub struct Incompatibility {
 }
 
 impl Incompatibility {
-    /// Whether the compatibility policy `LENIENT` lets it pass. That treats JSON Schema's objects as open and closed at once.
+    /// Whether the compatibility policy `LENIENT` allows it. That policy treats JSON Schema's objects as both open and
+    /// closed.
     pub fn is_waived_if_lenient(&self) -> bool {
         matches!(
             self.rule,
@@ -103,7 +105,7 @@ impl fmt::Display for Incompatibility {
     }
 }
 
-/// What descriptions call the two sides of a comparison.
+/// The names of the two sides of a comparison in descriptions.
 #[derive(Debug, Clone, Copy)]
 pub struct Sides {
     pub reader: &'static str,
@@ -121,12 +123,12 @@ impl Sides {
     };
 }
 
-/// How JSON has the values of Avro's logical types.
+/// How the values of Avro's logical types appear in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Notation {
-    /// As people write them, such as `"12.50"`.
+    /// In human-readable form, such as `"12.50"`.
     Logical,
-    /// As the bytes or numbers that are stored. Release 0.4.0 printed them so.
+    /// As the stored bytes or numbers, which release 0.4.0 printed.
     Underlying,
 }
 
@@ -191,7 +193,8 @@ impl Schema {
         each_format!(self, it => it.formatted_text(format))
     }
 
-    /// The names that subjects can have after its records: Avro's full name, Protobuf's messages, or JSON Schema's title.
+    /// The record names that subjects can be named after: Avro's full name, Protobuf's messages, or JSON Schema's
+    /// title.
     pub fn record_names(&self) -> Vec<String> {
         each_format!(self, it => it.record_names())
     }
@@ -216,8 +219,8 @@ impl Schema {
         }
     }
 
-    /// `payload` is what follows the schema's id, and so includes Protobuf's message indexes. Where these can mean several
-    /// messages, `message` decides.
+    /// `payload` is what follows the schema's id, and so includes Protobuf's message indexes. If those are ambiguous,
+    /// `message` chooses the message.
     pub fn decode_record(
         &self,
         payload: &[u8],

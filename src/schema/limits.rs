@@ -2,23 +2,23 @@
 
 use crate::{Import, SchemaError};
 
-/// Of one schema. With its escapes, it must also fit a record of `_schemas`.
+/// The size of one schema. With its escapes, it must also fit a record of `_schemas`.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
-/// Of a schema and all that it references.
+/// The size of a schema and all that it references.
 pub const TOTAL_BYTES_MAX: usize = 2 << 20;
 /// Direct and indirect references of one schema.
 pub const IMPORTS_MAX: usize = 1_000;
-/// Of a chain of references.
+/// The length of a chain of references.
 pub const REFERENCE_DEPTH_MAX: usize = 100;
 /// Nesting in a schema's text, in a comparison and in a record. It fits a stack of 2 MiB in an unoptimised build.
 pub const DEPTH_MAX: usize = 200;
-/// Of all comparisons for one request.
+/// The steps of all comparisons for one request.
 pub const COMPARISON_STEPS_MAX: usize = 2_000_000;
-/// A comparison stops when it has found so many.
+/// A comparison stops when it has found this many.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
-/// Of a decoded record's JSON.
+/// The size of a decoded record's JSON.
 pub const DECODED_BYTES_MAX: usize = 16 << 20;
-/// Of one of Avro's decimals. Converting them takes quadratic time.
+/// The digits of an Avro decimal. Converting them takes quadratic time.
 pub const DECIMAL_DIGITS_MAX: usize = 2_000;
 
 /// What is left of [`COMPARISON_STEPS_MAX`]. A step is work of constant size, such as looking at one field.
@@ -42,7 +42,7 @@ impl Steps {
     }
 }
 
-/// The depth below `depth`.
+/// Returns `depth + 1`, or an error beyond [`DEPTH_MAX`].
 pub(crate) fn deeper(depth: usize) -> Result<usize, SchemaError> {
     match depth < DEPTH_MAX {
         true => Ok(depth + 1),

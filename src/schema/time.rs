@@ -24,13 +24,14 @@ pub(crate) fn parse_instant(text: &str) -> Option<SignedDuration> {
     )
 }
 
-/// Likewise without a zone, which would be lost.
+/// Like [`parse_instant`], but rejects a zone, which would be lost.
 pub(crate) fn parse_local(text: &str) -> Option<SignedDuration> {
     let (local, pieces) = parse(text)?;
     (pieces.offset().is_none() && pieces.time_zone_annotation().is_none()).then_some(local)
 }
 
-/// Wants the separators, since digits alone could be a count. Refuses a leap second, which `jiff` would turn into second 59.
+/// Requires the separators, since digits alone could be a count. Rejects a leap second, which `jiff` would turn into
+/// second 59.
 fn parse(text: &str) -> Option<(SignedDuration, Pieces<'_>)> {
     let pieces = Pieces::parse(text).ok()?;
     let local = pieces.date().to_datetime(pieces.time()?);

@@ -27,7 +27,7 @@ pub(super) struct Pair<'a> {
 }
 
 pub(super) enum Problem<'a> {
-    /// In another pair: a part of these types, or a branch of the writer's union.
+    /// The problem is in a nested pair: a part of these types, or a branch of the writer's union.
     Within(Option<Part<'a>>, usize),
     Type,
     Name,

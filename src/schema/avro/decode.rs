@@ -1,6 +1,6 @@
 //! Avro's binary encoding to JSON.
 //!
-//! The value of a union stands alone if no other branch has the same sort of JSON. Otherwise it has Avro's wrapper,
+//! A union's value is printed bare if no other branch has the same JSON type. Otherwise it has Avro's wrapper,
 //! `{"long":1}`. Every value adds to the output, so the limit on the output also bounds the work.
 
 use std::fmt::{self, Write};
@@ -45,8 +45,8 @@ pub(super) fn decode(types: &Types, payload: &[u8]) -> Result<String, SchemaErro
     }
 }
 
-/// Confluent's serializers write these without a length, and release 0.4.0 wrote one. It can be told from the value
-/// only if the logical type rules out the whole payload.
+/// Confluent's serializers write top-level `bytes` without a length prefix, and release 0.4.0 wrote one. The prefix is
+/// detectable only if the logical type rules out the whole payload as a value.
 fn top_level_bytes(logical: Option<Logical>, payload: &[u8]) -> &[u8] {
     let mut input = Input(payload);
     match (logical, input.bytes()) {
@@ -63,7 +63,7 @@ struct Decoder<'a> {
     types: &'a Types,
     input: Input<'a>,
     output: Output,
-    /// After an error, it leads to the value that failed.
+    /// After an error, the path to the value that failed.
     path: Vec<Part<'a>>,
 }
 
@@ -166,7 +166,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// `value` starts with the branch's value. If that is malformed, decoding fails whatever the answer.
+/// `value` starts with the branch's value. If that is malformed, decoding fails whatever this returns.
 fn needs_wrapper(union: &Union, branch: &Type, mut value: Input<'_>) -> bool {
     let has_rival = |kinds: &[Kind]| kinds.contains(&branch.kind) && union.count_of(kinds) > 1;
     let is_wrapper_key = |key: &str| union.wrapped_by(key).is_some();
@@ -231,7 +231,7 @@ impl Output {
         self.print(format_args!("{}:", Quoted(text)))
     }
 
-    /// Without a logical type, each byte is the character with its number.
+    /// Without a logical type, each byte is printed as the character with the same code point.
     fn binary(&mut self, it: &Type, bytes: &[u8]) -> Result<(), SchemaError> {
         if let Some(logical) = it.logical {
             return match logical.print_bytes(bytes) {

@@ -1,4 +1,4 @@
-//! Checks defaults as Java does: any branch of a union may match, and the content of a string is not looked at.
+//! Checks defaults as Java does: any branch of a union may match, and a string's content is not checked.
 
 use super::name::Brief;
 use super::types::{Field, Kind, Record, Shape, Type, TypeId, Types};

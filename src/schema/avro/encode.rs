@@ -36,7 +36,7 @@ pub(super) fn encode(
         },
     };
     match encoder.any(&value, types.root, 0) {
-        // Confluent's serializers write these without a length.
+        // Confluent's serializers write top-level `bytes` without a length prefix.
         Ok(()) if types[types.root].kind == Kind::Bytes => {
             Ok(Input(&encoder.output.0).bytes()?.to_vec())
         }
@@ -48,9 +48,9 @@ pub(super) fn encode(
 struct Encoder<'a> {
     types: &'a Types,
     output: Writer,
-    /// After an error, it leads to the value that failed.
+    /// After an error, the path to the value that failed.
     path: Vec<Part<'a>>,
-    /// What is left. Defaults and attempts at branches take work that the size of the JSON does not bound.
+    /// The remaining steps. Defaults and attempts at branches take work that the size of the JSON does not bound.
     steps: usize,
     reading: Reading,
 }
@@ -59,10 +59,11 @@ struct Encoder<'a> {
 #[derive(Clone, Copy, PartialEq)]
 enum Reading {
     Logical,
-    /// The first attempt at a union's branches: likewise, but no number is rounded, and no text becomes Latin-1.
+    /// For the first attempt at a union's branches: like `Logical`, but no number is rounded, and no text becomes
+    /// Latin-1.
     Exact,
     Underlying,
-    /// The specification has defaults as their underlying types. They have no wrappers, and may have unknown fields.
+    /// The specification writes defaults as their underlying types. They have no wrappers, and may have unknown fields.
     Default,
 }
 
@@ -229,7 +230,7 @@ impl<'a> Encoder<'a> {
             ));
         };
         match it.logical {
-            // Such as "0.00", which means 8083333.60.
+            // For example "0.00", whose bytes would mean 8083333.60.
             Some(logical) if self.reading == Reading::Default && !logical.allows_bytes(&bytes) => {
                 invalid(format_args!(
                     "a default is written as bytes, and these are not {logical}"
@@ -349,7 +350,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Whether a branch has taken the value.
+    /// Returns whether a branch accepted the value.
     fn first_fit(
         &mut self,
         value: &'a Json,

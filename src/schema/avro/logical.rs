@@ -1,4 +1,4 @@
-//! Logical types, between their stored values and the strings that people write.
+//! Converts logical types between their stored values and human-readable strings.
 //!
 //! As the specification asks, a logical type that is unknown or invalid is ignored.
 
@@ -38,7 +38,7 @@ pub(super) enum Clock {
     Local,
 }
 
-/// Numbered by its nanoseconds.
+/// The discriminant is the unit's length in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i64)]
 pub(super) enum Unit {
@@ -132,7 +132,8 @@ impl Logical {
         }
     }
 
-    /// `None` if the bytes are malformed, or a decimal has too many. One that merely exceeds its precision is shown.
+    /// `None` if the bytes are malformed, or a decimal has too many bytes. A decimal that merely exceeds its precision
+    /// is shown.
     pub fn print_bytes(self, bytes: &[u8]) -> Option<String> {
         match self {
             Self::Decimal { scale, .. } => print_decimal(bytes, scale as i64),
@@ -157,7 +158,7 @@ impl Logical {
                 twos_complement(&Decimal::new(text).unscaled(scale, digits_max)?)
             }
             Self::BigDecimal => parse_big_decimal(text),
-            // The other spellings that the library takes are not those of RFC 4122.
+            // The library also accepts spellings that RFC 4122 does not.
             Self::Uuid if text.len() == 36 => Some(Uuid::try_parse(text).ok()?.as_bytes().to_vec()),
             Self::Duration => parse_duration(text),
             Self::Uuid | Self::Count(..) => None,

@@ -103,7 +103,7 @@ fn invalid<T>(problem: std::fmt::Arguments<'_>) -> Result<T, SchemaError> {
     Err(SchemaError::Invalid(problem.to_string()))
 }
 
-/// Says where an error is, such as "field `a.b`".
+/// Adds a location to an error, such as "field `a.b`".
 fn located(error: SchemaError, place: std::fmt::Arguments<'_>) -> SchemaError {
     match error {
         SchemaError::Invalid(text) => SchemaError::Invalid(format!("{place}: {text}")),

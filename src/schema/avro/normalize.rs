@@ -109,7 +109,7 @@ fn converted(types: &Types, value: &Json, id: TypeId) -> Option<Json> {
     })
 }
 
-/// The kinds that Java converts `value` for. It takes a boolean or an object for any kind but null.
+/// The kinds to which Java converts `value`. Java accepts a boolean or an object for any kind but null.
 fn kinds_for(value: &Json) -> &'static [Kind] {
     use Kind::*;
     match value {

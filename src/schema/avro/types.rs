@@ -136,7 +136,7 @@ pub(super) enum Shape {
 pub(super) struct Named {
     pub name: Name,
     pub doc: Option<String>,
-    /// Full names. One that leaves the type's namespace for none starts with a dot, and so matches no type, as in Java.
+    /// Full names. An alias that drops the type's namespace starts with a dot, and so matches no type, as in Java.
     pub aliases: Vec<String>,
 }
 
@@ -166,7 +166,7 @@ pub(super) struct Field {
 pub(super) struct Enum {
     pub symbols: Vec<String>,
     pub positions: HashMap<String, usize>,
-    /// In a stored schema, it may be none of the symbols.
+    /// In a stored schema, the default may not be one of the symbols.
     pub default: Option<String>,
     pub has_valid_default: bool,
 }
@@ -180,15 +180,15 @@ pub(super) struct Union {
     pub with_aliases: Vec<usize>,
     pub by_kind: [Vec<usize>; Kind::NAMES.len()],
     pub logical_count: usize,
-    /// The branches that a user's number can mean.
+    /// The candidate branches for a JSON number.
     pub for_numbers: Vec<usize>,
-    /// Likewise for a string, but in order of preference.
+    /// The candidate branches for a JSON string, in order of preference.
     pub for_strings: Vec<usize>,
 }
 
 impl Union {
-    /// A string goes to a branch that keeps it as text, or else to a logical type. It is taken for bytes only if it can mean
-    /// nothing else, so that a mistyped date or decimal is refused.
+    /// A string goes to a branch that keeps it as text, or else to a logical type. It is treated as bytes only if it
+    /// can mean nothing else, so that a mistyped date or decimal is rejected.
     pub fn rank_branches(&mut self, types: &[Type]) {
         let those = |is_wanted: &dyn Fn(&Type) -> bool| -> Vec<usize> {
             let positions = 0..self.branches.len();
@@ -256,7 +256,7 @@ impl Union {
     }
 }
 
-/// Keeps the first of equal texts.
+/// Removes duplicates, keeping the first occurrence.
 pub(super) fn without_repeats(mut texts: Vec<String>) -> Vec<String> {
     let mut seen = HashSet::new();
     texts.retain(|it| seen.insert(it.clone()));

@@ -67,7 +67,7 @@ impl<'a> Input<'a> {
 pub(super) struct Writer(pub Vec<u8>);
 
 impl Writer {
-    /// The end of the blocks is the only count that an empty array or map has.
+    /// An empty array or map has only the terminating count.
     pub fn block_count(&mut self, count: usize) {
         if count > 0 {
             self.long(count as i64);

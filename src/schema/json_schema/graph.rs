@@ -16,7 +16,7 @@ pub(super) type Id = u32;
 pub(super) struct Graph {
     pub root: Id,
     pub nodes: Vec<Node>,
-    /// Where each [`Kind::Reference`] leads in the end: never to another reference.
+    /// The final target of each [`Kind::Reference`], which is never another reference.
     pub targets: Vec<Id>,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Kind {
     Array(Box<Array>),
     /// As [`super::text::canonical`] prints it.
     Const(String),
-    /// Likewise, and sorted.
+    /// Canonical texts as in `Const`, sorted.
     Enum(Vec<String>),
     Not(Id),
     /// `if`, `then` and `else`.
@@ -67,7 +67,7 @@ pub(super) enum Kind {
     /// An index into [`Graph::targets`].
     Reference(usize),
     MetaSchema,
-    /// A `$ref` of a stored schema that leads nowhere.
+    /// An unresolvable `$ref` in a stored schema.
     Unresolved(String),
 }
 

@@ -109,7 +109,7 @@ fn check_record_size(size_bytes: usize) -> Result<(), SchemaError> {
     }
 }
 
-/// What is left of the work that loading a schema or validating a record may take.
+/// The remaining work budget for loading a schema or validating a record.
 struct Budget {
     left: usize,
     problem: &'static str,

@@ -7,13 +7,14 @@ use regex_automata::util::syntax;
 use crate::SchemaError;
 use crate::limits::Steps;
 
-/// Of one compiled pattern in a comparison.
+/// The size limit of one compiled pattern in a comparison.
 const AUTOMATON_BYTES_MAX: usize = 1 << 20;
 /// Parsing a class takes quadratic time.
 const PATTERN_BYTES_MAX: usize = 1_024;
 const NESTING_MAX: u32 = 32;
 
-/// Finds only what is wrong in every dialect. A parser for Rust's would refuse patterns that Java and JavaScript take.
+/// Finds only errors that every regex dialect rejects. Rust's parser would reject patterns that Java and JavaScript
+/// accept.
 pub(super) fn flaw(pattern: &str) -> Option<&'static str> {
     // Quoting and comments change what brackets mean.
     if pattern.contains("\\Q") || has_flag(pattern, 'x') {

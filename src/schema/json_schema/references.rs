@@ -57,7 +57,7 @@ pub(super) struct Place<'a> {
     scope: Scope,
 }
 
-/// What makes two places the same schema.
+/// Two locations with the same identity are the same schema.
 pub(super) type Identity = (*const Json, Scope);
 
 impl<'a> Place<'a> {
@@ -91,7 +91,7 @@ pub(super) struct References<'a> {
     anchors: HashMap<(usize, &'a str), Place<'a>>,
     dynamic_anchors: HashMap<(usize, &'a str), Place<'a>>,
     scopes: Scopes<'a>,
-    /// Of the objects that pointers have passed through.
+    /// An index of the members of each object that a pointer has passed through.
     members: HashMap<*const Json, HashMap<&'a str, &'a Json>>,
     /// In bytes. A long base URI is copied for each relative one.
     pub budget: Budget,

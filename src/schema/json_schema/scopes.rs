@@ -1,7 +1,8 @@
 //! Dynamic scopes, which decide where `$dynamicRef` and `$recursiveRef` lead.
 //!
-//! Such a reference goes to the outermost resource, on the way from the root, that has its anchor. So all that matters of the way
-//! is the first resource for each anchor. A subschema is loaded once for each such scope, and the graph has only static references.
+//! Such a reference resolves to the outermost resource on the path from the root that has its anchor. So a scope needs
+//! only the first resource for each anchor. A subschema is loaded once for each such scope, and the graph has only
+//! static references.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -21,7 +22,7 @@ type Bindings<'a> = BTreeMap<&'a str, usize>;
 pub(super) struct Scopes<'a> {
     /// The dynamic anchors of each resource.
     anchors: HashMap<usize, Vec<&'a str>>,
-    /// How many resources have each anchor. With only one, it is as good as static.
+    /// How many resources have each anchor. An anchor that only one resource has is effectively static.
     counts: HashMap<&'a str, usize>,
     list: Vec<Bindings<'a>>,
     by_bindings: HashMap<Bindings<'a>, Scope>,

@@ -76,7 +76,7 @@ fn change_all(json: &mut Json, change: &mut dyn FnMut(&mut Json)) {
     }
 }
 
-/// Checks a record and drops its whitespace. A tree of it could take thirty times its size.
+/// Checks a record and drops its whitespace, without building a tree, which could take thirty times its size.
 pub(super) fn compact(payload: &[u8]) -> Result<String, SchemaError> {
     let invalid =
         |error: &dyn fmt::Display| SchemaError::Invalid(format!("the record is not JSON: {error}"));

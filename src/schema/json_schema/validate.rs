@@ -108,7 +108,7 @@ impl<'a, 'g: 'a> Validator<'a, 'g> {
         outcome
     }
 
-    /// What the node's own schema has evaluated begins at `start`.
+    /// `start` is where this node's entries in `evaluated` begin.
     fn node(&mut self, id: Id, value: &'a Json, start: usize) -> Outcome {
         let node = self.graph.node(id);
         self.budget.take(match value {
@@ -266,7 +266,7 @@ impl<'a, 'g: 'a> Validator<'a, 'g> {
             return Ok(());
         };
         for (name, _) in members {
-            // The name lives for less time than the record, and so needs a validator of its own.
+            // The name has a shorter lifetime than the record, so it needs its own validator.
             let value = Json::String(name.clone());
             let mut inner = Validator {
                 budget: Budget { ..self.budget },
@@ -335,7 +335,7 @@ impl<'a, 'g: 'a> Validator<'a, 'g> {
         Ok(())
     }
 
-    /// The indexes that are left, which then count as evaluated.
+    /// Returns the unevaluated indexes, and marks them as evaluated.
     fn unevaluated(&mut self, start: usize, count: usize) -> Result<Vec<usize>, SchemaError> {
         self.budget.take(self.evaluated.len() - start)?;
         let evaluated: HashSet<usize> = self.evaluated.drain(start..).collect();

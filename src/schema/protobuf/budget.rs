@@ -2,17 +2,18 @@
 
 use crate::SchemaError;
 
-/// Of one name as written, dots included. Descriptions and qualified names repeat it.
+/// The size of one name as written, dots included. Descriptions and qualified names repeat it.
 pub(super) const NAME_BYTES_MAX: usize = 1_024;
 /// Nesting within one option, whose values the printer indents and normalizing merges recursively.
 pub(super) const OPTION_DEPTH_MAX: usize = 32;
 /// Statements, ranges and option values of a schema and its references. Each takes far more memory than text.
 pub(super) const DECLARATIONS_MAX: usize = 100_000;
-/// Of one pass over a schema and its references. A name costs one for each of its parts in each scope that is tried.
+/// The lookups in one pass over a schema and its references. A name costs one for each of its parts in each scope that
+/// is tried.
 pub(super) const LOOKUPS_MAX: usize = 4_000_000;
-/// Of one record, which decoding holds in memory to sort them. A packed list counts once.
+/// The fields of one record, which decoding holds in memory to sort them. A packed list counts once.
 pub(super) const RECORD_FIELDS_MAX: usize = 1_000_000;
-/// Of a record that is being encoded. Its tree takes ten times as much memory.
+/// The JSON size of a record that is being encoded. Its tree takes ten times as much memory.
 pub(super) const JSON_BYTES_MAX: usize = 4 << 20;
 
 /// What is left of one limit.

@@ -138,7 +138,7 @@ impl<'a> Comparison<'a> {
         self.declarations(&new.nested, &old.nested)
     }
 
-    /// Fields that could be set together must not come to exclude each other.
+    /// Fields that could be set together must not become mutually exclusive.
     fn moves_into_oneofs(&mut self, new: &MessageType, old: &MessageType) {
         let mut origins: Vec<Vec<&Member>> = vec![Vec::new(); new.oneofs.len()];
         for field in &new.fields {
@@ -166,7 +166,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// A oneof may go with all its fields, but not lose some.
+    /// A oneof may be removed with all its fields, but must not lose only some.
     fn removals(&mut self, new: &MessageType, old: &MessageType) {
         let names: HashSet<_> = new.oneofs.iter().collect();
         let mut survives: Vec<_> = old.oneofs.iter().map(|it| names.contains(it)).collect();
@@ -220,7 +220,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// The rule that the types of `new` and `old` break. They are `field`, or its keys or values.
+    /// Returns the rule that the types of `new` and `old` break. They are `field` itself, or its keys or values.
     fn types(
         &mut self,
         field: &'a Member,
@@ -247,7 +247,7 @@ impl<'a> Comparison<'a> {
         Ok((!is_same).then_some("FIELD_NAMED_TYPE_CHANGED"))
     }
 
-    /// Apart from their packages.
+    /// Compares the names without their packages.
     fn have_same_name(&mut self, mut new: Id, mut old: Id) -> Result<bool, SchemaError> {
         let (reader, writer) = (self.reader, self.writer);
         let new_package = reader.files[reader[new].file].package;
@@ -262,7 +262,7 @@ impl<'a> Comparison<'a> {
         Ok(new == new_package && old == old_package)
     }
 
-    /// Visits each user once, and each was a step when it was recorded.
+    /// Takes no steps: each user is visited once, and was charged when it was recorded.
     fn blame_users(&mut self) {
         let places = 0..self.pairs.len();
         let mut pending: Vec<_> = (places.filter(|it| self.pairs[*it].is_incompatible)).collect();
@@ -321,7 +321,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// One scalar for all that can read each other. `None` for messages.
+/// Returns one representative for each set of wire-compatible scalars. `None` for messages.
 fn encoding(kind: Kind) -> Option<Scalar> {
     use Scalar::*;
     match kind {

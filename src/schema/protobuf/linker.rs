@@ -1,4 +1,4 @@
-//! Builds [`Types`]. It refuses nothing but excess: a name that cannot be resolved stays unknown.
+//! Builds [`Types`]. It fails only if a limit is exceeded: a name that cannot be resolved stays unknown.
 //!
 //! As in Confluent, a file sees every reference and every known file, whether it imports them or not. Of two
 //! declarations with one name or number, the later counts.
@@ -63,7 +63,7 @@ fn extended(types: Types, files: &[(String, File)]) -> Result<Types, SchemaError
 struct Linker<'a> {
     types: Types,
     lookups: Budget,
-    /// What is declared, and waits until all names are.
+    /// The declarations whose definition is deferred until all names are declared.
     messages: Vec<(Id, Features, &'a Message)>,
     extends: Vec<(Id, Features, &'a Extend)>,
 }
@@ -162,14 +162,14 @@ impl<'a> Linker<'a> {
             (Kind::Message(_), Kind::Message(_)) | (Kind::Enum(_), Kind::Enum(_)) => {
                 self.node_mut(id).special = self.types[earlier].special;
             }
-            // What a package with the same name holds stays visible.
+            // The contents of a package with the same name stay visible.
             (Kind::Unknown, _) => self.node_mut(id).children = self.types[earlier].children.clone(),
             _ => {}
         }
         id
     }
 
-    /// Adds a node that no name leads to.
+    /// Adds a node that is not reachable by name.
     fn add(&mut self, parent: Id, name: &str, definition: Definition) -> Id {
         self.types.nodes.push(Arc::new(Node {
             name: name.to_owned(),
@@ -224,7 +224,7 @@ impl<'a> Linker<'a> {
         Ok(())
     }
 
-    /// Of the message `id`. Their types are looked up from `scope`.
+    /// Defines the fields of the message `id`. Their types are looked up from `scope`.
     fn define_fields(
         &mut self,
         id: Id,

@@ -98,7 +98,7 @@ impl Schema {
         }))
     }
 
-    /// With the nested messages.
+    /// Includes nested messages.
     pub fn record_names(&self) -> Vec<String> {
         let (Ok(types), Ok(messages)) = (self.types(), self.top_messages()) else {
             return Vec::new();
@@ -156,7 +156,7 @@ impl Schema {
     }
 }
 
-/// What is left for a schema and its references. A descriptor's declarations count in both.
+/// The remaining budgets for a schema and its references. A descriptor's declarations count in both.
 struct Budgets {
     text: Budget,
     descriptors: Budget,
@@ -179,7 +179,7 @@ fn parse_file(text: &str, is_strict: bool, budgets: &mut Budgets) -> Result<File
     })
 }
 
-/// Takes both alphabets, with or without padding.
+/// Accepts both alphabets, with or without padding.
 fn from_base64(text: &str) -> Option<Vec<u8>> {
     let text = text
         .trim_end_matches('=')

@@ -45,7 +45,7 @@ struct Normalizer<'a> {
     types: &'a Types,
     scope: Id,
     lookups: Budget,
-    /// For all that can be much longer than what was written.
+    /// Limits the output that can be much longer than what was written.
     bytes: Budget,
 }
 
@@ -214,7 +214,7 @@ impl Normalizer<'_> {
         })
     }
 
-    /// Values in braces add up, and any other replaces those before it.
+    /// Values in braces are merged, and any other value replaces earlier ones.
     fn merged(
         &mut self,
         message: Option<Id>,
@@ -333,7 +333,7 @@ fn decimal(word: &str) -> Option<String> {
     }
     let word = word.strip_suffix(['f', 'F']).unwrap_or(word);
     let mut number = word.parse::<f64>().ok().filter(|it| it.is_finite())?;
-    // Java takes a float where that has the same digits.
+    // Java uses a float if that has the same digits.
     if format!("{:e}", number as f32) == format!("{number:e}") {
         number = f64::from(number as f32);
     }

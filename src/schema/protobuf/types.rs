@@ -17,7 +17,7 @@ pub(super) const ROOT: Id = Id(0);
 
 #[derive(Clone, Default)]
 pub(super) struct Types {
-    /// Those of the known files are shared between all schemas until one changes.
+    /// The nodes of the known files are shared between all schemas, and copied on write.
     pub nodes: Vec<Arc<Node>>,
     /// The known files, the references, and last the schema itself.
     pub files: Vec<Arc<Source>>,
@@ -70,15 +70,15 @@ pub(super) enum Special {
 pub(super) struct MessageType {
     /// Sorted by number, with each number once.
     pub fields: Vec<Member>,
-    /// Likewise. They are apart because only records use them.
+    /// Sorted like `fields`. Groups are separate because only records use them.
     pub groups: Vec<Member>,
-    /// The numbers of both, by declared name and by name in JSON.
+    /// The numbers of fields and groups, by declared name and by JSON name.
     pub by_name: HashMap<String, i32>,
     pub required_count: usize,
     pub oneofs: Vec<String>,
     /// Without the messages that `map<…>` and groups imply.
     pub nested: Vec<Id>,
-    /// How many of those there are.
+    /// The number of such implied messages.
     pub implied_count: usize,
     /// If so, `fields` are a valid key and a value.
     pub is_map_entry: bool,
@@ -107,7 +107,7 @@ pub(super) struct EnumType {
     pub numbers: HashMap<String, i32>,
     /// The first of any aliases.
     pub names: HashMap<i32, String>,
-    /// Whether readers set aside a number that has no name.
+    /// Whether readers treat a number without a name as an unknown field.
     pub is_closed: bool,
 }
 
@@ -156,7 +156,7 @@ impl Types {
         self.files.last().expect("a schema has a file")
     }
 
-    /// Of all that can be imported.
+    /// The paths of all files that can be imported.
     pub fn paths(&self) -> HashSet<&str> {
         let others = self.files.iter().rev().skip(1);
         others.map(|it| it.path.as_str()).collect()

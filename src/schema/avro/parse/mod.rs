@@ -66,7 +66,7 @@ pub(super) fn parse(
 struct Parser {
     scope: Scope,
     is_strict: bool,
-    /// Whether the error that is being returned already says where it is.
+    /// Whether the error being returned already has a location.
     is_located: bool,
 }
 
@@ -116,7 +116,7 @@ impl Parser {
             ("record" | "error", _) => return self.definition(Kind::Record, json, namespace),
             ("enum", _) => return self.definition(Kind::Enum, json, namespace),
             ("fixed", _) => return self.definition(Kind::Fixed, json, namespace),
-            // Java took this spelling of a reference before 1.12.
+            // Java accepted this spelling of a reference before Avro 1.12.
             _ if !self.is_strict => return self.scope.find(word, namespace, false),
             _ => {
                 return invalid(format_args!(
@@ -289,7 +289,7 @@ impl Parser {
         }
     }
 
-    /// Only the innermost place is named.
+    /// Only the innermost location is reported.
     fn locate(&mut self, error: SchemaError, place: std::fmt::Arguments<'_>) -> SchemaError {
         match std::mem::replace(&mut self.is_located, true) {
             true => error,

@@ -9,7 +9,8 @@ use crate::avro::types::{Field, Kind, Members, Named, Shape, Type, TypeId};
 use crate::avro::values::{sorted, sorted_members};
 use crate::limits::TOTAL_BYTES_MAX;
 
-/// Of all definitions, references and aliases with their namespaces, which a text need not repeat.
+/// Limits the total size of all definitions, references and aliases with their namespaces, which a text need not
+/// repeat.
 const FULL_NAME_BYTES_MAX: usize = 2 * TOTAL_BYTES_MAX;
 
 pub(super) struct Scope {
@@ -20,7 +21,7 @@ pub(super) struct Scope {
     defined: HashMap<String, TypeId>,
     /// Names whose definition has begun in the current text.
     opened: HashSet<String>,
-    /// Names that were used before their definition ended, and the places that are kept for them.
+    /// Names that were used before their definition ended, and the ids reserved for them.
     awaited: HashMap<String, TypeId>,
     /// The first and a later definition of one name.
     repeated: Vec<(TypeId, TypeId)>,

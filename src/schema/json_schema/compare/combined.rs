@@ -62,7 +62,7 @@ impl Check<'_, '_> {
             "has an alternative or a constraint that is not compatible between the {writer} and the {reader} schema"
         );
         self.fail("COMBINED_TYPE_SUBSCHEMAS_CHANGED", Here, predicate)?;
-        // That alone does not say what has changed.
+        // That message does not say what has changed, so also describe the unmatched member.
         if let Purpose::Describe(_) = self.purpose
             && let Some((writer, reader)) = matching.counterpart(self, unmatched)
         {
@@ -87,7 +87,7 @@ fn distinct(members: &[Id]) -> Vec<Id> {
         .collect()
 }
 
-/// Gives each member of the shorter list a compatible partner of its own in the longer one.
+/// Bipartite matching: pairs each member of the shorter list with a distinct compatible member of the longer one.
 struct Matching<'m> {
     shorter: &'m [Id],
     longer: &'m [Id],
@@ -112,7 +112,7 @@ impl<'m> Matching<'m> {
     }
 
     fn first_unmatched(&mut self, check: &mut Check<'_, '_>) -> Result<Option<usize>, SchemaError> {
-        // Members mostly keep their order, so the search starts behind the last partner.
+        // Members mostly keep their order, so the search starts after the last partner.
         let mut start = 0;
         for member in 0..self.shorter.len() {
             match self.augment(check, member, start)? {
@@ -123,7 +123,7 @@ impl<'m> Matching<'m> {
         Ok(None)
     }
 
-    /// Finds a free partner for `member`, or for members that give theirs up for it, and returns that partner.
+    /// Searches for an augmenting path from `member`, and returns the free partner at its end.
     fn augment(
         &mut self,
         check: &mut Check<'_, '_>,
@@ -158,7 +158,7 @@ impl<'m> Matching<'m> {
         Ok(None)
     }
 
-    /// What an unmatched member has evidently become: the only free one of its kind, or the one in its place.
+    /// Guesses an unmatched member's counterpart: the only free member of its kind, or the member at the same index.
     fn counterpart(&self, check: &Check<'_, '_>, member: usize) -> Option<(Id, Id)> {
         let mut alike = (0..self.longer.len()).filter(|partner| {
             let (writer, reader) = self.ids(member, *partner);
@@ -170,7 +170,7 @@ impl<'m> Matching<'m> {
         (is_in_place || alike.next().is_none()).then(|| self.ids(member, first))
     }
 
-    /// The writer's and the reader's.
+    /// Returns the writer's id and the reader's.
     fn ids(&self, member: usize, partner: usize) -> (Id, Id) {
         match self.is_writer_shorter {
             true => (self.shorter[member], self.longer[partner]),

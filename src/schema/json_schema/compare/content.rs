@@ -152,8 +152,8 @@ impl<'a> Check<'_, 'a> {
         self.fail(rule, at, predicate)
     }
 
-    /// What holds for a property that `object` does not list. A pattern that cannot be run may or may not match, and so
-    /// there can be several answers.
+    /// Returns the content models for a property that `object` does not list. A pattern that cannot be run may or may
+    /// not match, so there can be several.
     fn models(
         &mut self,
         graph: &Graph,
@@ -265,7 +265,7 @@ impl<'a> Check<'_, 'a> {
         Ok(())
     }
 
-    /// For what only the writer lists. `model` is the reader's.
+    /// Checks a property or item that only the writer lists. `model` is the reader's.
     fn removed(
         &mut self,
         names: &Names,
@@ -290,7 +290,7 @@ impl<'a> Check<'_, 'a> {
         self.fail(rule, at, predicate)
     }
 
-    /// For what only the reader lists. `model` is the writer's.
+    /// Checks a property or item that only the reader lists. `model` is the writer's.
     fn added(&mut self, names: &Names, at: Segment<'a>, model: Model, id: Id) -> Result<(), Stop> {
         let Sides { reader, writer } = self.sides;
         match model {

@@ -24,7 +24,7 @@ use crate::{Incompatibility, SchemaError, Sides};
 
 /// A deeper pair waits in a queue, so that chains of references may have any length.
 const RECURSION_MAX: usize = DEPTH_MAX / 4;
-/// What remembering a pair costs. It also bounds their memory.
+/// The steps charged for memoizing a pair, which also bounds the pairs' memory.
 const PAIR_STEPS: usize = 6;
 /// A description shows only the end of a longer path.
 const PATH_SEGMENTS_MAX: usize = 32;
@@ -83,7 +83,7 @@ struct Comparison<'a> {
     graphs: [&'a Graph; 2],
     sides: Sides,
     steps: &'a mut Steps,
-    /// Into `verdicts`.
+    /// Indexes into `verdicts`.
     indexes: HashMap<Pair, u32>,
     verdicts: Vec<Verdict>,
     undecided: VecDeque<u32>,
@@ -96,7 +96,7 @@ struct Report<'a> {
     found: Vec<Incompatibility>,
     /// The failed pairs in the order of their description, each with the index of its parent and the step from there.
     failed: Vec<(Pair, usize, Segment<'a>)>,
-    /// What several references lead to is described once.
+    /// A pair that several references lead to is described once.
     referenced: HashSet<Pair>,
 }
 
@@ -202,7 +202,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The rules at work on one pair.
+/// The context for checking one pair.
 struct Check<'c, 'a> {
     comparison: &'c mut Comparison<'a>,
     sides: Sides,
@@ -261,7 +261,7 @@ impl<'a> Check<'_, 'a> {
             &writer.node(pair.writer).kind,
             &reader.node(pair.reader).kind,
         );
-        // Long lists of constants are common, and their pairs are not worth remembering.
+        // Long lists of constants are common, and their pairs are not worth memoizing.
         if let (Kind::Const(written), Kind::Const(read)) = kinds {
             comparison.steps.take(kinds.0.weight())?;
             return Ok(written == read);

@@ -150,7 +150,7 @@ pub(super) fn first_missing<'a>(wanted: &'a [String], sorted: &[String]) -> Opti
     missing.map(|it| Brief(it))
 }
 
-/// For adding a bound, and for tightening it.
+/// Returns the names of the rules for adding a bound and for tightening it.
 fn rules_of(bound: Bound) -> (&'static str, &'static str) {
     match bound {
         Bound::MaxLength => ("MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"),

@@ -37,7 +37,7 @@ pub(super) fn load(
     loader.intern(node(Kind::Anything));
     loader.intern(node(Kind::Nothing));
     let root = loader.schema(loader.references.root())?;
-    // References wait in a list, so that only the nesting of the text takes stack.
+    // References are queued, so that only the nesting of the text uses stack.
     let mut targets = Vec::new();
     while let Some(place) = loader.referenced.get(targets.len()).copied() {
         if !loader.loaded.contains_key(&place.identity()) {
@@ -143,7 +143,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// References into constants could otherwise have one value copied at each level of nesting.
+    /// Charges for the size, because references into constants could otherwise copy one value at each level of nesting.
     fn constant(&mut self, value: &Json) -> Result<String, SchemaError> {
         let text = text::canonical(value);
         let is_nested = matches!(value, Json::Array(_) | Json::Object(_));

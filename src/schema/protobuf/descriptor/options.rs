@@ -8,12 +8,12 @@ use crate::protobuf::known::TYPES;
 use crate::protobuf::types::{Id, Kind, Member};
 use crate::protobuf::wire::{WireType, Writer};
 
-/// Where options can be.
+/// A kind of declaration that can have options.
 pub(super) struct Place {
-    /// The field of the descriptor that holds them.
+    /// The descriptor's field that holds the options.
     number: i32,
     message: &'static str,
-    /// Those that Confluent keeps, in the order in which it prints them.
+    /// The options that Confluent keeps, in the order in which it prints them.
     kept: &'static [i32],
 }
 
@@ -173,7 +173,7 @@ fn read_map(fields: &Fields<'_>, id: Id, budget: &mut Budget) -> Result<Value, S
         };
         entries.extend(value.map(|it| (field.name.clone(), it)));
     }
-    // Confluent prints these against the order of their numbers.
+    // Confluent prints these entries in reverse order of their field numbers.
     let key = entries.first().and_then(|it| it.1.text());
     let is_decimal_parameter = message.is_map_entry && matches!(key, Some("precision" | "scale"));
     if is_decimal_parameter || TYPES[id].name == "EditionDefault" {

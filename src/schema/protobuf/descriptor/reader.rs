@@ -12,7 +12,7 @@ use crate::protobuf::budget::Budget;
 use crate::protobuf::text;
 use crate::{SchemaError, limits};
 
-/// Like Confluent, it takes an edition for proto2.
+/// Like Confluent, treats an edition as proto2.
 pub(in crate::protobuf) fn read(
     bytes: &[u8],
     declarations: &mut Budget,

@@ -60,7 +60,7 @@ struct Describer<'a> {
     types: &'a Types,
     is_proto3: bool,
     lookups: Budget,
-    /// For all that is written more often than it was declared.
+    /// Limits the output that is written more often than it was declared.
     bytes: Budget,
 }
 

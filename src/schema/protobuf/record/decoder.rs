@@ -39,7 +39,7 @@ pub(super) fn decode(types: &Types, id: Id, bytes: &[u8]) -> Result<Record, Sche
 struct Decoder<'a> {
     types: &'a Types,
     out: String,
-    /// After an error, the fields that lead to it.
+    /// After an error, the path to the field that failed.
     path: Vec<&'a str>,
     fields: Budget,
     has_unknown_fields: bool,
@@ -67,7 +67,7 @@ fn of_field<'i, 'p>(items: &'i [Item<'p>], number: i32) -> &'i [Item<'p>] {
     &rest[..rest.partition_point(|it| it.number == number)]
 }
 
-/// The last value counts, and none is zero.
+/// The last value wins, and an absent field is zero.
 fn last<'p>(items: &[Item<'p>]) -> Raw<'p> {
     items.last().map(|it| it.raw).unwrap_or_default()
 }
@@ -190,7 +190,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// A repeated key has the place of its first entry and the value of its last.
+    /// A repeated key keeps the position of its first entry and the value of its last.
     fn map(&mut self, id: Id, items: &[Item<'_>], depth: usize) -> Done {
         let fields = &self.types.message(id).fields;
         let mut places = HashMap::new();

@@ -37,7 +37,7 @@ pub(super) fn encode(
 struct Encoder<'a> {
     types: &'a Types,
     out: Writer,
-    /// After an error, the fields and keys that lead to it.
+    /// After an error, the fields and keys on the path to it.
     path: Vec<&'a str>,
     lookups: Budget,
 }

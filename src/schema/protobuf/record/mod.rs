@@ -19,7 +19,7 @@ use super::wire::{Reader, Writer, unzigzag, zigzag};
 use crate::json::Json;
 use crate::{Record, SchemaError, limits};
 
-/// Of the messages that one record's indexes can mean. Each is tried.
+/// The most messages that one record's indexes can mean. Each is tried.
 const CANDIDATES_MAX: usize = 64;
 
 /// `top` are the messages that the first index counts. `name` chooses among those that the indexes can mean.
@@ -96,7 +96,7 @@ pub(super) fn encode(
     encoder::encode(types, id, &Json::parse_record(json)?, out)
 }
 
-/// The messages that they can mean. Each index descends one level, so a large count fails early.
+/// Returns the messages that the indexes can mean. Each index descends one level, so a large count fails early.
 fn read_indexes(types: &Types, top: &[Id], reader: &mut Reader<'_>) -> Option<Vec<Id>> {
     let mut next = || usize::try_from(unzigzag(reader.varint().ok()?)).ok();
     let count = next()?;
@@ -181,7 +181,7 @@ fn named(types: &Types, top: &[Id], name: &str) -> Result<Id, SchemaError> {
     )))
 }
 
-/// Adds the place to an error. `path` has the names of the fields that lead there from the message `id`.
+/// Adds a location to an error. `path` has the names of the fields that lead there from the message `id`.
 fn located(error: SchemaError, types: &Types, id: Id, path: &[&str]) -> SchemaError {
     let SchemaError::Invalid(problem) = error else {
         return error;

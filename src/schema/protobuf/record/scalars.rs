@@ -76,7 +76,7 @@ fn number(scalar: Scalar, text: &str) -> Option<u64> {
     })
 }
 
-/// Also takes `1e3` and `1.0`.
+/// Also accepts `1e3` and `1.0`.
 fn integer(text: &str) -> Option<i128> {
     const DIGITS_MAX: usize = 20;
     text.parse().ok().or_else(|| {

@@ -115,7 +115,7 @@ impl Scanner<'_> {
         Ok(Value::List(items))
     }
 
-    /// A repeated key becomes a list. A key's list is therefore free, or the printed text could exceed a limit.
+    /// A repeated key becomes a list. So a key's list adds no nesting depth, or the printed text could exceed a limit.
     fn map(&mut self, depth: usize) -> Result<Value, SchemaError> {
         let mut entries = Vec::new();
         while !self.skip(b'}') {

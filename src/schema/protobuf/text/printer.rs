@@ -8,7 +8,7 @@ use crate::protobuf::ast::{
 };
 use crate::protobuf::budget::Budget;
 
-/// What becomes of extensions, their ranges, and custom options other than Confluent's.
+/// Whether to print extensions, their ranges, and custom options other than Confluent's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::protobuf) enum Extensions {
     Kept,

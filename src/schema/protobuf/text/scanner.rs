@@ -83,7 +83,7 @@ impl<'a> Scanner<'a> {
         Ok(name)
     }
 
-    /// Wire takes a leading zero for decimal, not octal.
+    /// Wire reads a number with a leading zero as decimal, not octal.
     pub fn integer(&mut self) -> Result<i32, SchemaError> {
         let word = self.word("an integer")?.to_ascii_lowercase();
         let number = match word.split_once("0x") {
@@ -97,7 +97,7 @@ impl<'a> Scanner<'a> {
         matches!(self.peek(), Some(b'"' | b'\''))
     }
 
-    /// Adjacent strings are one.
+    /// Adjacent strings are concatenated.
     pub fn string(&mut self) -> Result<String, SchemaError> {
         if !self.is_at_string() {
             return Err(self.error("expected a string"));
