@@ -1,6 +1,7 @@
-//! The secret by which a node's own user proves itself to admin HTTP: for stop hooks, and for nodes that take no log-in.
+//! The secret with which the node's OS user authenticates to admin HTTP. It serves stop hooks, and nodes that accept no
+//! log-in.
 //!
-//! It is new at each start, so a backup holds none that works.
+//! The token is regenerated at each start, so a backup never holds a valid one.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
@@ -13,7 +14,7 @@ use subtle::ConstantTimeEq;
 
 /// In the data directory that has the metadata.
 pub const FILE_NAME: &str = "admin-token";
-/// Names that file for commands.
+/// The environment variable that gives commands the token file's path.
 pub const VARIABLE: &str = "RINGMAIN_ADMIN_TOKEN_FILE";
 pub const HEADER: &str = "x-ringmain-admin-token";
 

@@ -1,7 +1,7 @@
 //! The audit log: denials, failed log-ins and administrative changes, under the log target `audit`.
 //!
-//! Anybody can cause denials and failed log-ins, so each kind is limited to [`EVENTS_PER_SECOND_MAX`] for the process.
-//! The next event of the kind says in `suppressed` how many were left out. Changes are always logged.
+//! Any client can cause denials and failed log-ins, so each kind is limited to [`EVENTS_PER_SECOND_MAX`] for the
+//! process. The kind's next event reports the number of omitted ones in `suppressed`. Changes are always logged.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -15,11 +15,11 @@ use ringmain_observability::rate_limit::RateLimit;
 const EVENTS_PER_SECOND_MAX: u16 = 100;
 const TEXT_BYTES_MAX: usize = 8192;
 
-/// One each, so that a flood of denials does not hide an attack on passwords.
+/// Separate limits, so that a flood of denials does not hide an attack on passwords.
 static DENIALS: RateLimit<EVENTS_PER_SECOND_MAX, 1> = RateLimit::new();
 static FAILED_LOGINS: RateLimit<EVENTS_PER_SECOND_MAX, 1> = RateLimit::new();
 
-/// `via` is the API's name, or what else the caller has used.
+/// `via` is the name of the API or other interface that the caller used.
 pub fn denied(
     caller: Caller<'_>,
     via: &str,
@@ -75,7 +75,7 @@ pub fn changed(caller: Caller<'_>, via: &str, what: fmt::Arguments<'_>) {
     );
 }
 
-/// A client's name for something, escaped and short enough for a log line.
+/// Escapes and truncates a client-supplied name for a log line.
 pub fn shorten(name: &str) -> String {
     cut(name, NAME_BYTES_MAX)
 }

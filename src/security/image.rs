@@ -38,7 +38,7 @@ impl SecurityImage {
     }
 }
 
-/// As the metadata log stores it. Each fits any image, and applying it again changes nothing.
+/// A change as the metadata log stores it. It applies to any image, and is idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SecurityChange {
@@ -201,7 +201,7 @@ impl CredentialSet {
         self.has_initial_users
     }
 
-    /// In order; each has a credential.
+    /// The users that have a credential, sorted.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         self.users.iter().map(|(user, _)| &**user)
     }

@@ -1,7 +1,8 @@
-//! Who a caller is, and what it may do.
+//! Authentication, authorization and quotas.
 //!
-//! Reading order: [`tls`] and [`sasl`] with [`delegation`] (authentication), [`acl`] (authorization), [`quota`], [`image`] (what the
-//! metadata quorum stores of these), [`listener`] and [`node`] (all of it put together), [`trial`] (of changes), [`audit`].
+//! Reading order: [`tls`] and [`sasl`] with [`delegation`] (authentication), [`acl`] (authorization), [`quota`],
+//! [`image`] (what the metadata quorum stores of these), [`listener`] and [`node`] (all of it put together), [`trial`]
+//! (dry runs of changed settings), [`audit`].
 //!
 //! Deliberately absent: client sockets and Kafka's messages. `net` and `broker` drive what is here.
 
@@ -34,7 +35,7 @@ pub struct SecurityError(pub String);
 /// Why something that the settings name cannot be fetched. Neither text holds a secret.
 #[derive(Debug)]
 pub enum FetchFailure {
-    /// It may pass without a change of the settings. The text begins with the key.
+    /// The failure may clear without a change of the settings. The text begins with the key.
     Outage(String),
     Misconfigured(SecurityError),
 }

@@ -17,7 +17,8 @@ use ringmain_config::BrokerSettings;
 use ringmain_config::listeners::security_protocol;
 use ringmain_config::security::{SecurityProtocol, SecuritySettings};
 
-/// Of a request before log-in, unless `sasl.server.max.receive.size` is set. Kafka's default is eight times as much.
+/// The size limit of a request before authentication, unless `sasl.server.max.receive.size` is set. Kafka's default is
+/// eight times as much.
 const LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
@@ -27,36 +28,37 @@ pub struct ListenerSecurity {
     /// For a listener that other nodes dial: the setting that names their SASL mechanism.
     peer_mechanism_key: Option<&'static str>,
     credentials: CredentialLookup,
-    /// `None` if the listener takes no delegation tokens.
+    /// `None` if the listener accepts no delegation tokens.
     tokens: Option<Arc<TokenAuthority>>,
     current: RwLock<Arc<Loaded>>,
-    /// What the last reload failed on, so that it is reported once.
+    /// The errors of the last reload, so that each is reported once.
     last_failures: Mutex<Vec<SecurityError>>,
 }
 
-/// What new connections use. Open ones keep what they began with.
+/// The configuration for new connections. Open connections keep the one that they started with.
 #[derive(Clone)]
 pub struct Loaded {
     pub tls: Option<Arc<ServerTls>>,
     pub sasl: Option<Arc<SaslServer>>,
-    /// With these two, this node dials the same listener of others.
+    /// `peer_tls` and `peer_sasl` are for connecting to the same listener on other nodes.
     pub peer_tls: Option<Arc<ClientTls>>,
     pub peer_sasl: Option<Arc<SaslClient>>,
     pub failure_delay: Duration,
     pub login_frame_bytes_max: usize,
-    /// Those in force. TLS and SASL lag behind them while they cannot be loaded.
+    /// The effective settings. TLS and SASL lag behind them while they cannot be loaded.
     settings: Arc<SecuritySettings>,
-    /// What `settings` were taken from.
+    /// The layers that `settings` was derived from.
     layers: Arc<BrokerSettings>,
     tls_fingerprint: Option<[u8; 32]>,
     sasl_settings: Option<Arc<SecuritySettings>>,
-    /// Why the dynamic settings that decide whom it trusts have been [unusable](fallback) since startup.
+    /// Why the dynamic settings that determine trust have been [unusable](fallback) since startup.
     tls_problem: Option<SecurityError>,
     sasl_problem: Option<SecurityError>,
 }
 
 impl ListenerSecurity {
-    /// Blocks to read files. [`Self::reach_issuer`] must follow. The result must not serve if it adds to `problems`.
+    /// Blocks to read files. The caller must then call [`Self::reach_issuer`]. If this adds to `problems`, the result
+    /// must not serve clients.
     pub fn load(
         settings: &BrokerSettings,
         name: &str,
@@ -132,25 +134,25 @@ impl ListenerSecurity {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether every connection has to prove who it is.
+    /// Whether every connection must authenticate.
     pub fn authenticates(&self) -> bool {
         let tls = self.current().tls.clone();
         self.protocol.has_sasl() || tls.is_some_and(|it| it.requires_certificate())
     }
 
-    /// Whether a ticket is the only way to log in, which browsers and most HTTP clients do not have.
+    /// Whether Kerberos is the only way to log in, which browsers and most HTTP clients do not support.
     pub fn has_only_kerberos(&self) -> bool {
         let sasl = self.current().sasl.clone();
         sasl.is_some_and(|it| it.mechanisms() == [Mechanism::Gssapi])
     }
 
-    /// Whether no connection can prove who it is.
+    /// Whether no connection can authenticate.
     pub(super) fn has_only_anonymous_callers(&self) -> bool {
         let tls = self.current().tls.clone();
         !self.protocol.has_sasl() && tls.is_none_or(|it| !it.asks_for_certificate())
     }
 
-    /// Who the other side of a finished handshake is. With SASL, only the log-in says that.
+    /// Returns the peer's principal after a finished handshake. With SASL, only the log-in determines the principal.
     pub fn principal_of(
         &self,
         tls: &ServerTls,
@@ -174,7 +176,7 @@ impl ListenerSecurity {
         Ok(loaded)
     }
 
-    /// Takes over changed files, and the settings if they have `changed`. TLS and SASL each stay as they were if they
+    /// Reloads changed files, and applies `changed` settings. TLS and SASL each keep their previous state if they
     /// cannot be loaded. Blocks.
     pub(super) fn reload(&self, changed: Option<&BrokerSettings>) {
         if self.protocol == SecurityProtocol::Plaintext {
@@ -242,7 +244,7 @@ impl ListenerSecurity {
     /// `None` if the TLS of `before` matches its settings and their files.
     fn with_new_tls(&self, before: &Loaded) -> Result<Option<Loaded>, SecurityError> {
         let settings = &before.settings;
-        // Before the files are loaded: a change in between is then seen the next time.
+        // Take the fingerprint before loading the files, so that the next reload sees a change in between.
         let tls_fingerprint = self.protocol.has_tls().then(|| tls::fingerprint(settings));
         if tls_fingerprint == before.tls_fingerprint {
             return Ok(None);

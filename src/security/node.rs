@@ -38,12 +38,12 @@ pub struct NodeSecurity {
     admin: Option<Arc<ListenerSecurity>>,
     admin_token: AdminToken,
     authorizer: Option<Authorizer>,
-    /// A broker whose controller listener has only anonymous callers, who are no super users.
+    /// Whether this is a broker whose controller listener has only anonymous callers, and those are not super users.
     has_anonymous_peers: bool,
     is_voter: AtomicBool,
     initial_users: Arc<[UserCredential]>,
     tokens: Option<Arc<TokenAuthority>>,
-    /// The quorum thread's, which is never older than the shards'.
+    /// The quorum thread's image, which is never older than the shards'.
     image: Arc<RwLock<SecurityImage>>,
     /// Set when the image has caught up with the cluster. Until then it may lack any ACL.
     is_current: AtomicBool,
@@ -87,7 +87,7 @@ impl NodeSecurity {
         problems.into_iter().next().map_or(Ok(this), Err)
     }
 
-    /// All that [`Self::load`] would refuse. What several listeners share is named once.
+    /// Returns all errors that [`Self::load`] would report. An error that several listeners share appears once.
     pub fn problems(config: &BrokerConfig) -> Vec<String> {
         let mut distinct = Vec::new();
         for SecurityError(problem) in Self::load_with_problems(config).1 {
@@ -98,7 +98,7 @@ impl NodeSecurity {
         distinct
     }
 
-    /// What has a problem is left unsecured, so the result must then not serve.
+    /// Parts with a problem are left unsecured, so the result must not serve clients if there are any.
     fn load_with_problems(config: &BrokerConfig) -> (Self, Vec<SecurityError>) {
         let (settings, cluster) = (&config.settings, config.cluster.clone());
         let unprefixed = SecuritySettings::of_client(settings.static_entries.clone());
@@ -165,7 +165,7 @@ impl NodeSecurity {
         (this, problems)
     }
 
-    /// For a node that has locked the directory, before it serves anybody. Blocks.
+    /// Must be called after the node has locked the directory, and before it serves clients. Blocks.
     pub fn use_data_dir(&self, data_dir: &Path) {
         keep_replays_in(data_dir);
         let path = data_dir.join(admin_token::FILE_NAME);
@@ -228,7 +228,7 @@ impl NodeSecurity {
         })
     }
 
-    /// Names the ways around the authentication that the operator has set up.
+    /// Warns of listeners that bypass the authentication that the operator has configured.
     pub fn warn_of_open_listeners(&self, config: &BrokerConfig) {
         let cluster = config.cluster.clone();
         let has_authentication = match cluster.has_broker_role {
@@ -270,13 +270,13 @@ impl NodeSecurity {
         }
     }
 
-    /// Whether any client listener makes its clients prove who they are.
+    /// Whether any client listener requires authentication.
     pub fn authenticates_clients(&self) -> bool {
         self.listeners.iter().any(|it| it.authenticates())
     }
 
-    /// A client listener on which SASL is enough to log in. It prefers one that is not for other nodes, and then one that
-    /// takes a password or a token. A dedicated controller has only its controller listener.
+    /// Returns a client listener on which SASL alone suffices to log in. Prefers one that is not for other nodes, and
+    /// then one that accepts a password or a token. A dedicated controller has only its controller listener.
     pub fn sasl_listener(&self) -> Option<&Arc<ListenerSecurity>> {
         let needs_certificate = |listener: &ListenerSecurity| {
             let tls = listener.current().tls.clone();
@@ -306,9 +306,9 @@ impl NodeSecurity {
         &self.controller
     }
 
-    /// Whether this is a broker that cannot tell a controller from a stranger on its controller listener. It admits nobody
-    /// there, whatever the ACLs say, and like a Kafka broker trusts only the controllers that it has dialed. A voter is
-    /// never dial-only, because it may have to lead.
+    /// Whether this is a broker that cannot distinguish controllers from other callers on its controller listener. It
+    /// then accepts no connections there, regardless of ACLs, and like a Kafka broker trusts only the controllers that
+    /// it has connected to. A voter is never dial-only, because it may have to lead.
     pub fn is_dial_only(&self) -> bool {
         self.has_anonymous_peers && !self.is_voter.load(Ordering::Acquire)
     }
@@ -324,8 +324,8 @@ impl NodeSecurity {
         }
     }
 
-    /// Whether this broker would be dial-only if it were no voter. It admits nodes by the ACLs that it has stored, since
-    /// it gets current ones only from those nodes.
+    /// Whether this broker would be dial-only if it were not a voter. It admits nodes by its stored ACLs, because only
+    /// those nodes can supply the current ACLs.
     fn votes_with_anonymous_peers(&self) -> bool {
         self.has_anonymous_peers && !self.is_dial_only()
     }
@@ -420,7 +420,7 @@ impl NodeSecurity {
         })
     }
 
-    /// Whether the caller may act as a replica, a coordinator or a voter. The error is for both nodes' logs.
+    /// Checks that the caller may act as a replica, a coordinator or a voter. The error is for both nodes' logs.
     pub fn authorize_peer(&self, caller: Caller<'_>, listener: &str) -> Result<(), String> {
         let operation = Operation::ClusterAction;
         let is_for_quorum = self.votes_with_anonymous_peers() && listener == self.controller.name();
@@ -434,7 +434,7 @@ impl NodeSecurity {
         Err(self.lacks_cluster_action(caller.principal))
     }
 
-    /// The error of [`Self::authorize_peer`], if it has denied anybody in the last seconds.
+    /// The error of [`Self::authorize_peer`], if it has denied a caller in the last few seconds.
     pub fn recent_peer_denial(&self) -> Option<String> {
         let denials = lock(&self.peer_denials);
         let principal = denials.recent_principal(Instant::now())?;
@@ -452,8 +452,8 @@ impl NodeSecurity {
         format!("{principal} lacks ClusterAction on the cluster; {advice}")
     }
 
-    /// Where nodes are known by their certificates, the one that was dialed must be a node too: it is sent metadata, and
-    /// trusted as a leader.
+    /// If nodes are identified by certificates, checks that the server of an outgoing connection is a node too, because
+    /// it is sent metadata and trusted as a leader.
     pub fn authorize_dialed(
         &self,
         listener: &ListenerSecurity,
@@ -480,7 +480,8 @@ impl NodeSecurity {
     ) -> Result<(), SecurityError> {
         for listener in self.all_listeners() {
             let proposed = listener.preview(proposed)?;
-            // After a restart it would no longer dial the controllers, and could refuse them.
+            // After a restart, this broker would no longer connect to the controllers itself, and could reject their
+            // connections.
             if self.has_anonymous_peers
                 && Arc::ptr_eq(listener, &self.controller)
                 && (proposed.tls.as_ref()).is_some_and(|it| it.asks_for_certificate())
@@ -496,7 +497,7 @@ impl NodeSecurity {
             let Some((_, addresses)) = dialed.find(|(it, _)| Arc::ptr_eq(it, listener)) else {
                 continue;
             };
-            // The listener may not have taken over the last change yet.
+            // The listener may not have applied the last change yet.
             let present = listener.preview(present);
             let trial = Trial {
                 node: self,
@@ -510,12 +511,12 @@ impl NodeSecurity {
         Ok(())
     }
 
-    /// Takes over changed files, and the settings if they have `changed`. Blocks.
+    /// Reloads changed files, and applies `changed` settings. Blocks.
     pub fn reload(&self, changed: Option<&BrokerSettings>) {
         self.all_listeners().for_each(|it| it.reload(changed));
     }
 
-    /// Why a listener still lacks the dynamic settings that decide whom it trusts.
+    /// Why a listener still lacks the dynamic settings that determine trust.
     pub fn trust_problem(&self) -> Option<SecurityError> {
         self.all_listeners().find_map(|it| it.trust_problem())
     }
@@ -544,7 +545,7 @@ pub fn without_principals(reason: &str) -> String {
     shown
 }
 
-/// What to do about a node with this principal that lacks a right.
+/// Returns advice for a node whose principal lacks a permission.
 pub fn advice_on_node_rights(principal: &str) -> &'static str {
     match principal {
         ANONYMOUS => {

@@ -1,4 +1,4 @@
-//! Nodes that were denied ClusterAction. They try again without end, so repetitions are left out of the audit log.
+//! Nodes that were denied ClusterAction. They retry indefinitely, so repeated denials are omitted from the audit log.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

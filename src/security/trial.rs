@@ -1,8 +1,9 @@
-//! Tries changed settings of a listener that nodes dial. A node that the others refuse cannot be told to change back.
+//! Dry-runs changed settings of a listener that nodes connect to. Once the other nodes reject a node, the change can no
+//! longer be reverted dynamically.
 //!
-//! In memory, the node with its present settings stands for the others, as in Kafka. Their trust stores may differ from
-//! its own, so it also makes a TLS handshake with each one that is up. What fails with the present settings too is not
-//! held against the change, which may be the repair.
+//! As in Kafka, an in-memory handshake uses this node's present settings to represent the other nodes. Their trust
+//! stores may differ, so the node also makes a TLS handshake with each one that is up. A failure that also occurs with
+//! the present settings does not reject the change, which may be the fix.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, TcpStream};
@@ -24,7 +25,7 @@ use ringmain_config::Endpoint;
 /// For each socket operation. A node that is slower counts as down.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const PEERS_AT_ONCE: usize = 32;
-/// A node may be about to load the trust store that it was just given: it checks its files every 2 s.
+/// A node may be about to load a trust store that it was just given: it checks its files every 2 s.
 const RELOAD_WAIT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// More than any handshake needs.
@@ -37,7 +38,7 @@ const SASL_ADVICE: &str = "first add the new user or mechanism on all nodes, the
 /// Where one listener is advertised.
 pub struct ListenerAddresses {
     pub own: Endpoint,
-    /// Of the active nodes.
+    /// The addresses on the other active nodes.
     pub others: Vec<(NodeId, Endpoint)>,
 }
 
@@ -79,9 +80,9 @@ impl Trial<'_> {
         let (present, proposed) = (self.present, self.proposed);
         let principal = match self.connect(present, present) {
             Ok(principal) => principal,
-            // The present settings cannot stand for the other nodes, as after a certificate has expired.
+            // The present settings cannot represent the other nodes, for example after a certificate has expired.
             Err(before) => {
-                // Without the KDC, Kerberos fails alike whatever the settings are.
+                // Without the KDC, Kerberos fails the same way with any settings.
                 let is_untried = !proposed.has_same_sasl(present)
                     && (proposed.peer_sasl.as_ref())
                         .is_some_and(|it| it.mechanism() == Mechanism::Gssapi);

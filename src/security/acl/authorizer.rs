@@ -1,4 +1,4 @@
-//! Decides whether a caller may do something.
+//! Authorizes operations against the ACLs.
 
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ impl Authorizer {
         })
     }
 
-    /// Without ACLs, it allows nobody else.
+    /// Returns a copy without `allow.everyone.if.no.acl.found`, which allows only super users while there are no ACLs.
     pub(crate) fn for_super_users(&self) -> Self {
         Self {
             super_users: self.super_users.clone(),
@@ -156,7 +156,7 @@ impl Authorizer {
     }
 }
 
-/// It writes through the shards, and so needs no Write.
+/// The schema registry writes directly through the shards, so it needs no Write permission.
 fn is_right_of_registry(operation: Operation, resource: ResourceType) -> bool {
     use Operation::{Create, Describe, DescribeConfigs, Read};
     resource == ResourceType::Topic

@@ -21,7 +21,7 @@ pub(super) struct Network {
 }
 
 impl Mask {
-    /// The network of this size that has the address, which is canonical.
+    /// Returns the network of this size that contains `address`, which must be canonical.
     pub fn network_of(self, address: IpAddr) -> Option<Network> {
         let (bits, dropped) = match (self, address) {
             (Self::Any, _) => (0, 0),

@@ -98,7 +98,7 @@ codes_and_names!(Operation: All, Read, Write, Create, Delete, Alter, Describe, C
 codes_and_names!(PatternType: Literal, Prefixed);
 codes_and_names!(Permission: Deny, Allow);
 
-/// Who asks.
+/// The principal and address that a request comes from.
 #[derive(Debug, Clone, Copy)]
 pub struct Caller<'a> {
     /// Such as `User:alice`.
@@ -142,7 +142,7 @@ impl Acl {
 }
 
 impl Acl {
-    /// An estimate that includes its place in the index.
+    /// An estimate that includes the ACL's index entries.
     pub fn memory_bytes(&self) -> usize {
         const OVERHEAD_BYTES: usize = 512;
         OVERHEAD_BYTES + 2 * (self.principal.len() + self.name.len()) + self.host.len()

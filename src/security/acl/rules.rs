@@ -1,4 +1,4 @@
-//! An authorizer with one version of the ACLs, and its recent decisions. Belongs to one core.
+//! An authorizer with one version of the ACLs, and a cache of its recent decisions. Belongs to one core.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -9,12 +9,12 @@ use crc32c::{crc32c, crc32c_append};
 
 use super::{AclSet, Authorizer, Caller, Operation, ResourceType};
 
-/// Each question has one slot, so a collision only costs a lookup in the ACLs.
+/// The cache is direct-mapped, so a collision only costs a lookup in the ACLs.
 const SLOTS: usize = 1024;
-/// Enough for any topic. Clients choose the names, so longer ones are not kept.
+/// Enough for any topic. Clients choose the names, so longer ones are not cached.
 const NAME_BYTES_MAX: usize = 256;
 
-/// Other ACLs need a new one, so no decision outlives the ACLs that it came from.
+/// Each version of the ACLs gets a new `Rules`, so no cached decision outlives the ACLs that it came from.
 pub struct Rules {
     authorizer: Arc<Authorizer>,
     acls: Arc<AclSet>,
@@ -65,7 +65,7 @@ impl Rules {
             .allows_any(&self.acls, caller, operation, resource)
     }
 
-    /// [`Self::allows`], for a question that is likely to come again.
+    /// Like [`Self::allows`], but cached, for a check that is likely to repeat.
     pub fn allows_cached(
         &self,
         principal: &Rc<str>,
@@ -144,7 +144,7 @@ mod tests {
             ResourceType::TransactionalId,
             "orders"
         ));
-        // So many that some share the slot of the allowed question.
+        // Enough checks that some share the cache slot of the allowed one.
         for n in 0..16 * SLOTS as u32 {
             assert!(refuses(
                 &format!("User:{n}").into(),

@@ -45,7 +45,7 @@ impl AclSet {
         self.memory_bytes
     }
 
-    /// Returns whether it is new.
+    /// Returns whether the ACL is new.
     pub fn insert(&mut self, acl: &Acl) -> bool {
         if self.contains(acl) {
             return false;
@@ -65,7 +65,7 @@ impl AclSet {
         true
     }
 
-    /// Returns whether it was there.
+    /// Returns whether the ACL was present.
     pub fn remove(&mut self, acl: &Acl) -> bool {
         let Some(network) = self.all.remove(acl) else {
             return false;
@@ -86,7 +86,7 @@ impl AclSet {
         true
     }
 
-    /// At least the ACLs that the filter matches, each once; those of one resource pattern are adjacent. The caller
+    /// Returns a superset of the filter's matches, without duplicates, and grouped by resource pattern. The caller
     /// applies [`AclFilter::matches`], so that it can yield during a long search without results.
     pub fn candidates<'a>(
         &'a self,
@@ -221,7 +221,7 @@ fn any_of_address(hosts: &ByHost, address: IpAddr, accepts: &mut impl FnMut(&Acl
     false
 }
 
-/// Changes the value of a key, which starts as the default.
+/// Updates a key's value, starting from the default if the key is absent.
 fn update<V: Clone + Default>(
     map: &mut SharedMap<Arc<str>, V>,
     key: &str,

@@ -93,7 +93,7 @@ fn applies(acl: &Acl, name: &str) -> bool {
     }
 }
 
-/// Looks at every ACL of one resource type, for one caller and operation.
+/// A reference model that scans every ACL of one resource type, for one caller and operation.
 struct Model<'a> {
     acls: Vec<&'a Acl>,
     address: usize,

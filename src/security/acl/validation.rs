@@ -1,4 +1,5 @@
-//! What the commands and the console check of a new ACL, user or quota, beyond what brokers do. Errors are messages for the user.
+//! The checks that the commands and the console apply to a new ACL, user or quota, beyond the brokers' checks. Errors
+//! are messages for the user.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -50,8 +51,8 @@ pub fn check_operations(resource: ResourceType, operations: &[Operation]) -> Res
     }
 }
 
-/// Brokers compare names exactly, so a rule with a character that nobody sees at either end would not apply to the
-/// name that was meant.
+/// Brokers compare names exactly, so a rule with an invisible character at either end would not apply to the intended
+/// name.
 pub fn check_edges(what: &str, text: &str) -> Result<(), String> {
     let is_invisible = |it: char| {
         it.is_whitespace()
@@ -126,7 +127,7 @@ pub fn parse_new_principal(text: &str) -> Result<String, String> {
     }
 }
 
-/// Also takes what [`parse_new_principal`] refuses, so that such ACLs can be found and removed.
+/// Also accepts what [`parse_new_principal`] rejects, so that such ACLs can be found and removed.
 pub fn parse_principal(text: &str) -> Result<String, &'static str> {
     match text.split_once(':') {
         Some((kind, _)) if kind != "User" && kind.eq_ignore_ascii_case("User") => {

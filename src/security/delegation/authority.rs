@@ -1,5 +1,4 @@
-//! What a node does with its secret: it issues tokens, derives their HMACs, and checks log-ins. All that it derives
-//! stays in memory.
+//! Uses the node's secret to issue tokens, derive their HMACs, and check log-ins. All derived values stay in memory.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -31,7 +30,7 @@ pub struct TokenAuthority {
 #[derive(Default)]
 struct Current {
     tokens: TokenSet,
-    /// Those of `tokens` that a client has named in a log-in.
+    /// The tokens that a client has named in a log-in.
     active: HashMap<String, ActiveToken>,
 }
 
@@ -52,12 +51,12 @@ impl TokenAuthority {
         })
     }
 
-    /// Tells the secrets of two nodes apart. It is too short to identify a secret.
+    /// Distinguishes the secrets of two nodes. It is too short to identify a secret.
     pub fn secret_id(&self) -> u16 {
         self.secret_id
     }
 
-    /// A new token, which is valid once it is stored. A lifetime that is not positive asks for the longest.
+    /// Creates a token, which is valid once it is stored. A non-positive lifetime means the maximum.
     pub fn issue(
         &self,
         owner: String,
@@ -80,7 +79,7 @@ impl TokenAuthority {
         }
     }
 
-    /// The period that a renewal gets. One that is not positive asks for the longest.
+    /// Returns the period that a renewal gets. A non-positive request means the maximum.
     pub fn renewal_ms(&self, requested_ms: i64) -> i64 {
         capped(requested_ms, self.renewal_ms_max)
     }
@@ -95,7 +94,7 @@ impl TokenAuthority {
         hmac::verify(&self.key, id.as_bytes(), candidate).is_ok()
     }
 
-    /// Takes over the tokens of a new image. Their sessions see the change at once.
+    /// Adopts the tokens of a new metadata image. Their sessions see the change at once.
     pub(crate) fn follow(&self, tokens: &TokenSet) {
         let mut current = lock(&self.current);
         let former = std::mem::replace(&mut current.tokens, tokens.clone());
@@ -110,8 +109,8 @@ impl TokenAuthority {
         }
     }
 
-    /// The token and its SCRAM credential, or for the log why there is none. PBKDF2 runs once for each stored token and
-    /// mechanism, so repeated attempts and unknown ids cost a lookup.
+    /// Returns the token and its SCRAM credential, or a reason for the log. PBKDF2 runs once for each stored token and
+    /// mechanism, so repeated attempts and unknown ids cost only a lookup.
     pub(crate) fn find_credential(
         &self,
         id: &str,
@@ -158,7 +157,7 @@ fn capped(requested_ms: i64, limit_ms: i64) -> i64 {
     }
 }
 
-/// A session's view of its token, which follows renewals and the removal. Clones are the same, on any thread.
+/// A session's view of its token, which reflects renewals and removal. Clones share their state, across threads too.
 #[derive(Clone)]
 pub struct ActiveToken(Arc<Shared>);
 
@@ -185,7 +184,7 @@ impl ActiveToken {
         &self.0.owner
     }
 
-    /// For the log, after a wrong proof.
+    /// The reason to log after a wrong proof.
     pub(crate) fn mismatch(&self) -> &'static str {
         match self.0.has_other_secret {
             true => {

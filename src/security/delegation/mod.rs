@@ -1,7 +1,7 @@
 //! Delegation tokens (KIP-48, KIP-373): short-lived SCRAM log-ins that act as their owner.
 //!
-//! This file has what the metadata stores, which is no secret. The [`TokenAuthority`] derives a token's password, its
-//! HMAC, from the node's `delegation.token.secret.key`.
+//! This file has the part that the metadata stores, which is not secret. The [`TokenAuthority`] derives a token's
+//! password, its HMAC, from the node's `delegation.token.secret.key`.
 
 mod authority;
 
@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 pub use authority::{ActiveToken, SECRET_KEY, TokenAuthority};
 use ringmain_base::shared_map::SharedMap;
 
-/// Memory for all tokens, in bytes: about 50,000. Beyond it a new one gets POLICY_VIOLATION, as for the next three.
+/// Memory for all tokens, in bytes: about 50,000 tokens. A token that exceeds this limit or one of the next three gets
+/// POLICY_VIOLATION.
 pub const TOKENS_BYTES_MAX: usize = 32 << 20;
 
-/// Memory for the tokens that one principal has requested, in bytes. Any user may create tokens, and must leave room
-/// for the others.
+/// Memory for the tokens that one principal has requested, in bytes. Any user may create tokens, and must not exhaust
+/// the capacity for others.
 pub const REQUESTER_BYTES_MAX: usize = TOKENS_BYTES_MAX / 4;
 
 /// The renewers of one token.
@@ -38,7 +39,7 @@ pub struct Token {
     pub renewers: Vec<String>,
     pub issued_at_ms: i64,
     pub expires_at_ms: i64,
-    /// No renewal goes beyond it.
+    /// The maximum expiry time, which no renewal can exceed.
     pub expires_at_ms_max: i64,
     /// [`TokenAuthority::secret_id`] of the node that issued it.
     pub secret_id: u16,
@@ -83,7 +84,7 @@ impl TokenSet {
         self.by_id.get(id).map(|it| &**it)
     }
 
-    /// In the order of their ids, with those that have expired and are not removed yet.
+    /// Sorted by id. Includes expired tokens that are not removed yet.
     pub fn iter(&self) -> impl Iterator<Item = &Token> {
         self.by_id.values().map(|it| &**it)
     }

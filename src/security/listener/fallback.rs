@@ -1,5 +1,6 @@
-//! What a listener starts with if its dynamic settings cannot be loaded, as when a file that they name is gone. The node
-//! must start, since only then can it learn that they were deleted, or be told to delete them.
+//! What a listener starts with if its dynamic settings cannot be loaded, as when a file that they name is gone. The
+//! node must start, because only a running node can learn that the settings were deleted, or accept a request to delete
+//! them.
 //!
 //! | Unusable | The listener |
 //! |---|---|
@@ -29,16 +30,16 @@ const USES_FILE: &str = "uses the node's configuration file in their place";
 const IS_CLOSED: &str = "admits nobody";
 
 impl ListenerSecurity {
-    /// Why the dynamic settings that decide whom it trusts are not in force.
+    /// Why the dynamic settings that determine trust are not in effect.
     pub(crate) fn trust_problem(&self) -> Option<SecurityError> {
         let loaded = self.current();
         (loaded.tls_problem.clone()).or_else(|| loaded.sasl_problem.clone())
     }
 
-    /// Leaves out as few dynamic settings as it can. Returns `problem` if that does not help. Blocks.
+    /// Omits as few dynamic settings as possible. Returns `problem` if that does not help. Blocks.
     pub(super) fn fall_back_tls(&self, problem: SecurityError) -> Result<(), SecurityError> {
         let current = self.current();
-        // With the others, `ssl.client.auth` could go.
+        // The controller listener never omits all TLS settings, because that could drop `ssl.client.auth`.
         let attempts = [KEY_STORE, TRUST_STORE, BOTH_STORES].into_iter();
         let mut attempts = attempts.chain((!self.is_for_quorum()).then_some(ALL_TLS));
         let found = attempts.find_map(|parts| {
@@ -64,7 +65,7 @@ impl ListenerSecurity {
             }),
             peer_tls,
             tls_problem,
-            // The fingerprint stays unset, so that each reload tries the settings in force.
+            // The fingerprint stays unset, so that each reload retries the effective settings.
             ..Loaded::clone(&current)
         });
         Ok(())

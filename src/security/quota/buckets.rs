@@ -1,4 +1,4 @@
-//! What each client has used of its quotas, on all cores together. Only a client that has a quota touches this.
+//! Each client's quota usage, across all cores. Only clients that have a quota use this state.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -10,17 +10,17 @@ use super::{Quota, QuotaKind};
 use ringmain_config::BrokerSettings;
 
 const STRIPES: usize = 64;
-/// Beyond so many clients with recent usage in one stripe, further client ids of a user share a bucket, and so do
-/// further addresses. Client ids are free to choose.
+/// Beyond this many recently active clients in one stripe, a user's further client ids share a bucket, and so do
+/// further addresses. The limit is needed because clients choose their ids freely.
 const BUCKETS_PER_STRIPE_MAX: usize = 2048;
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
-/// What a response can state.
+/// The longest throttle time that fits in a response.
 const THROTTLE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 /// As in Kafka, a connection over its address's rate waits this long at most, and is closed if that is not enough.
 pub const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
 pub struct QuotaBuckets {
-    /// A bucket is known by a keyed 64-bit hash of its owner, so that a lookup copies no name.
+    /// A bucket is identified by a keyed 64-bit hash of its owner, so that a lookup copies no name.
     hasher: RandomState,
     stripes: Box<[Mutex<Stripe>]>,
     /// How many seconds' worth of its quota a client may use at once.
@@ -58,11 +58,11 @@ impl Bucket {
     }
 }
 
-/// One client's share in one quota.
+/// One client's handle to one quota.
 #[derive(Debug, Clone, Copy)]
 pub struct Account {
     key: u64,
-    /// Where it counts if its stripe is full.
+    /// The shared bucket that is charged if the stripe is full.
     overflow_key: u64,
     rate: f64,
     burst_seconds: f64,
@@ -128,7 +128,7 @@ impl QuotaBuckets {
     pub fn record(&self, account: &Account, amount: f64, now: Instant) -> Duration {
         let mut stripe = self.stripe(account);
         let bucket = stripe.bucket(account, now);
-        // What the longest throttle cannot repay is remembered for one more burst, not for ever.
+        // Debt beyond what the longest throttle repays is capped at one more burst.
         let level_max = 2.0 * account.burst() + account.rate * account.throttle_max.as_secs_f64();
         bucket.level = (bucket.level + amount).min(level_max);
         bucket.wait(account)
@@ -145,7 +145,7 @@ impl QuotaBuckets {
         is_within
     }
 
-    /// How long a new connection has to wait. `None` if it must be closed; it then does not count.
+    /// Returns how long a new connection must wait. `None` if it must be closed, in which case it is not charged.
     pub fn admit_connection(
         &self,
         address: IpAddr,
@@ -189,7 +189,7 @@ impl Stripe {
         });
         bucket.level = bucket.level_at(now);
         bucket.rate = account.rate;
-        // Another core may have read the clock later and come first.
+        // Another core may have read the clock later, but taken the lock first.
         bucket.updated_at = bucket.updated_at.max(now);
         bucket
     }

@@ -1,4 +1,4 @@
-//! Whom a quota is set for, its key and its value.
+//! Quota entities, keys and values.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Client quotas: which one applies to whom.
+//! Client quotas, and which quota applies to a client.
 
 pub mod buckets;
 
@@ -24,7 +24,7 @@ pub enum QuotaKind {
     Mutation,
 }
 
-/// The quota that applies to a request, and who shares it.
+/// The quota that applies to a request, and how it is shared among clients.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Quota {
     /// In the unit of its key.

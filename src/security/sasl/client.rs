@@ -1,4 +1,4 @@
-//! The side that logs in: a command, or a node that dials its peers.
+//! The SASL client, for a command or for a node that connects to its peers.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ impl SaslClient {
 struct Account {
     user: String,
     password: String,
-    /// They are a delegation token's id and HMAC.
+    /// Whether `user` and `password` are a delegation token's id and HMAC.
     is_token: bool,
 }
 

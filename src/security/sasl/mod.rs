@@ -29,7 +29,7 @@ pub use server::{SaslServer, ServerExchange};
 /// The longest user name, or subject of a JWT, that can log in.
 pub(crate) const MAX_NAME_BYTES: usize = 1024;
 
-/// The longest SASL token or JWT. It leaves room for a JWT that lists hundreds of groups.
+/// The longest SASL token or JWT. It is enough for a JWT that lists hundreds of groups.
 pub const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
 const MECHANISM_NAMES: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI";
@@ -86,14 +86,14 @@ impl Mechanism {
 pub(crate) type CredentialLookup =
     Arc<dyn Fn(&str, ScramMechanism) -> Option<ScramCredential> + Send + Sync>;
 
-/// Who has logged in.
+/// The result of a successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     /// Such as `User:alice`.
     pub principal: String,
-    /// When a token ends, in milliseconds since the Unix epoch.
+    /// When the token expires, in milliseconds since the Unix epoch.
     pub expires_at_ms: Option<i64>,
-    /// If the client has logged in with one. The principal is its owner.
+    /// The delegation token that the client logged in with, if any. The principal is its owner.
     pub delegation_token: Option<ActiveToken>,
 }
 
@@ -110,11 +110,11 @@ impl Login {
 /// A refused log-in. Neither text holds a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginError {
-    /// For the client, in Kafka's words. It does not tell whether the user exists.
+    /// For the client, with Kafka's wording. It does not reveal whether the user exists.
     pub message: String,
     /// For the log.
     pub reason: String,
-    /// Only the name of a user or token that exists. Any other may be a password in the wrong field.
+    /// Set only if the user or token exists, because an unknown name may be a password in the wrong field.
     pub user: Option<String>,
 }
 

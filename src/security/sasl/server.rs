@@ -51,7 +51,7 @@ impl SaslServer {
         })
     }
 
-    /// One without mechanisms, so nobody can log in.
+    /// Returns a server without mechanisms, which rejects every log-in.
     pub(crate) fn closed(credentials: CredentialLookup) -> Self {
         Self {
             mechanisms: Vec::new(),
@@ -153,7 +153,7 @@ fn enabled_mechanisms(settings: &SecuritySettings) -> Result<Vec<Mechanism>, Sec
 /// One log-in in progress. Is `Send`.
 pub struct ServerExchange {
     mechanism: Mechanism,
-    /// Each step takes it, and only a challenge puts one back.
+    /// Each step takes the state, and only a challenge restores one.
     state: Option<State>,
 }
 

@@ -34,7 +34,7 @@ pub(super) fn host_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     shown.take(NAMES_MAX).collect()
 }
 
-/// `openssl x509 -req` without extensions wrote these before OpenSSL 3.2.
+/// Before OpenSSL 3.2, `openssl x509 -req` without extensions wrote version 1 certificates.
 pub(super) fn is_version_1(certificate: &X509Certificate<'_>) -> bool {
     certificate.version() == X509Version::V1 && certificate.extensions().is_empty()
 }

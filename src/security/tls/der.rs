@@ -1,4 +1,4 @@
-//! Takes DER apart and puts it together, to bring keys and stores into the forms that the libraries accept.
+//! Parses and builds DER, to convert keys and key stores into the forms that the libraries accept.
 
 use x509_parser::asn1_rs::{Any, FromDer};
 

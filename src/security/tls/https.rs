@@ -1,5 +1,5 @@
-//! TLS for the HTTP client. The library's own takes no verifier, so it would refuse certificates that the Kafka
-//! listeners accept.
+//! TLS for the HTTP client. The HTTP library's own TLS takes no custom verifier, so it would reject certificates that
+//! the Kafka listeners accept.
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Https {
         })
     }
 
-    /// For a client that follows redirects.
+    /// Presents the client certificate only to the host of `uri`, for a client that follows redirects.
     pub fn identifying_only_to(self, uri: &Uri) -> Self {
         Self {
             own_host: uri.host().map(str::to_owned),

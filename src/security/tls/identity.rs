@@ -97,7 +97,7 @@ fn read(
             if archive.keys.len() > 1 {
                 origin.warn(SEVERAL_KEYS);
             }
-            // The certificates of key entries go before others for the same key.
+            // The certificates of key entries take precedence over others for the same key.
             archive
                 .certs
                 .sort_compact_by_key(|it| it.local_key_id.is_none());

@@ -69,7 +69,7 @@ fn digest(password: &str, parts: &[&[u8]]) -> Vec<u8> {
     context.finish().as_ref().to_vec()
 }
 
-/// The bytes that are left. Nothing is allocated by a count in the file.
+/// The unread bytes. No allocation is sized by a count in the file.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -106,7 +106,7 @@ impl ServerTls {
         })
     }
 
-    /// One whose handshakes all fail.
+    /// Returns a configuration whose handshakes all fail.
     pub(crate) fn closed(&self) -> Self {
         let mut config = ServerConfig::clone(&self.config);
         config.cert_resolver = Arc::new(ResolvesServerCertUsingSni::new());

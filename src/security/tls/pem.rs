@@ -59,7 +59,7 @@ fn decrypt(der: &[u8], password: &str) -> Option<Vec<u8>> {
     }
 }
 
-/// The label and the body of each.
+/// Returns the label and the body of each section.
 fn sections(text: &str) -> Result<Vec<(&str, &str)>, String> {
     text.split(BEGIN)
         .skip(1)

@@ -64,16 +64,16 @@ fn without_integrity_check(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(der::encode(SEQUENCE, &[version.encoded, content.encoded]))
 }
 
-/// What becomes of the BER inside the octet string of a `data` content.
+/// How to treat the BER inside the octet string of a `data` content.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Nested {
     Keep,
     Convert,
 }
 
-/// The first BER element with definite lengths and strings in one piece, and the bytes after it.
+/// Converts the first BER element to definite lengths and unsplit strings. Also returns the bytes after it.
 fn to_der(ber: &[u8], nested: Nested, depth: usize) -> Option<(Vec<u8>, &[u8])> {
-    // PKCS12 has no tag of several bytes.
+    // PKCS12 has no multi-byte tags.
     let tag = *ber.first().filter(|it| *it & 0x1f != 0x1f)?;
     let depth = depth.checked_sub(1)?;
     let (body, header) = Header::from_ber(ber).ok()?;
@@ -126,8 +126,8 @@ fn joined(pieces: &[u8]) -> Option<Vec<u8>> {
     Some(contents.collect::<Option<Vec<_>>>()?.concat())
 }
 
-/// As in Java, the issuers in a key's chain are not trusted. OpenSSL marks nothing as trusted, so in a store of
-/// certificates alone, all are.
+/// As in Java, the issuers in a key's chain are not trusted. OpenSSL marks nothing as trusted, so in a key store that
+/// has only certificates, all of them are trusted.
 pub(super) fn trusted(archive: &Pkcs12Archive) -> Vec<CertificateDer<'static>> {
     let bags = archive.certs.iter();
     bags.filter(|it| archive.keys.is_empty() || it.trusted || it.local_key_id.is_some())

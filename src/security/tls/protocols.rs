@@ -93,7 +93,7 @@ fn suites(
 ) -> Result<Vec<SupportedCipherSuite>, SecurityError> {
     let (origin, names) = (Origin::of_setting(settings, SUITES), settings.list(SUITES));
     if names.is_empty() {
-        // It has the fewest rounds per byte.
+        // Prefer AES-128, which has the fewest rounds per byte.
         usable.sort_compact_by_key(|it| !java_name(it).contains("AES_128"));
         return Ok(usable);
     }

@@ -152,7 +152,7 @@ pub(super) struct PrivateKey {
 }
 
 impl PrivateKey {
-    /// `None` if no scheme takes the key.
+    /// `None` if no signature scheme supports the key.
     pub fn new(key: PKey<Private>) -> Option<Self> {
         // An RSA-PSS key may be restricted to one hash.
         let is_usable = |it: &Scheme| it.fits(&key) && it.signer(&key).is_ok();

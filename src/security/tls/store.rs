@@ -1,4 +1,4 @@
-//! Finds a key store or trust store in the settings, and tells its format by its content.
+//! Finds a key store or trust store in the settings, and detects its format from its content.
 
 use std::{fs, io};
 

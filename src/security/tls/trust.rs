@@ -1,4 +1,5 @@
-//! The certificates that one side trusts, and its verdict on a peer's. OpenSSL builds and validates the path.
+//! The certificates that one side trusts, and the verification of a peer's certificate. OpenSSL builds and validates
+//! the path.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -36,9 +37,10 @@ const SECURITY_LEVEL: i32 = 2;
 pub(super) struct Trust {
     /// A peer may present any of these as its own.
     pub certificates: Vec<CertificateDer<'static>>,
-    /// Those of them that may issue certificates.
+    /// The trusted certificates that may issue others.
     authorities: Vec<Decoded>,
-    /// Whether they come from a trust store. The system's authorities get none of the exceptions for older practice.
+    /// Whether the certificates come from a trust store. The system's authorities get none of the exceptions for legacy
+    /// certificates.
     is_private: bool,
 }
 
@@ -46,7 +48,7 @@ pub(super) struct Trust {
 #[derive(Clone, Copy)]
 pub(super) struct Peer<'a> {
     pub role: Role,
-    /// `None` if any name will do.
+    /// `None` if any name is accepted.
     pub host: Option<&'a ServerName<'a>>,
     pub now: UnixTime,
 }
@@ -159,7 +161,7 @@ impl Trust {
         });
         let mut refusal = Error::from(CertificateError::UnknownIssuer);
         // OpenSSL takes the first issuer whose name fits and does not backtrack. An authority may have several keys
-        // under one name, or be cross-signed, so each gets its own attempt, with what it issued in front.
+        // under one name, or be cross-signed, so each is tried separately, with the intermediates that it issued first.
         for authority in &self.authorities {
             let is_issued = |it: &&Decoded| it.names_as_issuer(authority);
             if !is_issued(&&leaf) && !intermediates.iter().any(is_issued) {
@@ -201,7 +203,8 @@ impl Trust {
             flags |= X509VerifyFlags::NO_CHECK_TIME;
         }
         flags |= X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::POLICY_CHECK;
-        // OpenSSL applies DNS name constraints only to some common names, so under any, that name proves nothing.
+        // OpenSSL applies DNS name constraints only to some common names, so the common name is not trusted under any
+        // such constraint.
         let mut issuers = intermediates.iter().copied().chain([anchor]);
         let is_constrained =
             issuers.any(|it| parse(&it.der).map_or(true, |it| constrains_dns_names(&it)));
@@ -217,7 +220,7 @@ impl Trust {
             let mut parameters = X509VerifyParam::new()?;
             parameters.set_flags(flags)?;
             parameters.set_auth_level(SECURITY_LEVEL);
-            // A time would override the flag.
+            // Setting a time would override the flag.
             if !flags.contains(X509VerifyFlags::NO_CHECK_TIME) {
                 parameters.set_time(peer.now.as_secs() as _);
             }
@@ -254,8 +257,8 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     certificate.is_ca() || (is_version_1(certificate) && is_self_issued(certificate))
 }
 
-/// Whether the authority issued the certificate under its own name. Java accepts that, but OpenSSL takes such a
-/// certificate for self-signed unless it has key identifiers, and has no flag against it.
+/// Whether the authority issued the certificate under its own name. Java accepts that, but OpenSSL treats such a
+/// certificate as self-signed unless it has key identifiers, and has no flag to change that.
 fn is_namesake_of_issuer(leaf: &Decoded, authority: &Decoded) -> bool {
     let algorithms = leaf
         .x509
@@ -285,7 +288,7 @@ fn is_about_issuer(error: &Error) -> bool {
     )
 }
 
-/// The dates and purposes of the certificates between the leaf and the trusted authority of a valid path.
+/// Checks the dates and purposes of the certificates between the leaf and the trusted authority of a valid path.
 fn check_issuers(context: &X509StoreContextRef, peer: Peer<'_>) -> Result<(), Error> {
     let path: Vec<_> = context.chain().into_iter().flatten().collect();
     for issuer in path.iter().take(path.len().saturating_sub(1)).skip(1) {

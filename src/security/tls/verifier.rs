@@ -14,7 +14,8 @@ use super::signatures;
 use super::trust::{Peer, Trust};
 use ringmain_base::compact::SortCompact;
 
-/// The names of a large trust store would not fit a handshake message. Without any, a client sends what it has.
+/// The issuer names of a large trust store would not fit a handshake message. Without hints, a client sends whatever
+/// certificate it has.
 const HINT_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]

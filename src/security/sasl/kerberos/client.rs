@@ -42,7 +42,7 @@ impl Client {
         Ok((Initiating::Proof(context, unanswered), token))
     }
 
-    /// For one request with HTTP Negotiate. Blocks likewise.
+    /// Returns the token for one request with HTTP Negotiate. Blocks like [`Self::start`].
     pub fn http_token(&self, host: &str) -> Result<Vec<u8>, SecurityError> {
         Ok(self.first_token(HTTP_SERVICE, host)?.1)
     }
@@ -74,7 +74,8 @@ pub(crate) enum Initiating {
     Outcome,
 }
 
-/// An exchange that ends before the server's proof may have had a ticket for a key that is gone.
+/// Marks the tickets for renewal if the exchange ends before the server's proof, because the ticket may be for a key
+/// that is gone.
 pub(crate) struct Unanswered(Option<Arc<Tickets>>);
 
 impl Drop for Unanswered {

@@ -28,8 +28,8 @@ use ringmain_config::security::KERBEROS_MODULE;
 /// The message of both sides: the bit for "no security layer", and a largest message size of 0.
 const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
 
-/// HTTP Negotiate (RFC 4559) takes a first token without proof of its session key. So it has its own principal, for which
-/// no token that was overheard on a Kafka listener is valid.
+/// HTTP Negotiate (RFC 4559) accepts a first token without proof of its session key. So it has its own principal, for
+/// which no token captured on a Kafka listener is valid.
 const HTTP_SERVICE: &str = "HTTP";
 
 /// A value of `sasl.jaas.config`, for advice.
@@ -39,7 +39,7 @@ fn example_entry(principal: &str) -> String {
     )
 }
 
-/// The library's own errors do not tell a missing file from a missing key, and it would wait for a pipe.
+/// The library's errors do not distinguish a missing file from a missing key, and it would block on a pipe.
 fn check_keytab_file(path: &str) -> Result<(), String> {
     let check = || match std::fs::metadata(path)?.is_file() {
         true => std::fs::File::open(path).map(drop),

@@ -189,7 +189,7 @@ mod tests {
             ("RULE:[1:$1]s/(.)(.*)/$2$1/U", "abc@R", Ok("BCA")),
             ("RULE:[1:$1]/U", "abc@R", Ok("ABC")),
             ("RULE:[1:$1](b)", "abc@R", Err("no rule")),
-            // A later rule gets no turn.
+            // Later rules are not tried.
             ("RULE:[1:$1@$0],DEFAULT", "a@HOME", Err("leaves a `/`")),
             ("RULE:[1:$1]s/.*//,DEFAULT", "a@HOME", Err("empty")),
             ("DEFAULT", "a/b/c@HOME", Err("neither")),

@@ -1,5 +1,5 @@
-//! The process's replay cache. There is one, because several listeners may have the same principal, and a reload must
-//! not forget. It is on disk, because a restart must not either.
+//! The Kerberos replay cache. It is process-wide, because several listeners may have the same principal, and it must
+//! survive a reload. It is on disk, because it must also survive a restart.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ enum Place {
     Memory(ReplayCache),
 }
 
-/// Must come before the first token, which creates the file.
+/// Must be called before the first token is accepted, which creates the file.
 pub(crate) fn keep_replays_in(data_dir: &Path) {
     PATH.get_or_init(|| data_dir.join(FILE_NAME));
 }

@@ -50,7 +50,7 @@ impl Server {
             keytab: path,
             rules,
         };
-        // A check of the settings writes nothing.
+        // Use an in-memory cache, so that checking the settings writes nothing.
         let unused = ReplayCache::in_memory().map_err(|it| refuse(without_memory_file(it)))?;
         this.acceptor(&this.principal, Mechanisms::Kerberos, &unused)
             .map_err(refuse)?;
@@ -110,7 +110,7 @@ impl Server {
         Ok((accepted, Login::of_user(&name)))
     }
 
-    /// The client is told the causes that it can do something about.
+    /// Only the causes that the client can fix are reported to it.
     fn explain(&self, error: &GssError, principal: &str) -> LoginError {
         let keytab = &self.keytab;
         let (cause, advice) = match error.kind {
@@ -187,7 +187,7 @@ impl Accepting {
             Self::Empty(context, login) if token.is_empty() => offer(context, login),
             Self::Empty(..) => Err(refusal("the second token is not empty")),
             Self::Choice(mut context, login) => {
-                // As in Kafka, the authorization id at its end counts for nothing.
+                // As in Kafka, the authorization id at the end of the token is ignored.
                 match context.unwrap(token).map_err(|it| refusal(it.text))?[..] {
                     [1, _, _, _, ..] => Ok((ServerStep::Done(Vec::new(), login), None)),
                     _ => Err(refusal(

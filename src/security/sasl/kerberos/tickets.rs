@@ -18,15 +18,16 @@ use ringmain_io::gssapi::{
     self, Context, GssError, GssErrorKind, Initiator, MemoryCache, MemoryFile,
 };
 
-/// For how long log-ins share the KDC's last response.
+/// How long log-ins share the KDC's last response.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for a key that it has refused, unless the keytab changes. A KDC may lock an account that tries too often.
+/// Replaces `RETRY_INTERVAL` after the KDC has rejected the key, unless the keytab changes. A KDC may lock an account
+/// that tries too often.
 const STALE_KEY_INTERVAL: Duration = Duration::from_secs(60);
-/// The least age of tickets that a server's refusal replaces.
+/// After a server's rejection, tickets are replaced only if they are at least this old.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(5);
-/// Tickets are renewed after half of what remains, unless that is less than this.
+/// Tickets are renewed after half of their remaining lifetime, unless that half is shorter than this.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// So many services keep a valid ticket. Others get theirs at a log-in.
+/// The most services whose tickets are renewed in advance. Others get a ticket at log-in.
 const SERVICES_MAX: usize = 1024;
 
 const LINK_NEEDS_KEYTAB: &str = "a link reads neither files nor ticket caches on the brokers; use useKeyTab=true, \
@@ -36,13 +37,13 @@ type Initiated = Result<(Context, Vec<u8>), GssError>;
 
 pub(super) struct Tickets {
     source: Arc<Source>,
-    /// Wakes the thread, which starts at the first log-in and ends when this is dropped.
+    /// Wakes the renewal thread, which starts at the first log-in and exits when this sender is dropped.
     renewer: OnceLock<flume::Sender<()>>,
 }
 
 enum Source {
     Keytab(Box<Keytab>),
-    /// Is read at each log-in, since `kinit` may replace it.
+    /// The cache is read at each log-in, since `kinit` may replace it.
     Cache {
         principal: Option<String>,
         name: Option<String>,
@@ -89,7 +90,7 @@ impl Tickets {
         Ok(initiated)
     }
 
-    /// Has the tickets replaced, if they come from a keytab. Never blocks.
+    /// Asks the renewal thread to replace the tickets, if they come from a keytab. Never blocks.
     pub fn note_refusal(&self) {
         if let (Source::Keytab(keytab), Some(renewer)) = (&*self.source, self.renewer.get()) {
             keytab.was_refused.store(true, Ordering::Relaxed);
@@ -113,7 +114,7 @@ impl Tickets {
 }
 
 impl Source {
-    /// Once the tickets have expired, it waits for a log-in that finds new ones.
+    /// Renews the tickets in a loop. Once they have expired, waits for a log-in that finds new ones.
     fn keep_valid(&self, wakes: &flume::Receiver<()>) {
         let (mut due, mut renewed_at) = (None, Instant::now());
         loop {
@@ -175,17 +176,17 @@ impl Source {
 struct Keytab {
     principal: String,
     path: String,
-    /// Holds the keytab of a link at `path`.
+    /// For a cluster link, the in-memory keytab that `path` refers to.
     _sent: Option<MemoryFile>,
     current: Mutex<Option<Arc<Issued>>>,
-    /// Those that were dialed.
+    /// The services that this client has connected to.
     services: Mutex<BTreeSet<String>>,
     /// Stays locked while the KDC is asked, so that concurrent log-ins share its response.
     last_attempt: Mutex<Option<Attempt>>,
     was_refused: AtomicBool,
 }
 
-/// A ticket-granting ticket, and the service tickets that it has bought.
+/// A ticket-granting ticket, and the service tickets obtained with it.
 struct Issued {
     cache: MemoryCache,
     expires_at: SystemTime,
@@ -231,7 +232,7 @@ impl Keytab {
 
     fn initiate(&self, service: &str) -> Initiated {
         use GssErrorKind::{KdcUnreachable, UnknownService};
-        // Without the keytab, with which the library would wait for the KDC from half the tickets' lifetime on.
+        // Pass no keytab: with one, the library would block on the KDC once half the tickets' lifetime has passed.
         let with = |issued: Arc<Issued>| self.acquire(&issued.cache, None)?.initiate(service);
         let initiated = match self.valid_tickets().map(with) {
             Some(Ok(initiated)) => initiated,
@@ -247,7 +248,7 @@ impl Keytab {
         Ok(initiated)
     }
 
-    /// Replaces the tickets, with those for `services` among them.
+    /// Gets new tickets, including service tickets for `services`.
     fn log_in(&self, services: &BTreeSet<String>) -> Result<Arc<Issued>, GssError> {
         let mut last = lock(&self.last_attempt);
         let keytab_modified = std::fs::metadata(&self.path).and_then(|it| it.modified());

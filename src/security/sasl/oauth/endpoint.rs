@@ -83,7 +83,7 @@ fn is_transient(error: &ureq::Error) -> bool {
         _ => return false,
     };
     match tls {
-        // The issuer renews its certificate, or this machine's clock is set.
+        // Transient: the issuer may renew its certificate, or this machine's clock may be corrected.
         Some(rustls::Error::InvalidCertificate(error)) => {
             matches!(error, Expired | NotValidYet)
         }
@@ -122,7 +122,7 @@ impl Endpoint {
                 )));
             }
             "file" => return Ok(Some(Self::File(file_path(rest).ok_or_else(invalid)?))),
-            // Only a redirect would need it, so a system without authorities is no error yet.
+            // Only a redirect would need TLS, so missing system CA certificates are not an error yet.
             "http" => Https::or_refusal(load_https(settings, entry)),
             "https" => load_https(settings, entry)?,
             _ => return Err(invalid()),

@@ -12,7 +12,7 @@ pub(super) const NO_USABLE_KEY: &str = "the key set has no signing key of a supp
 
 pub(super) struct Key {
     pub id: Option<String>,
-    /// Those that fit the key's type and its `alg`. A token cannot choose another.
+    /// The algorithms that fit the key's type and its `alg`. A token cannot choose another.
     pub algorithms: Vec<Algorithm>,
     pub public: DecodingKey,
 }

@@ -16,25 +16,25 @@ use ringmain_config::security::SecuritySettings;
 
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
-/// The least time between two refreshes, however many tokens name unknown keys. A file is read this often.
+/// The minimum time between two refreshes, however many tokens name unknown keys. A file is read this often.
 const MIN_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 
-/// The most time until a failed refresh is repeated.
+/// The maximum time until a failed refresh is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 type SharedKeys = Arc<RwLock<Arc<[Key]>>>;
 
 pub(super) struct KeyStore {
     keys: SharedKeys,
-    /// Dropping it ends the thread.
+    /// Dropping this sender stops the refresh thread.
     refresh_requests: Sender<()>,
-    /// Until the first keys have been fetched.
+    /// Holds the refresher until the first keys have been fetched.
     unstarted: Mutex<Option<Refresher>>,
     retries: Retries,
 }
 
 impl KeyStore {
-    /// Does not use the network: keys from an HTTP URL are there after [`Self::fetch_first`].
+    /// Does not use the network: keys from an HTTP URL are available only after [`Self::fetch_first`].
     pub fn load(settings: &SecuritySettings) -> Result<Self, SecurityError> {
         let setting = settings.name_of(URL);
         let entry = jaas::Entry::load_for(settings, Mechanism::OAuthBearer)?;

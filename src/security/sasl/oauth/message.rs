@@ -56,7 +56,7 @@ pub(super) fn split_field(field: &str) -> Option<(&str, &str)> {
     split_extension(field).filter(|(_, value)| value.bytes().all(is_allowed))
 }
 
-/// Its message is also the error challenge.
+/// The error's message is also the error challenge.
 pub(crate) fn invalid_token(reason: String) -> LoginError {
     LoginError {
         message: r#"{"status":"invalid_token"}"#.to_owned(),

@@ -23,10 +23,10 @@ const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
 /// The part of its lifetime after which a token is replaced: Kafka's default.
 const REFRESH_FACTOR: f64 = 0.8;
 
-/// For a token whose issuer states none.
+/// The lifetime of a token whose issuer states none.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The least time between requests that a refused token or a failed refresh causes.
+/// The minimum time between requests after a rejected token or a failed refresh.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) struct TokenSource {
@@ -37,7 +37,7 @@ pub(crate) struct TokenSource {
 }
 
 enum Origin {
-    /// Is read at each log-in, since another program replaces it.
+    /// The file is read at each log-in, since another program replaces it.
     File(PathBuf),
     Grant(Box<Grant>),
 }
@@ -98,7 +98,7 @@ impl TokenSource {
         })
     }
 
-    /// Blocks to get a token, unless there is one. Only an outage is an error: a log-in reports all else.
+    /// Blocks to get a token, unless one is cached. Only an outage is an error here; a log-in reports other failures.
     pub fn reach_issuer(&self) -> Result<(), FetchFailure> {
         let Origin::Grant(grant) = &self.origin else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Decides whether a JWT is valid, and whose it is.
+//! Validates a JWT, and extracts its principal.
 
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, Validation};
@@ -29,7 +29,7 @@ impl Validator {
         let mut rules = Validation::new(Algorithm::RS256);
         rules.validate_nbf = true;
         let skew = number(settings, "sasl.oauthbearer.clock.skew.seconds")?;
-        // The library subtracts it from the time without a check.
+        // Cap the leeway, because the library subtracts it from the time without an overflow check.
         rules.leeway = skew
             .unwrap_or_default()
             .min(jsonwebtoken::get_current_timestamp() / 2);

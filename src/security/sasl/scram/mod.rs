@@ -16,7 +16,7 @@ pub(super) use server::{Challenged, Credentials};
 
 use super::MAX_NAME_BYTES;
 
-/// Bounds what a log-in in progress holds.
+/// Bounds the memory of a log-in in progress.
 const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
 /// The length of the salts that are generated here.

@@ -22,7 +22,7 @@ const NO_TOKENS: &str =
 #[derive(Clone)]
 pub struct Credentials {
     lookup: CredentialLookup,
-    /// `None` if the listener takes no delegation tokens.
+    /// `None` if the listener accepts no delegation tokens.
     pub(in crate::sasl) tokens: Option<Arc<TokenAuthority>>,
     /// Makes a decoy's salt the same at each attempt, as a real one is.
     decoy_key: [u8; 32],
@@ -37,7 +37,7 @@ impl Credentials {
         }
     }
 
-    /// For a client's first message.
+    /// Whether a client's first message names a delegation token, whose keys may have to be derived.
     pub fn may_derive_keys(&self, message: &[u8]) -> bool {
         let first = || ClientFirst::parse(str::from_utf8(message).ok()?);
         self.tokens.is_some() && first().is_some_and(|it| it.is_delegation_token)
@@ -62,7 +62,7 @@ impl Credentials {
         stored.map_or((decoy, false), |it| (it, true))
     }
 
-    /// With any mechanism.
+    /// Whether the user has a credential for any mechanism.
     pub fn has_user(&self, user: &str) -> bool {
         let found = ScramMechanism::ALL.map(|it| (self.lookup)(user, it));
         found.iter().any(Option::is_some)
@@ -139,7 +139,7 @@ pub struct Challenged {
     credential: ScramCredential,
     account: Account,
     client_nonce: String,
-    /// The client's followed by the server's.
+    /// The client's nonce followed by the server's.
     nonce: String,
     /// The messages so far, as they are signed.
     transcript: String,
@@ -154,7 +154,7 @@ impl Challenged {
         let last = ClientFinal::parse(message).filter(|it| it.proof.len() == mechanism.key_bytes());
         let last =
             last.ok_or_else(|| refuse("the final SCRAM message is malformed or too long"))?;
-        // librdkafka before 2.6.1 puts its own nonce in front once more.
+        // librdkafka before 2.6.1 prepends its own nonce a second time.
         let extra = last.nonce.strip_suffix(&self.nonce);
         if !extra.is_some_and(|it| it.is_empty() || it == self.client_nonce) {
             return Err(refuse("the final SCRAM message has a wrong nonce"));
