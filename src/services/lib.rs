@@ -3,7 +3,8 @@
 //! [`quorum_thread`] runs the control plane, and [`transport`] carries its messages. [`admin`] has the node's status, its
 //! statistics and the balancer for cores. [`mirror`] runs cluster links, and [`tiering`] the node's part of tiered storage.
 //!
-//! Each starts through a plain function, because `async` code is compiled at the level of the crate that calls it.
+//! Each starts through a plain function, because `async` code is compiled at the optimisation level of the calling
+//! crate.
 
 pub mod admin;
 pub mod mirror;

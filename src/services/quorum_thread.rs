@@ -29,7 +29,8 @@ use ringmain_observability::logging;
 use ringmain_security::image::SecurityImage;
 use ringmain_security::node::NodeSecurity;
 
-/// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
+/// The capacity of each channel into the thread. If one is full, senders wait, except that shards resend their ISR
+/// changes later.
 const QUEUED_EVENTS_MAX: usize = 64;
 const SINGLE_NODE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// The name under which `/readyz` shows the control plane's reason.
@@ -38,7 +39,7 @@ const HEALTH_PART: &str = "quorum";
 pub struct QuorumThread {
     pub config: Arc<BrokerConfig>,
     pub plane: ControlPlane<RealFiles>,
-    /// Time zero of the plane.
+    /// The origin of the control plane's clock.
     pub origin: Instant,
     pub state: AdminState,
     pub is_clustered: bool,
@@ -55,7 +56,7 @@ pub struct QuorumLink {
     progress: watch::Receiver<Progress>,
 }
 
-/// What the control plane has told the rest of the node so far.
+/// The state that the control plane publishes to the rest of the node.
 #[derive(Default)]
 pub struct Progress {
     /// The image to start the shards with, and the directory id. `None` until the node belongs to a cluster.
@@ -80,7 +81,7 @@ struct Inputs {
 
 impl QuorumLink {
     pub async fn send(&self, event: Event) {
-        // The thread outlives its links.
+        // The thread outlives all `QuorumLink` handles.
         let _ = self.events.send(event).await;
     }
 
@@ -230,7 +231,8 @@ impl QuorumThread {
         }
     }
 
-    /// The shards have ended. A snapshot may keep the next startup from seeing the deletions that they missed.
+    /// Marks the topics that were deleted after the shards stopped. A metadata snapshot may hide those deletions from
+    /// the next startup.
     fn mark_late_deletions(&self) {
         let (published, newest) = (self.state.image(), self.plane.image());
         let deleted: BTreeSet<_> = published
@@ -249,7 +251,7 @@ impl QuorumThread {
         }
     }
 
-    /// A quorum of one commits within each event, so requests that came during the last flush go in together.
+    /// A single-node quorum commits within each event, so the requests that arrived during the last flush are batched.
     fn batch_requests(&mut self, mut last: Request, waiting: &ControlReceiver) -> Event {
         while self.plane.accepts_requests()
             && let Ok(next) = waiting.requests().try_recv()
@@ -289,7 +291,7 @@ impl QuorumThread {
             }
             Action::MayStop { epoch } => progress.send_modify(|it| it.may_stop = Some(epoch)),
             Action::Fatal(message) => {
-                // A node that may have been replaced must not serve on. The logs recover as after a crash.
+                // A node that may have been replaced must stop serving. The logs recover as after a crash.
                 logging::exit(1, &message);
             }
         }
@@ -302,7 +304,7 @@ impl QuorumThread {
         ))
     }
 
-    /// Converts from the plane's clock to the shards'.
+    /// Converts from the control plane's clock to the shards' clock.
     fn share_contact(&self, shared: &SharedQuorumContact) {
         let (mut contact, now) = (self.plane.quorum_contact(), monotonic_now());
         contact.at = now.saturating_sub(self.origin.elapsed().saturating_sub(contact.at));

@@ -63,7 +63,8 @@ pub fn prepare(
     };
     let stored = WriterFile::load(&config.data_dir);
     let url = bucket.url().trim_end_matches('/');
-    // A directory that the node or its cluster has had before is not mounted if it is not there.
+    // If the node or its cluster has used the directory before and it is missing, it is not mounted, and must not be
+    // created.
     let mut file = stored.unwrap_or_default();
     file.notice_copy(&config.data_dir);
     if file.url != url {
@@ -87,7 +88,7 @@ pub fn keep_up(link: TierLink, own: Writer, heartbeats: Heartbeats, state: Admin
 
 async fn run(link: TierLink, own: Writer, heartbeats: Heartbeats, state: AdminState) {
     let probe = async {
-        // The store logs a failure, so wrong credentials show before the first upload.
+        // The object store client logs a failure, so wrong credentials show before the first upload.
         while link.bucket.list(CATALOGS.to_owned()).await.is_err() {
             sleep(RETRY_PAUSE).await;
         }
@@ -138,7 +139,7 @@ fn image_in_charge(state: &AdminState) -> Option<Arc<MetadataImage>> {
 }
 
 async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
-    /// A write of the node that was in charge before may arrive for so long.
+    /// How long a delayed write from the previously responsible node may still arrive.
     const REPEAT_AFTER: Duration = Duration::from_secs(120);
     let (mut saved, mut repeat_at) = (None::<(Catalog, Arc<MetadataImage>)>, None);
     let (mut was_fork, mut rotation) = (false, None);
@@ -181,7 +182,7 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
         }
         repeat_at = match saved {
             None => Some(Instant::now() + REPEAT_AFTER),
-            // The store may lose it.
+            // Check again later, because the object store may lose the catalog.
             Some(_) if must_repeat => Some(Instant::now() + config.tier.sweep_interval),
             Some(_) => repeat_at,
         };
@@ -189,8 +190,8 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
     }
 }
 
-/// False if the node may not write it yet. Tiered topics that only one of the stored and the current catalog has stay
-/// in the store either way, unless the stored one cannot be read.
+/// Returns false if the node may not write the catalog yet. Tiered topics that are in only one of the stored and the
+/// current catalog are preserved in the object store, unless the stored catalog cannot be read.
 async fn save_catalog(
     bucket: &Bucket,
     rotation: &mut Rotation,
@@ -280,7 +281,7 @@ async fn purge(link: &TierLink, state: &AdminState) {
         return;
     };
     let passes = [Duration::ZERO, SECOND_PASS_AFTER.min(interval), interval];
-    // When each was first emptied, and how often.
+    // When each prefix was first emptied, and how many times.
     let mut emptied = BTreeMap::<(TopicId, u32), (Instant, usize)>::new();
     loop {
         wait_until(state, |it| !it.tiers().purges.is_empty()).await;
@@ -322,7 +323,7 @@ async fn purge(link: &TierLink, state: &AdminState) {
     }
 }
 
-/// False if the node may not delete.
+/// Returns false if the node may not delete.
 async fn empty(bucket: &Bucket, purge: &Purge, cluster_id: &str) -> Result<bool, StoreError> {
     for prefix in purge.prefixes(cluster_id) {
         let mut keys = Vec::new();

@@ -1,8 +1,9 @@
-//! Keeps partitions on the cores where they belong: each on one that it may run on (`allowed_shards`), and among those
-//! so that no core is busy while another is idle.
+//! Assigns partitions to cores. Each partition must run on an allowed core (`allowed_shards`), and within that
+//! constraint no core should be busy while another is idle.
 //!
-//! The first follows every change of the metadata. For the second, every interval the time that each core was busy is
-//! shared out among its partitions by what they did. A partition that moved rests for a while, whatever it costs.
+//! The constraint is enforced after every metadata change. For balancing, each core's busy time is attributed to its
+//! partitions once per interval, in proportion to their work. A partition that has moved is not moved again for a
+//! while, whatever its cost.
 //!
 //! Under a light load, [`packing`] then runs the partitions of several cores on one.
 
@@ -36,23 +37,23 @@ use ringmain_engine::shard::messages::{Cost, PartitionKey, ShardCosts};
 use ringmain_engine::shard::{ShardsHandle, broker_config};
 use ringmain_observability::ShardActivity;
 
-/// A partition that could not move to a core that it may run on is tried again after the first of these. The pause doubles,
-/// since each attempt holds the partition's requests and reloads its coordinator.
+/// The initial backoff after a partition has failed to move to an allowed core. It doubles, since each attempt pauses
+/// the partition's requests and reloads its coordinator.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// A series of such moves goes on for so long at most after the metadata has changed.
+/// If the metadata changes, a series of moves to allowed cores is abandoned once its plan is this old.
 const STALE_PLAN_MAX: Duration = Duration::from_millis(200);
 
-/// A partition that moved stays for so many intervals.
+/// The number of intervals for which a moved partition is not moved again.
 const REST_INTERVALS: u32 = 30;
 
-/// What an append or a read takes of a core's time, and what a byte of it does. Only their ratio counts:
-/// the core's time is measured.
+/// The CPU cost of one append or read, and of one byte. Only their ratio matters, because the core's total time is
+/// measured.
 const CALL_PICOSECONDS: u64 = 12_000_000;
 const BYTE_PICOSECONDS: u64 = 600;
 
-/// Held while partitions move. Whoever stops the shards takes it for good.
+/// Held while partitions move. Shutdown takes it and never releases it.
 pub type MoveTurn = Arc<Mutex<()>>;
 
 pub struct Balancer {
@@ -62,12 +63,12 @@ pub struct Balancer {
     pub turn: MoveTurn,
 }
 
-/// What is remembered between two looks.
+/// The state that is kept between two rounds.
 #[derive(Default)]
 struct Memory {
     activity: Vec<ShardActivity>,
     moved_at: HashMap<PartitionKey, Instant>,
-    /// Why partitions stay that should move, as far as it was logged.
+    /// The last logged reason why each partition could not be moved.
     obstacles: HashMap<PartitionKey, String>,
     displaced: HashMap<PartitionKey, Displaced>,
     layout: Arc<CoreLayout>,
@@ -78,7 +79,7 @@ struct Memory {
 /// What placement and its warnings depend on, apart from the balancer's own moves.
 struct Inputs {
     config: Arc<BrokerConfig>,
-    /// Moves between disks, and rebuilds. Each can give a partition another owner.
+    /// Counts disk moves and rebuilds. Each can change a partition's owner.
     disk_changes: u64,
     assignment: Assignment,
 }
@@ -110,7 +111,7 @@ impl Balancer {
         let mut memory = Memory::default();
         let mut looked_at = Instant::now();
         let mut retry_pause = RETRY_PAUSE_MIN;
-        // Those of the last round, if it left every partition in its place.
+        // The inputs of the last round, if that round needed no moves.
         let mut settled: Option<Inputs> = None;
         loop {
             let changed = self.state.changed();
@@ -180,7 +181,7 @@ impl Balancer {
         }
     }
 
-    /// Takes over the pools and pins, and logs what is new about them.
+    /// Applies the configured pools and pins, and logs any changes.
     fn follow_settings(&self, image: &MetadataImage, config: &BrokerConfig, memory: &mut Memory) {
         let shards = self.state.metrics().shards();
         let cores: Vec<usize> = shards.iter().map(|shard| shard.core()).collect();
@@ -223,7 +224,8 @@ impl Balancer {
         placed.collect()
     }
 
-    /// Whether no partition of these topics needs a core. Choosing one takes the counts of all topics.
+    /// Whether no partition of these topics needs a new core. Choosing a core would need the partition counts of all
+    /// topics.
     fn are_settled(
         &self,
         topics: &BTreeSet<TopicId>,
@@ -234,7 +236,7 @@ impl Balancer {
         topics.all(|topic| self.placed(topic, memory).iter().all(Placed::is_settled))
     }
 
-    /// Moves partitions to shards that they may run on. False where one is not there yet.
+    /// Moves partitions to allowed shards. Returns false if any partition is not on one yet.
     async fn enforce(&self, image: &Arc<MetadataImage>, memory: &mut Memory) -> bool {
         let layout = Arc::clone(&memory.layout);
         let exists = |key: &PartitionKey| image.topic_by_id(key.topic_id).is_some();
@@ -248,7 +250,7 @@ impl Balancer {
             topics.push(self.placed(topic, memory));
         }
         let mut chosen = place(&topics, self.state.metrics().shards().len());
-        // A move that fails can take seconds.
+        // Try partitions that failed before last, because a failing move can take seconds.
         chosen
             .sort_compact_by_key(|(placed, _)| memory.obstacles.contains_key(&placed.partition.1));
         let (planned_at, mut are_all_there) = (Instant::now(), true);
@@ -300,12 +302,12 @@ impl Balancer {
         let former = std::mem::replace(&mut memory.activity, activity.clone());
         let costs = self.shards.take_costs().await;
         if former.len() != activity.len() || costs.len() != activity.len() {
-            return; // the first look
+            return; // the first round
         }
         let rest = interval * REST_INTERVALS;
         memory.moved_at.retain(|_, at| at.elapsed() < rest);
         let mut movable = HashMap::new();
-        // A host that is too busy gives up its guests first.
+        // Skip host cores: an overloaded host first returns the partitions of other cores.
         for (key, _) in costs
             .iter()
             .filter(|it| !memory.packer.is_host(it.shard))
@@ -356,12 +358,12 @@ async fn reached(at: Option<Instant>) {
     }
 }
 
-/// A coordinator that moves is loaded again, which its clients notice. So only pools and pins move those.
+/// Moving a coordinator reloads it, which its clients notice. So only pools and pins move these topics' partitions.
 fn has_coordinators(topic: &TopicImage) -> bool {
     [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)
 }
 
-/// What a core did between two looks.
+/// Returns a core's load between two rounds.
 fn load(
     former: &ShardActivity,
     now: &ShardActivity,
@@ -369,7 +371,7 @@ fn load(
     may_move: impl Fn(&PartitionKey) -> bool,
 ) -> CoreLoad<PartitionKey> {
     let grown = |of: fn(&ShardActivity) -> u64| of(now).saturating_sub(of(former)) as f64;
-    // Others had the core while there was work: more is done elsewhere.
+    // Time lost to other threads while the core had work counts as busy, since more would get done on another core.
     let busy = grown(|it| it.busy_ns) + grown(|it| it.delayed_ns);
     let all = busy + grown(|it| it.polling_ns) + grown(|it| it.parked_ns);
     let busy = if all > 0.0 { busy / all } else { 0.0 };
@@ -416,7 +418,7 @@ mod tests {
                         bytes: 0,
                     },
                 ),
-                // As much again in bytes.
+                // Bytes that cost as much as the calls.
                 (
                     key(1),
                     Cost {

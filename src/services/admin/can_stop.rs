@@ -1,8 +1,9 @@
 //! Whether each node can be stopped now without losing the quorum, a leader or `min.insync.replicas`.
 //!
-//! This node's image may be stale, and even a current one shows a hung node as in sync until it is fenced. So every
-//! check probes the nodes and then has the quorum confirm the image. A check changes nothing; [`reserve`] also takes the
-//! cluster's [permit to stop](ringmain_cluster::controller::stop_permit), so that nodes that ask together stop one at a time.
+//! This node's image may be stale, and even a current image shows a hung node as in sync until it is fenced. So every
+//! check probes the nodes, and then confirms the image through the quorum. A check changes nothing; [`reserve`] also
+//! takes the cluster's [permit to stop](ringmain_cluster::controller::stop_permit), so that nodes that ask concurrently
+//! stop one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -34,7 +35,7 @@ use ringmain_security::node::NodeSecurity;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// Partitions that a reason names.
+/// The most partitions that a reason names.
 const EXAMPLES_MAX: usize = 3;
 /// How long a permit may keep the other nodes from stopping.
 pub const PERMIT_SECONDS: RangeInclusive<u32> = 1..=3600;
@@ -45,7 +46,7 @@ pub struct Reservation {
     pub node: i32,
     /// Within [`PERMIT_SECONDS`].
     pub seconds: u32,
-    /// Only the quorum and the permit count.
+    /// If true, only the quorum and the permit are checked.
     #[serde(default)]
     pub ignore_partitions: bool,
 }
@@ -107,7 +108,7 @@ pub async fn reserve(
     Some(check)
 }
 
-/// The cluster at one moment.
+/// A snapshot of the cluster's state.
 struct Survey {
     image: Arc<MetadataImage>,
     quorum: QuorumSummary,
@@ -122,12 +123,12 @@ impl Survey {
     }
 }
 
-/// The error is why no node can stop.
+/// The error is the reason why no node can stop.
 async fn survey(state: &AdminState) -> Result<Survey, String> {
     if state.quorum().is_none() {
         return Err("it is the only node".to_owned());
     }
-    // In this order, a node that restarts in between has left its ISRs in the image.
+    // Probe before confirming the image, so that the image shows a node that restarts in between as out of its ISRs.
     let security = state.security().cloned().unwrap_or_default();
     let image = state.image();
     // A dedicated controller has no inter-broker listener, and no credentials for those of others.
@@ -156,7 +157,7 @@ async fn survey(state: &AdminState) -> Result<Survey, String> {
     })
 }
 
-/// Those of `nodes` that respond to the quorum's leader after this call.
+/// Returns the `nodes` that respond to the quorum's leader after this call begins.
 async fn responsive_members(state: &AdminState, nodes: Vec<NodeId>) -> Vec<NodeId> {
     let mut silent = nodes.clone();
     let election_timeout = state.config().map(|it| it.cluster.election_timeout);
@@ -231,7 +232,7 @@ async fn probe_at(
     Ok(())
 }
 
-/// For each node, the partitions that its stop would harm, by the words for that harm.
+/// For each node, the partitions that stopping it would harm, keyed by the description of the harm.
 type Risks<'a> = BTreeMap<NodeId, BTreeMap<&'static str, Vec<(&'a str, i32)>>>;
 
 fn partition_risks(survey: &Survey) -> Risks<'_> {

@@ -23,7 +23,8 @@ use ringmain_engine::shard::ReplicaLag;
 pub struct ClusterStatus {
     pub quorum: QuorumSummary,
     pub brokers: Vec<BrokerStatus>,
-    /// With their controller listeners. One that is down, starting or stopping counts as fenced.
+    /// The addresses are those of the controller listeners. A controller that is down, starting or stopping counts as
+    /// fenced.
     #[serde(default)]
     pub dedicated_controllers: Vec<BrokerStatus>,
     pub under_replicated_partitions: Vec<String>,
@@ -81,13 +82,13 @@ pub struct BrokerRow {
     pub id: i32,
     pub address: String,
     pub rack: Option<String>,
-    /// Partitions that it leads, and those of which it has a replica.
+    /// The number of partitions that the broker leads, and of replicas that it holds.
     pub leads: usize,
     pub holds: usize,
 }
 
 impl BrokerRow {
-    /// Of the brokers that are not fenced, as in Metadata.
+    /// Returns a row for each unfenced broker, as in a Metadata response.
     pub fn all(image: &MetadataImage) -> Vec<Self> {
         let partitions = || image.topics().flat_map(|it| &it.partitions);
         let brokers = image.brokers().filter(|it| !it.fenced);
@@ -106,7 +107,7 @@ impl BrokerRow {
     }
 }
 
-/// Of what this node leads, so that the metrics of all nodes add up.
+/// Counts only the partitions that this node leads, so that the metrics of all nodes add up.
 #[derive(Debug, Clone, Default)]
 struct OwnCounts {
     is_controller: bool,
@@ -363,7 +364,7 @@ impl Collector for ClusterStatus {
     }
 }
 
-/// How many of each a node has.
+/// Returns each node's leader and replica counts.
 pub fn leaders_and_replicas(image: &MetadataImage) -> BTreeMap<NodeId, (usize, usize)> {
     let mut counts: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     for partition in image.topics().flat_map(|topic| &topic.partitions) {

@@ -1,5 +1,4 @@
-//! Those of a node's several disks that have failed, do not respond or are full, for `/v1/status`, `/metrics` and the
-//! console.
+//! The failed, stalled or full disks of a node with several disks, for `/v1/status`, `/metrics` and the console.
 
 use std::fmt;
 use std::sync::Arc;
@@ -47,7 +46,7 @@ impl DiskState {
 }
 
 impl DiskProblem {
-    /// None on a node with one disk, whose problems are the node's.
+    /// Empty on a node with one disk, where a disk problem is a problem of the whole node.
     pub fn all(state: &AdminState) -> Vec<Self> {
         let dirs = state.log_dirs().filter(|it| it.has_map());
         let problems = dirs.iter().flat_map(|it| it.iter()).filter_map(|(_, dir)| {
@@ -77,7 +76,7 @@ impl DiskProblem {
         )
     }
 
-    /// Commands stand between backticks.
+    /// Commands in the text are enclosed in backticks.
     pub fn action(&self) -> &'static str {
         match self.state {
             DiskState::Failed => FAILED_ACTION,

@@ -1,11 +1,11 @@
-//! What `ringmain disk forget` and its node tell each other.
+//! The request and response of `ringmain disk forget`.
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use ringmain_base::text::listed;
 
-/// Partitions that a refusal names.
+/// The most partitions that an error message names.
 const NAMED_MAX: usize = 10;
 
 pub type ForgetCall = (
@@ -16,9 +16,9 @@ pub type ForgetCall = (
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetRequest {
-    /// Its id or its path.
+    /// The disk's id or path.
     pub disk: String,
-    /// Gives up last copies too.
+    /// Proceeds even if the disk has the last copy of a partition.
     #[serde(default)]
     pub force: bool,
     #[serde(default)]
@@ -31,17 +31,17 @@ pub struct ForgetPlan {
     pub node_id: i32,
     pub id: String,
     pub path: String,
-    /// They are copied from their leaders.
+    /// Partitions that are copied again from their leaders.
     pub rebuilt: Vec<String>,
-    /// No other node is known to have all of their records.
+    /// Partitions for which no other node is known to have all records.
     pub last_copies: Vec<String>,
-    /// Whether an empty directory at the same path gets the replicas, and not the node's other disks.
+    /// Whether the replicas go to an empty directory at the same path, rather than to the node's other disks.
     pub is_replaced: bool,
-    /// Of where they go.
+    /// The free space at the replicas' destination.
     pub free_bytes: u64,
 }
 
-/// Each is one line that says what to do.
+/// Each variant holds a one-line message that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
     #[error("{0}")]
@@ -53,7 +53,7 @@ pub enum ForgetError {
 }
 
 impl ForgetPlan {
-    /// Refuses to give up a last copy, unless that is forced.
+    /// Fails if a last copy would be lost, unless `force` is set.
     pub fn check(&self, force: bool) -> Result<(), ForgetError> {
         let count = self.last_copies.len();
         if force || count == 0 {

@@ -1,7 +1,8 @@
 //! The memory of all HTTP requests to a node: those of admin HTTP, the console and the schema registry.
 //!
-//! Whatever is large has a [`Lease`]. One that does not fit waits for a limited time, in no order, so that small
-//! requests pass large ones. Each [`Use`] has a share, so that none can starve the others.
+//! Every large allocation needs a [`Lease`]. A lease that does not fit waits for a limited time, in no fixed order, so
+//! that small requests overtake large ones. Each [`Use`] is limited to a fraction of the budget, so that none can
+//! starve the others.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -14,9 +15,9 @@ use ringmain_base::memory::{Reservation, Shortage};
 use ringmain_base::sync::lock;
 use ringmain_config::memory::HttpBudgets;
 
-/// A body or a piece of work of this size never waits. The number of requests bounds those.
+/// A lease up to this size never waits. The limit on concurrent requests bounds such leases.
 pub const SMALL_BYTES: usize = 64 << 10;
-/// Both are longer than a slow client may keep memory that others wait for.
+/// Both timeouts exceed the time for which a slow client may hold contended memory.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(10);
 const GROWTH_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -30,7 +31,7 @@ pub enum Use {
     Listing,
     /// A page of records.
     Records,
-    /// What running work finds that it needs, such as parsed schemas.
+    /// Memory that running handlers request on demand, such as for parsed schemas.
     Work,
 }
 
@@ -53,7 +54,7 @@ pub struct HttpMemory {
     /// By [`Use`].
     held_bytes: Mutex<[usize; Use::COUNT]>,
     waiters: AtomicUsize,
-    /// Both signal a release: to threads, and to tasks.
+    /// Both signal a release: the condvar to threads, and the `Notify` to tasks.
     released: Condvar,
     notified: Notify,
 }
@@ -69,7 +70,7 @@ impl HttpMemory {
         })
     }
 
-    /// An empty one.
+    /// Returns an empty lease.
     pub fn lease(self: &Arc<Self>, purpose: Use) -> Lease {
         Lease {
             memory: Arc::clone(self),
@@ -78,7 +79,8 @@ impl HttpMemory {
         }
     }
 
-    /// Waits for an estimated size. A large estimate takes nearly all the share of its use, beside the small leases.
+    /// Waits for a lease of an estimated size. The size is capped at 7/8 of the use's budget, which leaves space for
+    /// small leases.
     pub async fn admit(self: &Arc<Self>, purpose: Use, bytes: usize) -> Result<Lease, Shortage> {
         let (lease, bytes) = (
             self.lease(purpose),
@@ -99,7 +101,7 @@ impl HttpMemory {
         admitted.map(|()| lease).map_err(|_| Shortage::Busy)
     }
 
-    /// For a response that exists already. Others wait until it is sent.
+    /// Charges an existing response to the budget without waiting. Other leases may have to wait until it is sent.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Lease {
         let lease = self.lease(Use::Body);
         lock(&self.held_bytes)[Use::Body as usize] += bytes;
@@ -131,7 +133,7 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// It only grows, and is released when it is dropped.
+/// A reservation that only grows, and is released on drop.
 #[derive(Debug)]
 pub struct Lease {
     memory: Arc<HttpMemory>,
@@ -141,7 +143,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Raises it to so many bytes, if they are free now.
+    /// Grows the lease to `bytes`, if that much memory is free now.
     pub fn try_hold(&self, bytes: usize) -> bool {
         self.grow(&mut lock(&self.memory.held_bytes), bytes)
     }

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::state::AdminState;
 use ringmain_base::compact::SortCompact;
 
-/// Of the problem in `/v1/overview`.
+/// The problem's `kind` in `/v1/overview`.
 pub const KIND: &str = "missing_records";
 
-/// Commands stand between backticks.
+/// Commands in the text are enclosed in backticks.
 pub const ACTION: &str = "The node copies them from any replica that has them; start any that is down. \
     Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
     Its `--from` takes records from a backup, or from replicas that are damaged elsewhere. \
@@ -23,7 +23,7 @@ pub struct MissingRecords {
     pub partition: String,
     pub first_offset: i64,
     pub last_offset: i64,
-    /// The segment is there, and only some of these offsets may be unreadable.
+    /// If true, the segment exists, and only some of these offsets may be unreadable.
     pub is_damaged: bool,
 }
 
@@ -45,7 +45,7 @@ impl MissingRecords {
             }
         }
         all.sort_compact();
-        // A replica that changes its core may be in two snapshots.
+        // During a core move, a replica may be in two snapshots.
         all.dedup();
         all
     }

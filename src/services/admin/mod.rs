@@ -1,7 +1,7 @@
 //! What a node knows about itself and its cluster, for admin HTTP and the console.
 //!
-//! Reading order: [`AdminState`], [`Status`] and [`cluster`], then [`stats`] (the history for charts) and [`balancer`] (keeps
-//! partitions on the cores where they belong).
+//! Reading order: [`AdminState`], [`Status`] and [`cluster`], then [`stats`] (the history for charts) and [`balancer`]
+//! (assigns partitions to cores).
 
 pub mod balancer;
 pub mod can_stop;

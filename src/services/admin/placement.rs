@@ -8,7 +8,7 @@ use ringmain_cluster::pools::CoreLayout;
 use ringmain_cluster::pools::warnings::{self, Warning};
 use ringmain_config::BrokerConfig;
 
-/// Listed for one core, in name order.
+/// The most topics listed for one core, in name order.
 pub(crate) const TOPICS_PER_CORE_MAX: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct PoolStatus {
 #[serde(default)]
 pub struct CoresInUse {
     pub cores: Vec<usize>,
-    /// Of the last change.
+    /// The reason for the last change.
     pub reason: String,
 }
 

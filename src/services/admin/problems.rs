@@ -1,4 +1,5 @@
-//! A problem of the cluster, and those that both the console and `cluster status` find. Commands stand between backticks.
+//! The type for a cluster problem, and the problems that both the console and `cluster status` report. Commands in the
+//! texts are enclosed in backticks.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +7,14 @@ use super::cluster::{BrokerState, BrokerStatus};
 use super::stats::shell_word;
 use ringmain_cluster::controller::internal_topics::Shortfall;
 
-/// These complete "3 partitions".
+/// These phrases follow a count such as "3 partitions".
 pub const UNDER_MIN_ISR: &str = "below min.insync.replicas, where acks=all fails";
 pub const UNDER_REPLICATED: &str = "with a replica that is not in sync";
 
 pub const UNDER_MIN_ISR_ACTION: &str = "Start the nodes that are down, or free their disks.";
 pub const UNDER_REPLICATED_ACTION: &str = "Before you stop another node, check that it is safe. Replicas catch up by themselves when their node runs";
 
-/// The worst is the lowest.
+/// The worst severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
@@ -32,7 +33,7 @@ pub struct Problem {
     pub node_id: Option<i32>,
 }
 
-/// Writes commands that reach this cluster.
+/// Formats commands with this cluster's bootstrap address.
 pub struct Commands {
     bootstrap: String,
 }
@@ -64,7 +65,7 @@ impl Problem {
         }
     }
 
-    /// `view` is what the reader has before them, such as `page`. `voters` is empty if they are not known.
+    /// `view` names what the user is looking at, such as `page`. `voters` is empty if they are not known.
     pub fn no_controller(view: &str, voters: &[i32]) -> Self {
         let voters: Vec<String> = voters.iter().map(i32::to_string).collect();
         let summary = format!(
@@ -80,7 +81,7 @@ impl Problem {
         Self::new(Severity::Critical, "no_controller", summary, action)
     }
 
-    /// Of a node that is not fenced.
+    /// For a node that is not fenced.
     pub fn unreachable(id: i32, address: &str, error: &str) -> Self {
         let summary = format!("Node {id} at {address} does not respond: {error}");
         let action = "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host.";
@@ -92,7 +93,7 @@ impl Problem {
         )
     }
 
-    /// Of a fenced broker.
+    /// For a fenced broker.
     pub fn broker_down(
         id: i32,
         address: Option<&str>,

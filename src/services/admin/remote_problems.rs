@@ -17,7 +17,7 @@ pub enum RemoteKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoteProblem {
     pub kind: RemoteKind,
-    /// Of a link, the same on all nodes.
+    /// For a cluster link, the text is the same on all nodes.
     pub summary: String,
 }
 
@@ -29,7 +29,7 @@ impl RemoteKind {
         }
     }
 
-    /// Commands stand between backticks.
+    /// Commands in the text are enclosed in backticks.
     pub fn action(self) -> &'static str {
         match self {
             Self::LinkStalled => {

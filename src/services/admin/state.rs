@@ -1,4 +1,4 @@
-//! What the answers are made from.
+//! The node state from which admin responses are built.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -29,13 +29,13 @@ use ringmain_observability::schema_registry::RegistryStatus;
 use ringmain_observability::{Health, MetricsRegistry};
 use ringmain_security::node::NodeSecurity;
 
-/// Moves that are remembered.
+/// The number of recent core moves that are remembered.
 const MOVES_KEPT: usize = 20;
 
 /// The part of [`Health`] that [`AdminState::set_ready`] clears.
 const BROKER: &str = "broker";
 
-/// Shared by the admin interface and those who tell it the news; clones are the same state.
+/// Shared by the admin interface and the components that update it. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct AdminState(Arc<Inner>);
 
@@ -45,9 +45,9 @@ struct Inner {
     metrics: Arc<MetricsRegistry>,
     health: Health,
     image: Mutex<Arc<MetadataImage>>,
-    /// The image's, and when this node first saw it.
+    /// The image's stop permit, and when this node first saw it.
     stop_permit: Mutex<Option<(StopPermit, Instant)>>,
-    /// Rings when there is another image, or when clients are served.
+    /// Notified when the image changes, or when the node starts serving clients.
     changed: Notify,
     moves: Mutex<Moves>,
     /// `None` on a single node.
@@ -68,7 +68,7 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Moves {
-    /// Partitions that are not where they started, and how often each had changed its disk by then.
+    /// The current shard of each partition that has left its initial shard, and its number of disk moves at that time.
     owners: HashMap<PartitionKey, (ShardId, u64)>,
     /// Newest first.
     last: VecDeque<MovedPartition>,
@@ -83,14 +83,14 @@ pub struct MovedPartition {
     pub from_core: usize,
     pub to_core: usize,
     pub reason: String,
-    /// For how long its clients waited at most.
+    /// The longest time that the partition's clients were paused.
     pub pause_us: u64,
     /// Unix time.
     pub at_ms: i64,
 }
 
 impl MovedPartition {
-    /// Just now.
+    /// Uses the current time as the time of the move.
     pub fn new(
         partition: String,
         from_core: usize,
@@ -146,7 +146,7 @@ impl AdminState {
         }))
     }
 
-    /// Clients are served now.
+    /// Records that the node has started serving clients.
     pub fn set_ready(&self) {
         self.0.health.clear(BROKER);
         self.0.changed.notify_waiters();
@@ -157,7 +157,7 @@ impl AdminState {
         !self.0.health.reasons().contains_key(BROKER)
     }
 
-    /// The broker is about to end: no new clients should be sent here.
+    /// Records that the broker is shutting down, so that no new clients are sent here.
     pub fn set_stopping(&self) {
         let reason = match self.has_broker_role() {
             true => "the broker is stopping",
@@ -170,17 +170,17 @@ impl AdminState {
         *lock(&self.0.schema_registry) = Some(status);
     }
 
-    /// `None` if this node runs none.
+    /// `None` if this node runs no registry.
     pub fn schema_registry(&self) -> Option<RegistryStatus> {
         lock(&self.0.schema_registry).clone()
     }
 
-    /// Where other parts report what keeps them from being ready.
+    /// The registry in which other components report why they are not ready.
     pub fn health(&self) -> &Health {
         &self.0.health
     }
 
-    /// The image that the shards act on.
+    /// Sets the image that the shards are using.
     pub fn set_image(&self, image: Arc<MetadataImage>) {
         if self.image().topics_gone_in(&image).next().is_some() {
             lock(&self.0.moves)
@@ -192,12 +192,12 @@ impl AdminState {
             seen.take_if(|it| it.0 != permit);
             seen.get_or_insert_with(|| (permit, Instant::now()));
         }
-        // One assignment: a panic elsewhere cannot have left half of it.
+        // A single assignment, so a panic elsewhere cannot have left the value half updated.
         *lock(&self.0.image) = image;
         self.0.changed.notify_waiters();
     }
 
-    /// The time since this node first saw it, or zero once another has replaced it.
+    /// Returns the time since this node first saw the permit, or zero if another permit has replaced it.
     pub(super) fn age_of(&self, permit: StopPermit) -> Duration {
         let seen = lock(&self.0.stop_permit).filter(|it| it.0 == permit);
         seen.map(|it| it.1.elapsed()).unwrap_or_default()
@@ -285,7 +285,7 @@ impl AdminState {
         Some(status)
     }
 
-    /// A dedicated controller's file does not say what the coordinators' topics should have.
+    /// Empty on a dedicated controller, whose configuration does not specify the coordinators' topics.
     pub(super) fn short_internal_topics(&self, image: &MetadataImage) -> Vec<Shortfall> {
         let config = self.0.config.get().filter(|it| it.cluster.has_broker_role);
         let wanted = config.map(|it| it.cluster.internal_topics);
@@ -299,12 +299,12 @@ impl AdminState {
         })
     }
 
-    /// Resolves when, after this call, there is another image or clients are served.
+    /// Resolves at the next image change, or when the node starts serving clients.
     pub fn changed(&self) -> impl Future<Output = ()> {
         self.0.changed.notified()
     }
 
-    /// A partition is on another shard now.
+    /// Records that a partition has moved to another shard.
     pub(super) fn note_move(&self, key: PartitionKey, to: ShardId, moved: MovedPartition) {
         if let Some(shard) = self.0.metrics.shards().get(usize::from(to.0)) {
             shard.count_move(moved.pause_us);
@@ -325,7 +325,7 @@ impl AdminState {
         lock(&self.0.moves).cores_in_use.clone()
     }
 
-    /// The shard that has the partition.
+    /// Returns the shard that owns the partition.
     pub(super) fn owner_of(&self, key: PartitionKey) -> ShardId {
         let moved = lock(&self.0.moves).owners.get(&key).copied();
         let moved = moved
@@ -369,7 +369,7 @@ impl AdminState {
             .map_err(|_| unavailable("this node is stopping"))?
     }
 
-    /// These partitions are on their home shards again.
+    /// Records that these partitions are on their home shards again.
     pub fn forget_moves(&self, keys: &[PartitionKey]) {
         let mut moves = lock(&self.0.moves);
         for key in keys {
@@ -392,12 +392,13 @@ impl AdminState {
         config.is_none_or(|it| it.cluster.has_broker_role)
     }
 
-    /// The settings in force by the image that the shards act on.
+    /// Returns the effective settings according to the image that the shards are using.
     pub fn config(&self) -> Option<BrokerConfig> {
         broker_config(&self.image(), self.0.config.get()?).ok()
     }
 
-    /// For the controller listener and admin HTTP, which belong to no shard. It shows under the first.
+    /// For the controller listener and admin HTTP, which belong to no shard. The failure is counted under the first
+    /// shard.
     pub fn count_failed_authentication(&self) {
         if let Some(shard) = self.metrics().shards().first() {
             shard.count_failed_authentication();

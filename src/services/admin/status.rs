@@ -1,4 +1,4 @@
-//! What `/v1/status` says.
+//! The node's part of `/v1/status`.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub struct Status {
     pub version: &'static str,
     pub uptime_s: u64,
     pub is_ready: bool,
-    /// What keeps it from being ready, by part.
+    /// The reasons why the node is not ready, by component.
     pub not_ready: BTreeMap<String, String>,
     /// The cores of the shards, in order of the shards.
     pub cores: Vec<usize>,
@@ -40,9 +40,9 @@ pub struct ShardStatus {
     pub core: usize,
     pub partitions: usize,
     pub connections: u64,
-    /// The last task that kept all others of the core waiting, and for how long.
+    /// The last task that stalled the core, and for how long.
     pub last_stall: Option<String>,
-    /// Since the start.
+    /// Totals since startup.
     #[serde(flatten)]
     pub activity: ShardActivity,
 }
@@ -53,7 +53,7 @@ pub struct OfflinePartition {
     /// `topic-0`
     pub partition: String,
     pub shard: u16,
-    /// Which file, which position, what to do.
+    /// Names the file, the position and the remedy.
     pub reason: String,
 }
 
@@ -72,7 +72,7 @@ impl Status {
                     reason,
                 })
             })
-            // One of a topic that was deleted since is no longer anybody's concern.
+            // Skip partitions of topics that have since been deleted.
             .filter(|offline| exists(&image, &offline.partition))
             .collect();
         offline_partitions.sort_compact_by(|a, b| a.partition.cmp(&b.partition));

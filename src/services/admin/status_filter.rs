@@ -1,6 +1,6 @@
 //! `/v1/status` for a caller who may not see all topics, or the cluster.
 //!
-//! Numbers and the lengths of lists stay. A text stays only if it is known to name nothing that is hidden, so a new
+//! Numbers and list lengths are preserved. A string is kept only if it is known to contain no hidden name, so a new
 //! field is hidden until it is listed here.
 
 use serde_json::Value;
@@ -9,8 +9,8 @@ use ringmain_config::secrets::HIDDEN;
 use ringmain_observability::audience::Audience;
 use ringmain_security::node::without_principals;
 
-/// These are public with all that they contain. The stop checks were made for the same audience, and internal
-/// topics have the same names everywhere.
+/// These fields are public, including everything nested in them. The stop checks were computed for the same audience,
+/// and internal topics have the same names everywhere.
 const PUBLIC: [&str; 16] = [
     "address",
     "bottleneck",
@@ -36,7 +36,7 @@ pub(super) fn apply(mut status: Value, audience: &Audience) -> Value {
     status
 }
 
-/// `key` is that of the value, or of its list. Returns whether anything was hidden.
+/// `key` is the key of the value, or of the list that contains it. Returns whether anything was hidden.
 fn hide(value: &mut Value, key: &str, audience: &Audience) -> bool {
     let sees_partition = |name: &str| {
         let topic = name.rsplit_once('-');
@@ -54,7 +54,7 @@ fn hide(value: &mut Value, key: &str, audience: &Audience) -> bool {
             }
         }
         Value::Object(members) => {
-            // The texts beside a partition are about it.
+            // The other strings in an object with a `partition` field describe that partition.
             let partition = members.get("partition").and_then(Value::as_str);
             if !(audience.sees_cluster && partition.is_some_and(sees_partition)) {
                 for (key, member) in members {

@@ -1,5 +1,5 @@
-//! The bodies of [`ringmain_protocol::link`], and the side that asks. The JSON of `ringmain link` and of `/v1/links` is
-//! made of these types.
+//! The request and response bodies of [`ringmain_protocol::link`], and their client side. These types also form the
+//! JSON of `ringmain link` and `/v1/links`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,10 +16,10 @@ use ringmain_config::client::SentProperties;
 use ringmain_engine::partition::mirror::comparison::Tally;
 use ringmain_protocol::link::LinkError;
 
-/// For requests that make the node ask the source.
+/// The timeout of requests for which the node must contact the source cluster.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
 
-/// An empty list of topics means all of the link.
+/// An empty list of topics means all topics of the link.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
@@ -29,7 +29,7 @@ pub enum Request {
         spec: Box<LinkSpec>,
         is_dry_run: bool,
     },
-    /// The response to this and the next four lists the topics that it concerns.
+    /// The response to `Alter`, `Promote`, `Resume`, `Abort` and `Delete` lists the affected topics.
     Alter {
         name: String,
         changes: Box<Changes>,
@@ -65,25 +65,25 @@ pub enum Request {
     Unmirrored {
         name: String,
     },
-    /// For the partitions' leader. The response has a [`Verified`] for as many as it got to.
+    /// Sent to the partitions' leader. The response has a [`Verified`] for each partition that the leader had time for.
     Verify {
         name: String,
         partitions: Vec<Verified>,
     },
 }
 
-/// `None` leaves a part as it is, and so does an empty list in a filter.
+/// `None` leaves a setting unchanged, and so does an empty list in a filter.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Changes {
     pub source: Option<String>,
     pub client: Option<SentProperties>,
     pub topics: Option<NameFilter>,
     pub groups: Option<NameFilter>,
-    /// 0 removes it.
+    /// 0 removes the throttle.
     pub throttle_bytes_per_second: Option<u64>,
 }
 
-/// Something of the source that does not carry over.
+/// An item at the source that is not copied.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Note {
     /// `topic`, `setting`, `group`, `user`, `acl`, `quota` or `feature`.
@@ -142,16 +142,17 @@ pub struct Report {
 pub struct ReportedTopic {
     pub name: String,
     pub partitions: usize,
-    /// Here.
+    /// The replication factor in this cluster.
     pub replication_factor: i16,
-    /// Offsets, so with markers and what compaction has removed. `None` where the source does not tell.
+    /// The number of offsets, including transaction markers and compacted records. `None` if the source does not report
+    /// it.
     pub records: Option<u64>,
-    /// Of one replica.
+    /// The size of one replica.
     pub bytes: Option<u64>,
     pub settings: BTreeMap<String, String>,
 }
 
-/// In the order in which a mirror passes them.
+/// In the order in which a mirror goes through them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
@@ -164,10 +165,10 @@ pub enum Stage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PartitionState {
-    /// It has no leader, or that has not answered.
+    /// The partition has no leader, or its leader has not responded.
     Unknown,
     Copying,
-    /// It goes on by itself when the cause is gone.
+    /// Copying resumes automatically once the cause is gone.
     Retrying,
     Stopped,
     Sealed,
@@ -180,11 +181,12 @@ pub struct PartitionStatus {
     pub leader: i32,
     pub state: PartitionState,
     pub cause: Option<String>,
-    /// Of what was copied.
+    /// The end offset of the copied records.
     pub end: Option<i64>,
     /// The source's high watermark when it was last seen.
     pub source_end: Option<i64>,
-    /// `None` rather than 0 while the source does not respond. After the promotion: what the source has beyond the copy.
+    /// `None` rather than 0 while the source does not respond. After promotion, the offsets that the source has beyond
+    /// the copy.
     pub lag: Option<u64>,
     pub aborted_transactions: u32,
 }
@@ -193,9 +195,10 @@ pub struct PartitionStatus {
 pub struct TopicStatus {
     pub name: String,
     pub state: Stage,
-    /// `None` unless it is known of all partitions.
+    /// `None` unless the lag of every partition is known.
     pub lag: Option<u64>,
-    /// Groups that are in use here with other offsets than the source's, and so hold up its promotion.
+    /// Groups that are active in this cluster with offsets that differ from the source's, and so block the topic's
+    /// promotion.
     pub blocking_groups: BTreeSet<String>,
     pub partitions: Vec<PartitionStatus>,
 }
@@ -208,10 +211,10 @@ pub struct LinkStatus {
     /// The patterns of `--exclude-topic`.
     #[serde(default)]
     pub excluded_topics: Vec<String>,
-    /// The earliest of its topics'.
+    /// The earliest stage among the link's topics.
     pub state: Stage,
     pub throttle_bytes_per_second: Option<u64>,
-    /// Of the topics that are not promoted. `None` unless it is known of all.
+    /// The total lag of the topics that are not promoted. `None` unless the lag of each is known.
     pub lag: Option<u64>,
     pub bytes_per_second: u64,
     pub records_per_second: u64,
@@ -219,14 +222,15 @@ pub struct LinkStatus {
     /// `None` while the lag is unknown or does not shrink. 0 means caught up, and nothing is wrong.
     pub seconds_left: Option<u64>,
     pub stopped_partitions: usize,
-    /// Unix times. The first is that of the partition whose end at the source was seen longest ago.
+    /// Unix times. `source_seen_ms` is the oldest of the times at which each partition's source end offset was last
+    /// read.
     pub source_seen_ms: Option<i64>,
     pub groups_synced_ms: Option<i64>,
     pub groups: usize,
-    /// Groups of the mirrors that have members at the source.
+    /// Groups of the mirrored topics that have members at the source.
     pub groups_active_at_source: Vec<String>,
     pub problems: Vec<String>,
-    /// What keeps a promotion from going on.
+    /// What a promotion is waiting for.
     pub waiting_for: Vec<String>,
     /// Topics of the source that lack a mirror, and so hold up a promotion of the whole link.
     #[serde(default)]
@@ -235,12 +239,12 @@ pub struct LinkStatus {
     pub topics: Vec<TopicStatus>,
 }
 
-/// How far one partition has been compared. Pass it on to continue.
+/// The progress of one partition's comparison. Send it back in the next request to continue.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Verified {
     pub topic: String,
     pub partition: i32,
-    /// The offsets that both sides had at the start, and the next one to compare.
+    /// The offset range that both sides had when the comparison began, and the next offset to compare.
     pub from: i64,
     pub until: i64,
     pub next: Option<i64>,
@@ -273,7 +277,7 @@ impl LinkStatus {
         topics.flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
     }
 
-    /// Adds what another node knows.
+    /// Merges in another node's status.
     fn merge(&mut self, other: Self) {
         self.bytes_per_second += other.bytes_per_second;
         self.records_per_second += other.records_per_second;
@@ -339,7 +343,8 @@ impl LinkStatus {
         let gain = self
             .records_per_second
             .saturating_sub(self.source_records_per_second);
-        // A link that keeps up with a busy source gains nothing, and is never quite at zero.
+        // A link that keeps up with a busy source never quite reaches zero lag, so half a second's records count as
+        // caught up.
         if lag <= self.records_per_second / 2 {
             return (are_following && self.problems.is_empty()).then_some(0);
         }
@@ -347,7 +352,7 @@ impl LinkStatus {
     }
 }
 
-/// Asks one node.
+/// Sends the request to one node.
 pub fn ask<T: DeserializeOwned>(client: &mut Client, request: &Request) -> Result<T, ClientError> {
     let refused = |what: &str, error: ResponseError, reason: String| ClientError::Refused {
         what: what.to_owned(),
@@ -388,7 +393,7 @@ pub fn ask<T: DeserializeOwned>(client: &mut Client, request: &Request) -> Resul
     }
 }
 
-/// Asks any node that reaches the quorum.
+/// Sends the request to any node that can reach the quorum.
 pub fn change<T: DeserializeOwned>(
     cluster: &mut Cluster,
     request: &Request,
@@ -396,7 +401,7 @@ pub fn change<T: DeserializeOwned>(
     cluster.with_failover(|cluster| ask(cluster.home(), request))
 }
 
-/// The topics that lack a mirror, by a new survey of the source.
+/// Returns the topics that lack a mirror, based on a new listing of the source.
 pub fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, ClientError> {
     let request = Request::Unmirrored {
         name: name.to_owned(),
@@ -412,7 +417,7 @@ pub fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, Client
     }
 }
 
-/// Asks all nodes, and joins what they know. The flag says whether all have answered.
+/// Queries all nodes, and merges their statuses. The flag is true if all nodes responded.
 pub fn status(
     cluster: &mut Cluster,
     name: Option<&str>,

@@ -1,5 +1,5 @@
-//! Stores when each compacted mirror last had all that its source had. After a restart or an election, the leader tells by
-//! that time whether the source may have removed a tombstone that was never copied.
+//! Stores when each compacted mirror was last caught up with its source. After a restart or an election, the leader
+//! uses that time to decide whether the source may have removed a tombstone that was never copied.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_storage::log_manager::PartitionKey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time is stored so often within `delete.retention.ms`, between these bounds. Each time takes a metadata entry.
+/// How many times per `delete.retention.ms` the time is stored, within the bounds below. Each update costs a metadata
+/// entry.
 const UPDATES_PER_RETENTION: i64 = 10;
 const UPDATE_INTERVAL_MS_MIN: i64 = 1_000;
 const UPDATE_INTERVAL_MS_MAX: i64 = 300_000;
@@ -94,7 +95,7 @@ impl CatchUp {
     }
 }
 
-/// Each with its id at the source.
+/// The mirrors whose catch-up time needs an update, each with its topic id at the source.
 type DueMirrors<'a> = BTreeMap<TopicId, (&'a TopicImage, TopicId)>;
 
 fn due_mirrors<'a>(runner: &Runner, image: &'a MetadataImage) -> DueMirrors<'a> {
@@ -107,7 +108,7 @@ fn due_mirrors<'a>(runner: &Runner, image: &'a MetadataImage) -> DueMirrors<'a> 
         {
             let interval_ms = (retention_ms / UPDATES_PER_RETENTION)
                 .clamp(UPDATE_INTERVAL_MS_MIN, UPDATE_INTERVAL_MS_MAX);
-            // On a grid, so that topics share a metadata batch.
+            // Updates are aligned to the interval, so that topics share a metadata batch.
             if now.0 / interval_ms > mirror.since_ms / interval_ms {
                 due.insert(id, (&**topic, mirror.source_id));
             }

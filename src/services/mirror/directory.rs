@@ -1,4 +1,4 @@
-//! Where the source has the partitions that this node copies.
+//! Tracks the source cluster's leaders for the partitions that this node copies.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,9 +10,9 @@ use super::source::{NO_LEADER, Source, SourceMetadata, refusal};
 use ringmain_base::TopicId;
 use ringmain_client::TopicInfo;
 
-/// While nothing suggests a change.
+/// The refresh interval while nothing suggests a change.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// After a fetcher has asked, or the source has failed.
+/// The refresh intervals after a fetcher has requested a refresh, and after the source has failed.
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
 const SUBJECT: &str = "metadata";
@@ -21,7 +21,7 @@ const SUBJECT: &str = "metadata";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Trouble {
     pub cause: String,
-    /// It will not pass unless somebody acts.
+    /// Whether the error needs an operator's action.
     pub is_lasting: bool,
 }
 
@@ -49,7 +49,7 @@ impl Trouble {
 }
 
 impl SourceMetadata {
-    /// The source's topic, if it is still the one that is mirrored.
+    /// Returns the source's topic, if it still has the mirrored topic id.
     pub fn mirrored_topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
         let Some(topic) = self.topic(name) else {
             return Err(Trouble::passing("the source has not told about it yet"));
@@ -129,7 +129,8 @@ pub(super) fn run(runner: &Runner) {
     }
 }
 
-/// A former leader refuses requests, unless it is cut off from its cluster. The other brokers then no longer list it.
+/// A former leader rejects requests, unless it is partitioned from its cluster. In that case the other brokers no
+/// longer list it.
 fn seems_current(runner: &Runner, source: &mut Source) -> bool {
     let (shared, now) = (runner.shared(), Instant::now());
     let are_served = shared

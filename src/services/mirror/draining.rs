@@ -1,5 +1,5 @@
-//! The first step of a promotion: waits until the mirrors have all that the source has, copies the groups' offsets once
-//! more, and has the mirrors sealed.
+//! The first step of a promotion: waits until the mirrors have caught up with the source, copies the groups' offsets
+//! once more, and requests that the mirrors be sealed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,22 +17,22 @@ use ringmain_cluster::controller::links::LinkCommand;
 use ringmain_cluster::links::Phase;
 use ringmain_engine::partition::mirror::drain::{Drain, Ends, Wait};
 
-/// Before the whole source is surveyed again.
+/// The pause before all the source's topics are listed again.
 const RETRY_TIME: Duration = Duration::from_millis(500);
 
 /// Mirrors with their numbers of partitions.
 pub(super) type Drained = BTreeMap<TopicId, usize>;
 
-/// What holds up a promotion until somebody acts.
+/// What blocks a promotion until an operator acts.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Blockers {
-    /// In use here, with other offsets than the source's.
+    /// Groups that are active in this cluster with offsets that differ from the source's.
     pub groups: BTreeSet<String>,
-    /// Of the source, without a mirror.
+    /// Source topics without a mirror.
     pub topics: Vec<Note>,
 }
 
-/// By the request that began them.
+/// The drains in progress, keyed by the promotion request that began each.
 #[derive(Default)]
 pub(super) struct Drains(BTreeMap<i64, Drain>);
 
@@ -56,7 +56,7 @@ impl Drains {
     }
 }
 
-/// The error says what it waits for.
+/// The error says what the promotion is waiting for.
 fn finish(
     runner: &Runner,
     source: &mut Source,
@@ -97,7 +97,7 @@ fn finish(
             "group `{group}` is in use here with other offsets than the source's; stop and delete it here, or promote with --keep-local-offsets"
         )));
     }
-    // The offsets are of these ends only if nothing has moved meanwhile.
+    // The copied group offsets match these end offsets only if no partition has advanced in the meantime.
     let topics = observe(runner, source, request, drain)?;
     if topics != drained {
         return Err("the source has new topics or partitions".to_owned());

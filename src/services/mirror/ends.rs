@@ -1,5 +1,5 @@
-//! Reads the source's high watermarks on connections of its own, where no fetcher has just seen them. A fetcher learns none
-//! while a quota, the link's throttle or a disk holds it up.
+//! Reads the source's high watermarks on separate connections, for partitions without a recent fetch response. A
+//! fetcher gets no high watermarks while a quota, the link's throttle or a disk delays it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

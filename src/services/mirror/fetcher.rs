@@ -1,5 +1,5 @@
-//! Copies the partitions that one broker of the source leads to one data directory, so that a slow disk holds up no other.
-//! The next fetch is under way while the shards append.
+//! Copies the partitions that one source broker leads into one data directory, so that a slow disk delays no other
+//! disk. The next fetch is in flight while the shards append.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ use ringmain_engine::shard::mirrors::PendingAppends;
 use ringmain_storage::BatchView;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Divided among a node's disks, down to [`PARTITION_BYTES`]. A fetcher holds two responses at most. One is larger only if its
-/// first batch is.
+/// Divided among a node's disks, down to [`PARTITION_BYTES`]. A fetcher holds at most two responses. A response exceeds
+/// the limit only if its first batch does.
 const FETCH_BYTES: u64 = 8 << 20;
 const PARTITION_BYTES: u64 = 2 << 20;
 /// Above Kafka's default `socket.request.max.bytes`, which bounds a batch.
@@ -39,7 +39,7 @@ const FETCH_WAIT_MS: i32 = 300;
 /// After a smaller response, the next fetch waits a moment, so that a trickle of records does not keep both sides busy.
 const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
 const ROUND_TIME_MIN: Duration = Duration::from_millis(5);
-/// A shorter pause for a quota of the source is not reported.
+/// Throttling by a source quota is not reported if it is shorter than this.
 const REPORTED_QUOTA_PAUSE_MIN: Duration = Duration::from_secs(1);
 pub(super) const RETRY_TIME: Duration = Duration::from_millis(200);
 const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
@@ -47,7 +47,7 @@ const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
 /// What a fetcher copies from and to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FetcherId {
-    /// Of the source's leader.
+    /// The address of the leader at the source.
     pub address: String,
     /// `None` for replicas that have no directory yet.
     pub dir: Option<DirIndex>,
@@ -60,7 +60,7 @@ pub(super) struct Assigned {
     pub source_id: TopicId,
     pub source_epoch: i32,
     pub leader_epoch: LeaderEpoch,
-    /// After `link resume --skip`.
+    /// Set after `link resume --skip`.
     pub skips_once: bool,
     pub rules: MirrorRules,
 }
@@ -69,10 +69,10 @@ struct Copying {
     assigned: Assigned,
     cursor: Option<Cursor>,
     retry_at: Instant,
-    /// The last round in which it got batches or was left out. Those that have waited longest come first in a fetch,
-    /// which is also the order that the source keeps in a session.
+    /// The last round in which the partition received batches or was left out. The partitions that have waited longest
+    /// come first in a fetch, which matches the order that the source keeps in a fetch session.
     served_in: u64,
-    /// For the runner, at the end of the round.
+    /// Updates that are published to the runner at the end of the round.
     news: News,
 }
 
@@ -86,7 +86,7 @@ struct News {
 }
 
 impl News {
-    /// With `follows_batches`, partitions before this one may have filled the response.
+    /// If `follows_batches` is true, earlier partitions may have filled the response.
     fn note_response(
         &mut self,
         fetched: &SourceFetched,
@@ -119,7 +119,7 @@ impl Copying {
         self.news.trouble = Some(Some(trouble));
     }
 
-    /// This node's own replica, or its quorum, has failed.
+    /// Records a local failure, of this node's replica or of the quorum.
     fn fail_here(&mut self, error: &dyn std::fmt::Display) {
         self.cursor = None;
         self.fail(Trouble::passing(format!(
@@ -144,7 +144,7 @@ struct Fetcher<'a> {
     session: FetchSession,
     round: u64,
     disk_count: u64,
-    /// Bytes and offsets of this round.
+    /// The bytes and offsets copied in this round.
     copied: (u64, u64),
 }
 
@@ -190,7 +190,7 @@ pub(super) fn run(runner: &Runner, id: &FetcherId) {
 }
 
 impl Fetcher<'_> {
-    /// False if there is none.
+    /// Returns false if the fetcher has no assignment.
     fn follow_assignment(&mut self, id: &FetcherId) -> bool {
         let mut shared = self.runner.shared();
         let Some(assignment) = shared.assignments.get(id).cloned() else {
@@ -238,7 +238,7 @@ impl Fetcher<'_> {
         Ok(client)
     }
 
-    /// One round. Returns the pause before the next.
+    /// Runs one round of fetching. Returns the pause before the next round.
     fn copy(&mut self, client: &mut Client) -> Result<Duration, ClientError> {
         let started = Instant::now();
         let throttle = (self.runner.shared().throttle.as_mut()).map(|(rate, bucket)| {
@@ -322,7 +322,8 @@ impl Fetcher<'_> {
         })
     }
 
-    /// See [`Cursor::first_copy_ends_at`]. If that cannot be stored, those partitions lose their `appends` and fetch again.
+    /// Ends the first copy of partitions that have reached [`Cursor::first_copy_ends_at`]. If that cannot be stored,
+    /// their `appends` are dropped and fetched again.
     fn end_first_copies(&mut self, appends: &mut Vec<(PartitionKey, MirrorAppend)>) {
         let caught_up = self.partitions.values_mut().filter_map(|it| {
             let ends_at = it.cursor.as_ref()?.first_copy_ends_at(&it.assigned.rules)?;
@@ -474,7 +475,7 @@ impl Fetcher<'_> {
         append
     }
 
-    /// A fetch that is out of range does not say on which side.
+    /// Looks up the log start offsets, because OFFSET_OUT_OF_RANGE does not say which end of the log was exceeded.
     fn find_starts(
         &mut self,
         client: &mut Client,

@@ -1,5 +1,5 @@
-//! The dry run's search for message formats 0 and 1. No setting tells of them, since a compacted topic keeps such records
-//! through all upgrades. They are a partition's oldest, so its first batch is read.
+//! The dry run's search for message formats 0 and 1. No setting reveals them, since a compacted topic keeps such
+//! records through all upgrades. They are a partition's oldest records, so only the first batch is read.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ use ringmain_engine::partition::mirror::explain_old_format;
 
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(60);
 const PARTITIONS_PER_FETCH: usize = 1000;
-/// A broker leaves out a batch above the limit, unless it is the response's first. So the limit grows from here.
+/// A broker omits a batch above the limit, unless it is the response's first. So the limit starts at this value and
+/// grows.
 const PARTITION_BYTES_MIN: i32 = 1 << 10;
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const FETCH_BYTES: i32 = 8 << 20;
@@ -42,7 +43,7 @@ pub(super) fn check(source: &mut Source, starts: &LogStarts<'_>) -> Vec<Note> {
     findings.into_notes()
 }
 
-/// By topic.
+/// Both maps are keyed by topic.
 #[derive(Default)]
 struct Findings<'a> {
     old: BTreeMap<&'a str, String>,

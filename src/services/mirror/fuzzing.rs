@@ -1,4 +1,4 @@
-//! The entry point for fuzzing all that a link reads of its source.
+//! The entry point for fuzzing everything that a cluster link reads from its source.
 
 use bytes::BytesMut;
 
@@ -46,7 +46,7 @@ pub fn source_bytes(data: &[u8]) -> bool {
     follow(choice, 0, i64::MAX, bytes) || has_appended
 }
 
-/// No fuzzer finds a CRC.
+/// Repairs the CRCs, which a fuzzer would never guess.
 fn with_right_checksums(bytes: &[u8]) -> Vec<u8> {
     let (mut bytes, mut at) = (bytes.to_vec(), 0);
     while let Ok(len) = BatchView::header(&bytes[at..]).map(|it| it.len())
@@ -58,7 +58,7 @@ fn with_right_checksums(bytes: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Whatever a cursor accepts must be what a log takes.
+/// Checks that a log would accept every batch that the cursor accepts.
 fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bool {
     let (now, leader_epoch) = (TimestampMs(1 << 40), LeaderEpoch(3));
     let rules = MirrorRules {

@@ -25,21 +25,21 @@ use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
 use ringmain_engine::shard::mirrors::{LinkedOffsets, LinkedOutcome};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// With their metadata, they fit one message between nodes.
+/// This many offsets, with their metadata, fit in one message between nodes.
 const OFFSETS_PER_COMMIT: usize = 100;
 const COMMITS_AT_A_TIME: usize = 256;
-/// Fewer if their response is too large.
+/// Reduced if the response is too large.
 const GROUPS_PER_FETCH: usize = 500;
 const SHARE: &str = "share";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct GroupsStatus {
-    /// When all were last copied.
+    /// When all groups were last copied.
     pub synced: Option<TimestampMs>,
     pub count: usize,
-    /// Those with members at the source.
+    /// Groups with members at the source.
     pub active: Vec<String>,
-    /// Those that keep other offsets here. After a last pass, for its mirrors only.
+    /// Groups that keep different offsets in this cluster. After a final pass, covers only that pass's mirrors.
     pub in_use: BTreeSet<String>,
     pub notes: Vec<Note>,
 }
@@ -48,7 +48,7 @@ pub(super) struct GroupsStatus {
 pub(super) struct SourceGroup {
     pub name: String,
     pub is_active: bool,
-    /// `Classic`, `Consumer`, `Share` or `Streams`, if the source tells.
+    /// `Classic`, `Consumer`, `Share` or `Streams`, if the source reports it.
     pub kind: Option<String>,
     pub offsets: Result<Vec<SourceOffset>, String>,
 }
@@ -73,7 +73,7 @@ impl SourceGroup {
         }
     }
 
-    /// What does not carry over of a group of its type.
+    /// Returns what is not copied for a group of this type.
     pub fn note(&self) -> Option<Note> {
         let reason = match self.kind.as_deref()?.to_ascii_lowercase().as_str() {
             SHARE => {
@@ -86,7 +86,7 @@ impl SourceGroup {
     }
 }
 
-/// Hands out the groups one by one. A broker that fails is an error once the others have been asked.
+/// Passes each group to `take`. If a broker fails, the error is returned after the other brokers have been queried.
 pub(super) fn read(
     source: &mut Source,
     (survey, link): (&Survey, &Link),
@@ -121,7 +121,7 @@ pub(super) fn read(
     result
 }
 
-/// Asks one broker about many groups at a time.
+/// Fetches the offsets of many groups per request from one broker.
 fn fetch_offsets(
     source: &mut Source,
     address: &str,
@@ -151,8 +151,8 @@ fn fetch_offsets(
     Ok(())
 }
 
-/// A group that no broker lists may be deleted, moving, or hidden from the link's user. Its coordinator tells which. All
-/// brokers are tried, since FindCoordinator may create a topic.
+/// A group that no broker lists may be deleted, moving, or hidden from the link's user. Its coordinator's response
+/// shows which. All brokers are tried, since FindCoordinator may create a topic.
 fn read_unlisted(
     source: &mut Source,
     survey: &Survey,
@@ -228,9 +228,9 @@ fn check_coordinators(source: &mut Source, survey: &Survey) -> Result<(), String
 struct Pass<'a> {
     host: &'a Host,
     drained: Option<&'a Drained>,
-    /// The partitions whose offsets are copied, by the name of their topic.
+    /// The partitions whose offsets are copied, by topic name and partition number.
     keys: BTreeMap<(&'a str, i32), PartitionKey>,
-    /// Those of them for which each group has offsets at the source. `None` if that is unknown.
+    /// For each group, the `keys` for which it has offsets at the source. `None` if that is unknown.
     found: BTreeMap<String, Option<BTreeSet<PartitionKey>>>,
     queued: Vec<LinkedOffsets>,
     status: GroupsStatus,
@@ -252,7 +252,7 @@ impl<'a> Pass<'a> {
             else {
                 continue;
             };
-            // There, the source's offsets mean other records.
+            // In a diverged partition, the source's offsets refer to different records.
             let has_diverged = |key: &PartitionKey| {
                 matches!(
                     mirror.stops.get(&key.partition),
@@ -335,7 +335,8 @@ impl<'a> Pass<'a> {
         self.queue(&group.name, &linked);
     }
 
-    /// Call it once all listed groups are added. Groups and topics that the link no longer copies keep their offsets.
+    /// Call this after all listed groups are added. Groups and topics that the link no longer copies keep their
+    /// offsets.
     fn add_deleted(
         &mut self,
         source: &mut Source,
@@ -369,8 +370,8 @@ impl<'a> Pass<'a> {
         if deleted.is_empty() {
             return Ok(());
         }
-        // Offsets also vanish with a topic that was deleted or hidden since the survey, whose copy is to stay whole.
-        // All brokers are asked, since a group's coordinator may be the only one that knows it yet.
+        // Offsets also vanish if their topic was deleted or hidden since it was listed, and then the copied offsets
+        // must be kept. All brokers are queried, since so far only a group's coordinator may know of the deletion.
         let topics = Vec::from_iter(BTreeSet::from_iter(deleted.iter().map(|it| it.1)));
         for broker in &survey.info.brokers {
             let info = source.ask(&broker.address, |it| it.metadata(Some(&topics)))?;
@@ -453,7 +454,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// If it fails, so do the commits.
+/// Ignores errors, because the commits then fail too.
 fn create_offsets_topic(host: &Host) {
     let image = host.state.image();
     if image.topic(OFFSETS_TOPIC).is_none()

@@ -1,4 +1,4 @@
-//! Links: copying topics, groups' offsets, ACLs and quotas from another cluster, with every offset kept.
+//! Cluster links: copy topics, group offsets, ACLs and quotas from another cluster, preserving every offset.
 //!
 //! Each node runs plain threads for each link, with blocking clients of the source:
 //!
@@ -6,9 +6,9 @@
 //! |---|---|---|
 //! | worker | [`runner`] | Assigns the mirror partitions that the node leads to fetchers; reports stops and seals |
 //! | directory | [`directory`] | Finds their leaders at the source |
-//! | ends | [`ends`] | Reads where they end at the source, for their [`progress`] |
+//! | ends | [`ends`] | Reads their end offsets at the source, for their [`progress`] |
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
-//! | sync, at work on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
+//! | sync, active on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`] time; completes [`draining`] |
 //!
 //! [`requests`] serves the [`api`] of the commands and the console, with [`report`] (and its [`formats`]), [`status`] and [`verify`].
 //!
@@ -56,7 +56,7 @@ use ringmain_engine::shard::ShardsHandle;
 use ringmain_engine::shard::mirrors::MirrorPort;
 use runner::Runner;
 
-/// Requests that may wait. Further ones are refused.
+/// The most requests that may be queued. Further requests are rejected.
 pub const QUEUED_CALLS_MAX: usize = 64;
 
 /// The links of one node. Without any, it has no threads.
@@ -66,7 +66,7 @@ pub struct Mirrors {
     runners: Mutex<Option<BTreeMap<String, Arc<Runner>>>>,
 }
 
-/// What a link needs of its node.
+/// The node services that a cluster link uses.
 #[derive(Clone)]
 struct Host {
     state: AdminState,

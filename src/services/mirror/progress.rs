@@ -1,4 +1,4 @@
-//! What a node knows of one mirror partition that it leads: where the source ends, and whether the copy moves.
+//! The progress of one mirror partition that this node leads: the source's end offset, and whether the copy advances.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,11 +7,11 @@ use super::directory::Trouble;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_cluster::links::Stop;
 
-/// An older sighting of the source's end does not show that a mirror is caught up.
+/// An older observation of the source's end offset does not prove that a mirror is caught up.
 const SIGHTING_AGE_MAX: Duration = Duration::from_secs(5);
-/// A partition that is not caught up and copies nothing for so long is stalled.
+/// A partition that is not caught up and copies nothing for this long is stalled.
 pub(super) const STALL_TIME: Duration = Duration::from_secs(10);
-/// For a last look at the source's end, so that a failover reports what it loses.
+/// How long sealing waits for a final read of the source's end offset, so that a failover can report what it loses.
 const SEAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Default)]
@@ -21,20 +21,20 @@ pub(super) struct Progress {
     pub probe: Option<(Arc<str>, Arc<str>)>,
     /// When [`super::ends`] last asked for the end, with or without success.
     pub probed: Option<Instant>,
-    /// Why no fetcher has it.
+    /// Why the partition is not assigned to a fetcher.
     pub unassigned: Option<Trouble>,
     pub trouble: Option<Trouble>,
-    /// Not in the metadata yet.
+    /// A stop that is not in the metadata yet.
     pub stop: Option<(LeaderEpoch, Stop)>,
     pub has_skipped: bool,
-    /// When it last got nothing from a fetch in which a partition before it got batches.
+    /// When the partition last got no batches from a fetch in which an earlier partition got some.
     pub queued: Option<Instant>,
-    /// Its high watermark, and when that last moved or was known to be the source's.
+    /// The high watermark, and when it last advanced or was known to equal the source's.
     advanced: Option<(Option<Offset>, Instant)>,
     seal_due: Option<Instant>,
 }
 
-/// The source's log, at some time between `asked` and `received`.
+/// The source's log start and end offsets, observed between `asked` and `received`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sighting {
     pub start: Offset,
@@ -56,7 +56,7 @@ impl Progress {
         (new.end.0 - former.end.0).max(0).unsigned_abs()
     }
 
-    /// What a mirror with this high watermark lacks at least. It is 0 only while the source responds.
+    /// Returns a lower bound of the lag of a mirror with this high watermark. Returns 0 only while the source responds.
     pub fn lag(&self, high_watermark: Offset, now: Instant) -> Option<u64> {
         let source = self.source?;
         let lag = (source.end.0 - high_watermark.max(source.start).0).max(0);
@@ -69,7 +69,7 @@ impl Progress {
             .is_some_and(|it| self.probed <= Some(it.received) && now < it.asked + SIGHTING_AGE_MAX)
     }
 
-    /// `None` if the replica does not tell. Returns whether it has moved.
+    /// `offset` is `None` if the replica does not report it. Returns whether the high watermark has changed.
     pub fn handle_high_watermark(&mut self, offset: Option<Offset>, now: Instant) -> bool {
         let has_moved = self.advanced.is_none_or(|(former, _)| former != offset);
         if has_moved || offset.and_then(|it| self.lag(it, now)) == Some(0) {
@@ -78,13 +78,14 @@ impl Progress {
         has_moved
     }
 
-    /// To wait behind other partitions is no stall while those move, as one last did at `any_moved`.
+    /// Waiting behind other partitions is not a stall while they advance. `any_moved` is when any partition last
+    /// advanced.
     pub fn is_stalled(&self, any_moved: Option<Instant>, now: Instant) -> bool {
         let active = self.advanced.map(|it| it.1).max(self.queued.min(any_moved));
         active.is_some_and(|it| now >= it + STALL_TIME)
     }
 
-    /// The first call asks for a last look at the source's end.
+    /// Returns whether the partition can be sealed. The first call requests a final read of the source's end offset.
     pub fn poll_seal(&mut self, now: Instant) -> bool {
         let due = *self.seal_due.get_or_insert(now);
         !self.awaits_probe() || now >= due + SEAL_WAIT_MAX

@@ -18,7 +18,7 @@ use ringmain_cluster::controller::links::following::replication_factor;
 use ringmain_cluster::image::DEFAULT_REPLICATION_FACTOR;
 use ringmain_cluster::links::{Link, NameFilter};
 
-/// What no request tells of a source, or what every source has.
+/// Features that are always reported, because no request reveals them or because every source has them.
 const ALWAYS: [(&str, &str); 3] = [
     (
         "producer and transactional ids",
@@ -58,7 +58,8 @@ pub(super) fn make(
             .not_copied
             .push(Note::new("setting", config.name, reason));
     }
-    // A link meets an old format with its first fetch. This comes last, since a quota may hold up the connections afterwards.
+    // Only a dry run needs this check, since a real link finds an old format with its first fetch. It comes last,
+    // because a quota may throttle the connections afterwards.
     if is_dry_run {
         report
             .not_copied

@@ -176,8 +176,8 @@ impl Mirrors {
         Ok(Response::Topics(topics))
     }
 
-    /// So that an ACL that is added once the command has returned is newer than the first copy. After a failure, the
-    /// link's own thread does it.
+    /// Copies ACLs and quotas now, so that an ACL added after the command returns is newer than the first copy. After a
+    /// failure, the link's sync thread retries.
     fn copy_security(&self, name: &str) {
         if let Ok(link) = self.link(name)
             && let Ok(mut source) = self.source(&link.spec, Some(&link.source_cluster_id))
@@ -190,7 +190,7 @@ impl Mirrors {
         refused(no_link(&self.host.state.image(), name))
     }
 
-    /// As the newest metadata has it.
+    /// Returns the link according to the newest metadata.
     fn link(&self, name: &str) -> Result<Arc<Link>, LinkError> {
         block_on(self.host.control.await_current_image()).map_err(refused)?;
         let link = self.host.state.image().links().get(name).cloned();
@@ -293,7 +293,7 @@ impl Mirrors {
                 )
                 .map_err(refused)?;
             survey.notes.clear();
-            // After a failure, the link's own thread does it.
+            // After a failure, the link's sync thread retries.
             let _ = survey.follow(&self.host, name);
             self.copy_security(name);
             report
@@ -312,7 +312,8 @@ impl Mirrors {
             .map_err(|it| LinkError::new(ResponseError::UnknownServerError, it))
     }
 
-    /// Refuses to promote a whole link that lacks mirrors. The message has the controller's objection too.
+    /// Refuses to promote a whole link that lacks mirrors. The message includes any error that the controller would
+    /// return.
     fn check_promotion(
         &self,
         name: &str,
@@ -330,7 +331,8 @@ impl Mirrors {
         ))
     }
 
-    /// So that a promotion includes the newest topics, and fails at once without its source. Returns those that lack a mirror.
+    /// Syncs the topics now, so that a promotion includes the newest ones, and fails at once if the source is
+    /// unreachable. Returns the topics that lack a mirror.
     fn follow_topics(&self, name: &str) -> Result<Vec<Note>, LinkError> {
         let link = self.link(name)?;
         let is_under_way = self.host.state.image().links().has_ended(name);

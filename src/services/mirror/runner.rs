@@ -1,4 +1,5 @@
-//! One link on one node: what its threads share, and the worker, which never waits for the source.
+//! One cluster link on one node: the state that its threads share, and the worker thread, which never waits for the
+//! source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -31,7 +32,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Runner {
     pub host: Host,
     pub name: String,
-    /// As it was at the start. Another source gets another runner.
+    /// The link as it was when the runner started. If the source changes, a new runner is started.
     first: Arc<Link>,
     access: OnceLock<Result<Arc<Access>, String>>,
     shared: Mutex<Shared>,
@@ -43,21 +44,21 @@ pub(super) struct Shared {
     has_ended: bool,
     pub directory: Arc<SourceMetadata>,
     pub is_directory_stale: bool,
-    /// Those with a partition that this node copies.
+    /// The topics with a partition that this node copies.
     pub led_topics: Arc<Vec<Arc<str>>>,
     pub assignments: BTreeMap<FetcherId, Arc<Vec<Assigned>>>,
-    /// Those that have a thread.
+    /// The fetchers that have a thread.
     pub fetchers: BTreeSet<FetcherId>,
-    /// Of the partitions that this node leads, until they are promoted.
+    /// The progress of the partitions that this node leads, until they are promoted.
     pub progress: BTreeMap<PartitionKey, Progress>,
     /// This node's part of the rate, in bytes per second.
     pub throttle: Option<(u64, TokenBucket)>,
     pub rates: Rates,
-    /// The oldest sighting of the partitions that this node has sealed last.
+    /// The oldest observation of the source's end offset among the partitions that this node sealed last.
     pub seen_at_seal: Option<Instant>,
     /// When the high watermark of any of its partitions last moved.
     pub moved: Option<Instant>,
-    /// By what has them.
+    /// Keyed by the subject that has the problem.
     pub problems: BTreeMap<String, String>,
     pub sync: SyncStatus,
 }
@@ -129,7 +130,7 @@ impl Runner {
         self.woken.notify_all();
     }
 
-    /// False once the runner has ended, which cuts it short.
+    /// Returns early, with false, once the runner has ended.
     pub fn sleep(&self, time: Duration) -> bool {
         let waited = self
             .woken
@@ -137,13 +138,13 @@ impl Runner {
         !waited.unwrap_or_else(PoisonError::into_inner).0.has_ended
     }
 
-    /// Like [`Self::sleep`], and a new image or directory may cut it short too.
+    /// Like [`Self::sleep`], but may also return early after a new image or new source metadata.
     pub fn doze(&self, time: Duration) -> bool {
         let waited = self.woken.wait_timeout(self.shared(), time);
         !waited.unwrap_or_else(PoisonError::into_inner).0.has_ended
     }
 
-    /// Logs when it begins or ends.
+    /// Logs when a problem begins or ends.
     pub fn set_problem(&self, subject: &str, problem: Option<String>) {
         let (link, problems) = (self.name.as_str(), &mut self.shared().problems);
         match problem {
@@ -180,7 +181,7 @@ impl Runner {
                 self.assign(&image, &directory, homes.as_ref());
                 planned = Some((image.version(), directory, homes));
             }
-            // Only now that the assignments have them as stopped.
+            // Clear the pending stops only now that the assignments treat these partitions as stopped.
             for key in reported.drain(..) {
                 self.shared()
                     .progress
@@ -266,7 +267,7 @@ impl Runner {
         let share = share.map(|rate| (rate / leaders.len().max(1) as u64).max(1));
         let (topics, mut shared) = (Vec::from_iter(topics), self.shared());
         if shared.throttle.as_ref().map(|(rate, _)| *rate) != share {
-            // The time of a round itself counts too.
+            // The burst allowance lets the time spent in a fetch round earn tokens too.
             let bucket = TokenBucket::empty_at(super::fetcher::RETRY_TIME, monotonic_now());
             shared.throttle = share.map(|rate| (rate, bucket));
         }
@@ -328,7 +329,7 @@ impl Runner {
             skips.extend(std::mem::take(&mut progress.has_skipped).then_some(*key));
         }
         if !skips.is_empty() {
-            // After a failure, the fetcher says so again.
+            // After a failure, the fetcher reports the skip again.
             let _ = self.host.change(&self.name, LinkCommand::Skipped(skips));
         }
         if stops.is_empty()
@@ -345,7 +346,7 @@ impl Runner {
         stops.into_iter().map(|(key, ..)| key).collect()
     }
 
-    /// What fails here is tried again with the next tick.
+    /// Failures are retried at the next tick.
     fn seal(&self, image: &MetadataImage) {
         let (node, mut keys) = (self.host.state.node_id(), Vec::new());
         for (id, mirror) in image.links().mirrors_of(&self.name) {
@@ -381,7 +382,7 @@ impl Runner {
             let progress = shared.progress.entry(key).or_default();
             progress.trouble = outcome.as_ref().err().map(Trouble::passing);
             if let Ok(mut seal) = outcome {
-                // An old sighting does not show that nothing is lost.
+                // A stale end offset of the source does not prove that nothing is lost.
                 let is_known = progress.lag(seal.end, now).is_some();
                 seal.source_end = progress.source.filter(|_| is_known).map(|it| it.end);
                 let seen = progress.source.map(|it| it.asked);
@@ -406,14 +407,14 @@ impl Runner {
     }
 }
 
-/// Whether the source's offsets no longer tell what the mirror lacks.
+/// Whether the mirror's history differs from the source's, so that comparing offsets no longer gives the lag.
 fn has_other_history(image: &MetadataImage, key: PartitionKey) -> bool {
     let mirror = image.links().mirror(key.topic_id);
     let stop = mirror.and_then(|it| it.stops.get(&key.partition));
     matches!(stop, Some(Stop::Truncated { .. } | Stop::Diverged { .. }))
 }
 
-/// Kafka Streams deletes what it has processed from its repartition topics, and nothing else deletes there.
+/// Kafka Streams deletes processed records from its repartition topics, which have no other retention.
 fn is_purged_when_read(defaults: &TopicDefaults, topic: &TopicImage) -> bool {
     topic.name.ends_with("-repartition") && {
         let config = TopicConfig::from_overrides(defaults, &topic.overrides);

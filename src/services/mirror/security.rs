@@ -1,4 +1,4 @@
-//! Copies the source's ACLs and quotas, and removes those that the source has had and no longer has.
+//! Copies the source's ACLs and quotas, and removes the copies of those that the source has deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,8 @@ pub(super) struct SourceSecurity {
     pub acls: BTreeSet<Acl>,
     pub quotas: BTreeMap<QuotaEntity, QuotaValues>,
     pub notes: Vec<Note>,
-    /// Of a kind that was not read, nothing counts as revoked. A source without an authorizer tells no ACLs.
+    /// If ACLs or quotas were not read, none of that kind count as revoked. A source without an authorizer reports no
+    /// ACLs.
     knows_acls: bool,
     knows_quotas: bool,
 }
@@ -40,7 +41,7 @@ impl SourceSecurity {
             acls => acls.map_err(explain)?,
         };
         self.knows_acls = true;
-        // Without the quotas, which the link may have copied before its first copy of ACLs.
+        // Excludes quota digests, because the link may have copied quotas before its first copy of ACLs.
         let digests = acls
             .iter()
             .map(digest)
@@ -96,7 +97,7 @@ impl SourceSecurity {
         Ok(())
     }
 
-    /// The changes that make `local` follow, and the digests of what is the link's afterwards.
+    /// Returns the changes that make `local` match the source, and the digests of the entries that the link then owns.
     fn changes(
         &self,
         local: &SecurityImage,
@@ -144,7 +145,8 @@ impl SourceSecurity {
     }
 }
 
-/// Whether it keeps everybody from writing to all topics, or to some and is newer than the link's first copy.
+/// Whether the ACL denies writes to all principals, either on all topics, or on some topics if it is newer than the
+/// link's first copy.
 fn is_fence(acl: &Acl, copied: &BTreeSet<u64>) -> bool {
     let denies_writes = acl.resource == ResourceType::Topic
         && (acl.operation, acl.permission) == (Operation::Write, Permission::Deny)
@@ -159,7 +161,7 @@ fn digest(item: &impl Serialize) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|index| digest.as_ref()[index]))
 }
 
-/// One pass. Returns what does not carry over.
+/// Runs one pass. Returns notes on what is not copied.
 pub(super) fn copy(source: &mut Source, host: &Host, name: &str) -> Result<Vec<Note>, String> {
     let image = host.state.image();
     let Some(link) = image.links().get(name) else {

@@ -11,7 +11,7 @@ use ringmain_cluster::image::Overrides;
 use ringmain_config::table::{Support, topic_setting};
 use ringmain_config::{TopicDefaults, schema_registry};
 
-/// These carry over also where the source has them by default, since defaults differ.
+/// These are copied even if the source has its default value, since defaults differ.
 const EFFECTIVE_SETTINGS: [&str; 12] = [
     "cleanup.policy",
     "compression.type",
@@ -26,7 +26,8 @@ const EFFECTIVE_SETTINGS: [&str; 12] = [
     "retention.ms",
     "segment.ms",
 ];
-/// The source's defaults for these carry over if its operator has changed them. Otherwise this cluster's tuning stays.
+/// The source's defaults for these are copied only if its operator has changed them. Otherwise this cluster's tuning
+/// stays.
 const TUNED_SETTINGS: [&str; 4] = [
     "max.decompressed.message.bytes",
     "min.cleanable.dirty.ratio",
@@ -36,7 +37,7 @@ const TUNED_SETTINGS: [&str; 4] = [
 /// The values of `message.format.version` for formats 0 and 1 begin with these.
 const OLD_FORMAT_VERSIONS: [&str; 3] = ["0.8", "0.9", "0.10"];
 
-/// What does not carry over gets a note.
+/// Adds a note for each setting that is not copied.
 pub(super) fn source_topic(
     topic: &TopicInfo,
     mut configs: Vec<DescribedConfig>,
@@ -62,7 +63,7 @@ pub(super) fn source_topic(
         }
     }
     for (switch, strategy) in schema_registry::TOPIC_SETTINGS {
-        // With another strategy than the source's, validation would refuse sound records.
+        // With a different subject name strategy from the source's, validation would reject valid records.
         let is_lost = |it: &DescribedConfig| {
             it.name == strategy && is_changed(strategy, it.value.as_deref().unwrap_or_default())
         };
@@ -115,14 +116,14 @@ fn split_timestamp_limit(configs: &mut Vec<DescribedConfig>) {
     }
 }
 
-/// Whether it differs from the built-in default.
+/// Whether the value differs from the built-in default.
 fn is_changed(name: &str, value: &str) -> bool {
     static BUILT_IN: LazyLock<TopicDefaults> = LazyLock::new(TopicDefaults::default);
     let parsed = topic_setting(name).and_then(|it| it.parse(value).ok());
     parsed != BUILT_IN.effective(name, &Overrides::new())
 }
 
-/// Whether the mirror gets the setting as its own, or why it cannot.
+/// Returns whether the mirror gets the setting as a topic override, or why it cannot.
 fn carries_over(
     name: &str,
     value: &str,

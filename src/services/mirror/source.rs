@@ -12,7 +12,7 @@ use ringmain_client::{Client, ClientError, ClusterInfo, ConnectOptions, TopicInf
 use ringmain_cluster::links::LinkSpec;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A larger source has more brokers than a node opens connections and threads for.
+/// Limits the connections and threads that a node opens for one source.
 pub(super) const BROKERS_MAX: usize = 500;
 
 /// How to reach the source, and which cluster it must be.
@@ -98,7 +98,7 @@ impl Access {
     }
 }
 
-/// The client's advice is for commands that name their broker with `--bootstrap`.
+/// Replaces the client's advice, which is meant for commands that take `--bootstrap`.
 pub(super) fn explain(error: ClientError) -> String {
     let text = match &error {
         ClientError::Connect { address, source } if error.is_passing() => {
@@ -141,7 +141,7 @@ impl SourceMetadata {
         self.epochs.get(topic)?.get(&partition).copied()
     }
 
-    /// By the first leader epoch that differs, or else by the number of partitions.
+    /// Compares the first leader epoch that differs, or else the number of partitions.
     fn is_newer_than(&self, other: &Self) -> bool {
         for topic in &self.info.topics {
             if other.topic(&topic.name).is_none_or(|it| it.id != topic.id) {
@@ -165,7 +165,7 @@ impl SourceMetadata {
 pub(super) struct Source {
     access: Arc<Access>,
     clients: BTreeMap<String, Client>,
-    /// The brokers that the source last listed, the one to ask first.
+    /// The brokers that the source last listed, in the order in which they are tried.
     known: Vec<String>,
 }
 
@@ -178,7 +178,7 @@ impl Source {
         }
     }
 
-    /// Connects to the first of the link's addresses that works, which is then asked first.
+    /// Connects to the first of the link's addresses that works. Later requests try that address first.
     pub fn connect(&mut self) -> Result<(), ConnectError> {
         let mut result = Ok(());
         for address in &self.access.addresses {
@@ -194,7 +194,7 @@ impl Source {
         result
     }
 
-    /// The inner error is a refusal by a broker that works.
+    /// The inner error is an error response from a reachable broker.
     pub fn try_ask<T>(
         &mut self,
         address: &str,
@@ -226,7 +226,7 @@ impl Source {
         self.try_ask(address, ask)?.map_err(explain)
     }
 
-    /// Asks the first broker that answers.
+    /// Tries the brokers in order until one responds.
     pub fn try_ask_any<T>(
         &mut self,
         mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
@@ -253,7 +253,8 @@ impl Source {
         Err(failure)
     }
 
-    /// The newer of two brokers' answers: one that is cut off from its cluster goes on naming itself as the leader.
+    /// Returns the newer of two brokers' responses, because a broker that is partitioned from its cluster still names
+    /// itself as the leader.
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<SourceMetadata, String> {
         let mut newest = self.metadata_of_any(topics)?;
         self.learn_brokers(&newest.info);
@@ -346,7 +347,7 @@ impl Source {
 
 pub(super) const NO_LEADER: &str = "it has no leader at the source";
 
-/// For the error code of one topic or partition.
+/// Returns the message for a topic's or partition's error code.
 pub(super) fn refusal(code: i16) -> String {
     match code == kafka_protocol::ResponseError::TopicAuthorizationFailed.code() {
         true => "the link's user may not read the topic at the source; grant it Read and DescribeConfigs there, and mind that any ACL on a topic, even a denial, ends allow.everyone.if.no.acl.found for it (TOPIC_AUTHORIZATION_FAILED)".to_owned(),

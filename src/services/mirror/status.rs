@@ -15,7 +15,7 @@ use ringmain_config::secrets::without_credentials;
 use ringmain_observability::node_metrics::LinkMetrics;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Rates are taken over so many samples, which are a second apart.
+/// The number of samples, one second apart, over which rates are computed.
 const SAMPLES_KEPT: usize = 6;
 
 /// Bytes copied, offsets copied, and offsets by which the source has grown.
@@ -128,7 +128,7 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
     Some(status)
 }
 
-/// Of the partitions that this node leads.
+/// Returns the high watermarks of the partitions that this node leads.
 fn high_watermarks(runner: &Runner) -> BTreeMap<PartitionKey, Offset> {
     let keys: Vec<_> = runner.shared().progress.keys().copied().collect();
     let found = keys.iter().zip(runner.host.shards.ranges(keys.clone()));
@@ -137,7 +137,7 @@ fn high_watermarks(runner: &Runner) -> BTreeMap<PartitionKey, Offset> {
         .collect()
 }
 
-/// The oldest of the partitions' last sightings.
+/// Returns the oldest of the times at which each partition's source end offset was last read.
 fn source_seen_ms(shared: &Shared, has_ended: bool) -> Option<i64> {
     let sightings = shared.progress.values().filter_map(|it| it.source);
     let oldest = sightings.map(|it| it.asked).min();
@@ -145,7 +145,7 @@ fn source_seen_ms(shared: &Shared, has_ended: bool) -> Option<i64> {
     Some(TimestampMs::now().0 - i64::try_from(seen.elapsed().as_millis()).ok()?)
 }
 
-/// Makes it a problem of the link if partitions do not advance, whatever the cause. Stopped ones are counted apart.
+/// Reports a link problem if partitions do not advance, whatever the cause. Stopped partitions are counted separately.
 pub(super) fn report_stalls(runner: &Runner, image: &MetadataImage) {
     let (offsets, now) = (high_watermarks(runner), Instant::now());
     let problem = {

@@ -33,7 +33,7 @@ pub(super) struct SyncStatus {
     pub security_notes: Vec<Note>,
     pub groups: GroupsStatus,
     pub waiting_for: Vec<String>,
-    /// By the request of the promotion that they hold up.
+    /// Keyed by the promotion request that they block.
     pub blockers: BTreeMap<i64, Blockers>,
     /// The source's high watermarks of promoted partitions.
     pub source_ends: BTreeMap<PartitionKey, Offset>,
@@ -118,14 +118,14 @@ pub(super) fn follow(
     runner.shared().sync.groups = status;
     match security::copy(source, host, name) {
         Ok(notes) => runner.shared().sync.security_notes = notes,
-        // The link goes on copying them after this promotion.
+        // The error need not block the promotion, because the link keeps copying ACLs and quotas afterwards.
         Err(_) if drained.is_some() && !link.is_closing => {}
         Err(error) => return Err(error),
     }
     followed.and(committed)
 }
 
-/// Nothing keeps producers from the source of a promoted topic, so this looks out for them.
+/// Watches for writes to the source of a promoted topic, since nothing prevents them.
 fn watch_promoted(runner: &Runner, source: &mut Source, image: &MetadataImage, survey: &Survey) {
     let (mut topics, mut seals) = (Vec::new(), Vec::new());
     for (id, mirror) in image.links().mirrors_of(&runner.name) {

@@ -1,5 +1,5 @@
-//! How long the source keeps tombstones. After an outage, a fetcher may be at work before the mirrors' settings have
-//! followed the source's, so it reads them itself.
+//! The source's tombstone retention. After an outage, a fetcher may start before the mirrors' settings are synced, so
+//! it reads the retention from the source itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use ringmain_engine::partition::mirror::MirrorRules;
 const POLICY: &str = "cleanup.policy";
 const RETENTION: &str = "delete.retention.ms";
 
-/// Of one connection, by topic.
+/// The retentions read on one connection, by topic.
 #[derive(Default)]
 pub(super) struct TombstoneRetentions(BTreeMap<Arc<str>, Retention>);
 
-/// `None` if the topic is not compacted.
+/// The fields are `None` if the topic is not compacted.
 struct Retention {
-    /// When the source's was read.
+    /// The mirror's retention at the time when the source's was read.
     mirror_ms: Option<i64>,
-    /// Also `None` if the source does not tell.
+    /// Also `None` if the source does not report it.
     source_ms: Option<i64>,
 }
 
 impl TombstoneRetentions {
-    /// Reads those that are unknown, or whose mirror has another one by now.
+    /// Reads the source's retention for topics that are new, or whose mirror's retention has changed.
     pub fn refresh(
         &mut self,
         client: &mut Client,
@@ -60,7 +60,7 @@ impl TombstoneRetentions {
         Ok(())
     }
 
-    /// With the shorter of both sides' retentions.
+    /// Returns the rules with the shorter of the source's and the mirror's retention.
     pub fn rules_of(&self, assigned: &Assigned) -> MirrorRules {
         let ours = assigned.rules.tombstone_retention_ms;
         let theirs = self.0.get(&assigned.topic).and_then(|it| it.source_ms);

@@ -19,10 +19,11 @@ use ringmain_cluster::links::{Link, NameFilter, Phase};
 use ringmain_protocol::pattern::{Pattern, Subject};
 
 pub(super) const TOPICS_PER_REQUEST: usize = 500;
-/// A topic's settings take over a kilobyte. So a periodic survey reads those of a few mirrors, and of all within so many surveys.
+/// A topic's settings take over a kilobyte. So each periodic survey reads the settings of only a few mirrors, and
+/// covers all mirrors within this many surveys.
 const SURVEYS_PER_ROTATION: usize = 24;
 const TOPICS_PER_SURVEY_MIN: usize = 16;
-/// Kafka's own, beside those that it marks as internal.
+/// Kafka's system topics, in addition to those that it marks as internal.
 const INTERNAL_TOPICS: [&str; 5] = [
     "__cluster_metadata",
     "__consumer_offsets",
@@ -70,13 +71,13 @@ impl Matcher {
 
 /// The topics whose mirrors had the source's settings when those were last read, oldest first, with the notes on them.
 ///
-/// Compacted topics are never among them: a mirror compacts by its own settings, so stale ones would remove records that
-/// the source keeps. Its retention has no effect before the promotion.
+/// Compacted topics are never included: a mirror compacts by its own settings, so stale settings would remove records
+/// that the source keeps. A mirror's retention has no effect before the promotion.
 #[derive(Default)]
 pub(super) struct CheckedTopics(VecDeque<(String, Vec<Note>)>);
 
 impl CheckedTopics {
-    /// Forgets those that are to be read again.
+    /// Removes the topics whose settings should be read again.
     fn expire(&mut self) {
         let count = self.0.len();
         let due = count
@@ -86,10 +87,10 @@ impl CheckedTopics {
     }
 }
 
-/// The source at one time.
+/// A snapshot of the source's topics.
 pub(super) struct Survey {
     pub info: ClusterInfo,
-    /// Those that have a mirror that fetches, or are to get one, except for recently checked ones.
+    /// The topics that have a fetching mirror or need one, except recently checked topics.
     pub topics: Vec<SourceTopic>,
     pub notes: Vec<Note>,
 }
@@ -209,7 +210,7 @@ impl Survey {
         Ok(found)
     }
 
-    /// Creates the missing mirrors and partitions, and changes settings. What fails gets a note.
+    /// Creates the missing mirrors and partitions, and changes settings. Adds a note for each failure.
     pub fn follow(&mut self, host: &Host, name: &str) -> Result<(), String> {
         let image = host.state.image();
         let topics: Vec<_> = self

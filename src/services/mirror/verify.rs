@@ -22,12 +22,12 @@ use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::BatchView;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A request returns what it has after this time.
+/// A request returns its partial results after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
 const EMPTY_FETCHES_MAX: u32 = 20;
 const READ_BYTES: usize = 2 << 20;
 
-/// Goes on with the partitions in their order. An error says nothing about the data.
+/// Continues comparing the partitions, in order. An error does not mean that the data differs.
 pub(super) fn step(
     runner: &Runner,
     mut partitions: Vec<Verified>,
@@ -160,7 +160,7 @@ impl Sides<'_> {
             let Some(it) = fetched.pop().flatten() else {
                 return Ok(());
             };
-            // A tiered one has no batches while it waits for its store.
+            // A tiered source returns no batches while it waits for its object store.
             if it.error_code != 0 || !it.batches.is_empty() || it.high_watermark <= from {
                 break it;
             }
@@ -185,7 +185,8 @@ impl Sides<'_> {
         }
         let ours = ours.map_err(|it| it.to_string())?;
         let batches = theirs.batches.freeze();
-        // A source that was failed over itself has such markers too, and ours are then copies.
+        // Exclude a failover's abort markers, unless the source was itself failed over and has them too. Ours are then
+        // copies.
         if self.sealed_at.is_some()
             && without_final_aborts(batches.clone(), verified.until) == verified.until
         {
@@ -211,7 +212,8 @@ impl Sides<'_> {
     }
 }
 
-/// If a leader has failed between its aborts and its report, the next one's report takes the markers for copies.
+/// Lowers `until` past a failover's trailing abort markers. If a leader fails between writing them and reporting, the
+/// next leader's report counts them as copied.
 fn without_final_aborts(batches: Bytes, mut until: i64) -> i64 {
     let batches: Vec<Bytes> = whole_batches(batches).collect();
     for batch in batches.iter().rev() {

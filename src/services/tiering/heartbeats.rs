@@ -27,7 +27,7 @@ use ringmain_config::tier::is_tiered;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_observability::tier::Scope;
 
-/// Beyond so many, the sequences of processes without a heartbeat in the store are dropped.
+/// Beyond this many, the sequences of processes without a heartbeat in the object store are dropped.
 const SEQUENCES_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -67,19 +67,19 @@ pub struct Heartbeats {
     tracker: Tracker,
     /// The last one that was sent.
     last: Option<Heartbeat>,
-    /// Of this process's heartbeat.
+    /// The key rotation of this process's heartbeat.
     rotation: Option<Rotation>,
-    /// The writers whose last heartbeat this process has repeated.
+    /// The writers whose last heartbeat this process has rewritten as a probe.
     repeated: BTreeSet<Writer>,
-    /// Those for which the store has refused that, until it succeeds.
+    /// The writers for which the object store has rejected that probe, until it succeeds.
     refused: BTreeSet<Writer>,
-    /// Since when no other broker is seen in a directory that this node has created.
+    /// Since when no other broker has been seen in an object store directory that this node created.
     alone_since: Option<Duration>,
     problem: Option<Problem>,
 }
 
 impl Heartbeats {
-    /// `image` is the stored one, which has the registrations of before this start.
+    /// `image` is the stored image, which has the registrations from before this startup.
     pub(super) fn new(file: WriterFile, config: &BrokerConfig, image: &MetadataImage) -> Self {
         Self {
             data_dir: config.data_dir.clone(),
@@ -106,7 +106,7 @@ impl Heartbeats {
         })
         .await;
         loop {
-            // The store logs a failure.
+            // The object store client logs a failure.
             let _ = self.check(&own, bucket, state).await;
             let reason = self.problem.as_ref().map(Problem::to_string);
             bucket.metrics().set_blocked(Scope::Node, reason);
@@ -165,14 +165,14 @@ impl Heartbeats {
         let (is_listed, mut is_sent) = (listed.processes.contains(own), false);
         if !is_silent && let Some(heartbeat) = self.next_heartbeat(own, &listed.processes).await {
             is_sent = (self.send(bucket, own.key(&cluster_id), heartbeat, is_listed)).await;
-            // A store that is full must still allow deletions.
+            // Deletions must remain allowed when the object store is full.
             permission.is_silent = !is_sent && !is_listed;
         }
         let mut stopped = verdict.stopped;
         for (writer, seen) in &heartbeats {
             let key = writer.key(&cluster_id);
             let seems_stopped = stopped.contains(writer) || verdict.silent.contains(writer);
-            // A refusal says something about the key only while the store accepts other writes.
+            // A rejected probe is specific to the key only while the object store accepts other writes.
             if is_sent && seems_stopped {
                 self.probe(bucket, writer, &key, seen).await;
             }
@@ -192,7 +192,7 @@ impl Heartbeats {
         Ok(())
     }
 
-    /// Whether the store has accepted it.
+    /// Returns whether the object store accepted the heartbeat.
     async fn send(
         &mut self,
         bucket: &Bucket,
@@ -200,7 +200,7 @@ impl Heartbeats {
         heartbeat: Heartbeat,
         is_listed: bool,
     ) -> bool {
-        // Others find this process only by its first key.
+        // Other nodes discover this process only by its first key.
         if !is_listed {
             self.rotation = None;
         }
@@ -209,7 +209,8 @@ impl Heartbeats {
         saved.await.is_ok()
     }
 
-    /// Finds out whether the writer may only seem stopped, because it keeps to a key that the store refuses.
+    /// Checks whether the writer may only appear stopped, because it does not rotate its key and the object store
+    /// rejects writes to it.
     async fn probe(&mut self, bucket: &Bucket, writer: &Writer, key: &str, seen: &Sighting) {
         if !self.refused.contains(writer) && (seen.rotates || self.repeated.contains(writer)) {
             return;

@@ -1,6 +1,6 @@
-//! The file `tier-writer`: the object store that this data directory has used, and the heartbeats that it has sent. It is
-//! JSON behind a magic, a version and a CRC-32C. Without it a node may take its former heartbeats for another writer's, which
-//! is safe.
+//! The file `tier-writer`: the object store that this data directory has used, and the heartbeats that it has sent. It
+//! holds JSON after a magic, a version and a CRC-32C. Without it, a node may mistake its earlier heartbeats for another
+//! writer's, which is safe.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,13 +20,15 @@ const MAGIC: &[u8; 4] = b"RMTW";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WriterFile {
     pub url: String,
-    /// This node has created the directory of `url`, perhaps on a bare mount point, and has other brokers to confirm it.
+    /// Whether this node created the directory of `url`, perhaps on an empty mount point, and other brokers have yet to
+    /// confirm that it is shared.
     pub may_be_unshared: bool,
     pub sequences: Sequences,
-    /// The processes that this node has seen registered, while they are or have a heartbeat.
+    /// The processes that this node has seen registered. Each is kept while it is registered or has a heartbeat.
     #[serde(default)]
     pub members: BTreeSet<Writer>,
-    /// When the directory `metadata` was created, if the file system tells. Copying files does not preserve that.
+    /// When the directory `metadata` was created, if the file system reports it. Copying files does not preserve this
+    /// time.
     #[serde(default)]
     pub created_at: Option<SystemTime>,
 }
@@ -45,7 +47,8 @@ impl WriterFile {
         decoded.inspect_err(log).ok()
     }
 
-    /// In a copy of the data directory, disowns the original's heartbeats: it may still run, or start again.
+    /// If the data directory is a copy, disowns the original's heartbeats, because the original may still be running or
+    /// may restart.
     pub fn notice_copy(&mut self, data_dir: &Path) {
         let found = fs::metadata(data_dir.join("metadata")).and_then(|it| it.created());
         let stored = std::mem::replace(&mut self.created_at, found.ok());

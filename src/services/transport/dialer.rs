@@ -31,7 +31,7 @@ pub(super) struct Connection {
     pub stream: Stream,
     pub address: SocketAddr,
     pub version: u16,
-    /// Who has answered, if its release says so.
+    /// The peer's node id, if its release sends one.
     pub node: Option<NodeId>,
 }
 
@@ -40,9 +40,10 @@ impl Dialer {
         self.connect_to_any(self.look_up().await?).await
     }
 
-    /// Resolves with a new connection once the name has left `current`, and the node answers at its new address.
+    /// Resolves with a new connection once the name no longer resolves to `current`, and the node responds at its new
+    /// address.
     ///
-    /// The process at the old address may hang with its socket open, or be a wrong node that is too old to say who it is.
+    /// The process at the old address may hang with its socket open, or be the wrong node and too old to send its id.
     pub async fn follow_name(&self, current: SocketAddr) -> Connection {
         if self.to.address.host.parse::<IpAddr>().is_ok() {
             return pending().await;
@@ -100,8 +101,8 @@ impl Dialer {
     }
 }
 
-/// Which error stands for all addresses of a name. A refused connection fences the node, so it does only if the node
-/// can be at none of the others.
+/// Ranks errors, to choose the one that is reported for all addresses of a name. A refused connection fences the node,
+/// so it is chosen only if the node cannot be at any of the other addresses.
 fn significance(error: &FrameError) -> u8 {
     match error {
         FrameError::Io(error) => match error.kind() {

@@ -108,7 +108,7 @@ pub(super) async fn read_length(stream: &mut (impl AsyncRead + Unpin)) -> Result
     Ok(length)
 }
 
-/// The rest of the frame. Memory grows with the bytes that arrive, not with the length that was announced.
+/// Reads the rest of the frame. Memory grows with the bytes that arrive, not with the announced length.
 pub(super) async fn read_message<M: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     length: u32,

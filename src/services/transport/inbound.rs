@@ -26,7 +26,8 @@ use ringmain_engine::net::handshake_thread::HandshakeThread;
 use ringmain_engine::net::incoming::{self, Incoming};
 use ringmain_security::node::NodeSecurity;
 
-/// Each peer needs one. Further ones are closed. A connection counts from its first message on.
+/// Each peer needs one connection. Connections beyond the limit are closed. A connection counts from its first message
+/// on.
 const CONNECTIONS_MAX: usize = 256;
 /// Larger frames share one memory budget. Heartbeats and votes never wait for it.
 const SMALL_FRAME_BYTES_MAX: u32 = 64 << 10;
@@ -35,9 +36,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// A connection that speaks Kafka's protocol.
 pub struct KafkaClient {
     pub stream: Box<dyn Duplex>,
-    /// The bytes that were read from it.
+    /// The bytes already read from the stream.
     pub start: [u8; 8],
-    /// Of its certificate.
+    /// The principal from the client's certificate.
     pub principal: String,
     pub peer: SocketAddr,
     pub ticket: Ticket,

@@ -28,10 +28,10 @@ use ringmain_cluster::addressing::Destination;
 use ringmain_config::Endpoint;
 use ringmain_observability::rate_limit::RateLimit;
 
-/// For connecting, and for sent bytes to be acknowledged. Without the last, TCP's exponential
-/// backoff would keep a connection silent long after a network partition has healed.
+/// The timeout for connecting, and for sent bytes to be acknowledged. Without the latter, TCP's exponential backoff
+/// would keep a connection silent long after a network partition has healed.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-/// For TLS, the preamble and the log-in.
+/// The timeout for TLS, the preamble and the log-in.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The sender closes a connection that it has not used for this long.
 const IDLE_MAX: Duration = Duration::from_secs(30);

@@ -32,7 +32,8 @@ const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The interval doubles up to this while a server answers and the handshake fails. Each attempt costs both sides a
 /// log-in, and only an operator or DNS can help.
 const CONNECT_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// Causes of failure for which a warning is limited separately. They can hold a peer's text.
+/// The most failure causes whose warnings are rate-limited separately. Bounded because a cause can contain a peer's
+/// text.
 const LOGGED_CAUSES_MAX: usize = 16;
 
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
@@ -42,7 +43,8 @@ struct Peer {
     budget: Arc<Semaphore>,
     /// Holds one reverse connection while another connection is in use.
     offers: mpsc::Sender<Stream>,
-    /// From an offer until the node accepts a connection, as after a restart with another role.
+    /// True from the first reverse connection until the peer accepts a connection, as after a restart with another
+    /// role.
     is_dial_only: Arc<AtomicBool>,
 }
 
@@ -81,7 +83,8 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
         }
     }
 
-    /// Sends on it unless a connection to that node works, so a duplicate process cannot displace the first.
+    /// Uses the reverse connection only if no working connection to that node exists, so a duplicate process cannot
+    /// displace the first.
     pub fn adopt(&mut self, ReverseConnection { to, stream }: ReverseConnection) {
         if let Ok(peer) = self.peer(&to) {
             peer.is_dial_only.store(true, Ordering::Relaxed);
@@ -107,7 +110,7 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
             .ok_or_else(|| "it does not read fast enough".to_owned())
     }
 
-    /// Starts its task if none runs.
+    /// Returns the peer, and starts its task if none is running.
     fn peer(&mut self, to: &Destination) -> Result<&mut Peer, String> {
         if self.peers.get(to).is_none_or(|it| it.queue.is_closed()) {
             self.peers.retain(|_, it| !it.queue.is_closed());
@@ -210,7 +213,7 @@ async fn deliver<M>(
                     let refused = PeerEvent::Refused(dialer.to.address.clone());
                     let _ = reporter.events.send(refused).await;
                 }
-                // A process that is just ending resets one attempt. Only the next one tells that it is gone.
+                // An exiting process resets one connection attempt. Only the next attempt shows that it is gone.
                 if !std::mem::replace(&mut has_failed, true) {
                     sleep(FIRST_RETRY_DELAY).await;
                     next_attempt = None;
@@ -273,11 +276,11 @@ async fn write_queue(
     }
 }
 
-/// Tells the log and the control plane why a node cannot be reached.
+/// Reports to the log and the control plane why a node cannot be reached.
 struct Reporter<M> {
     to: Destination,
     events: mpsc::Sender<PeerEvent<M>>,
-    /// What the control plane was told last.
+    /// The cause last reported to the control plane.
     cause: Option<String>,
     logs: HashMap<String, LogLimit>,
     has_warned: bool,
@@ -299,7 +302,7 @@ impl<M> Reporter<M> {
         let cause = printable(&cause);
         let is_tracked = self.logs.len() < LOGGED_CAUSES_MAX || self.logs.contains_key(&cause);
         let key = if is_tracked { cause.as_str() } else { "" };
-        // That broker connects by itself, and says so if it cannot.
+        // A dial-only broker connects by itself, and logs its own failures.
         let is_expected = matches!(error, FrameError::DialOnly);
         if !is_expected && self.logs.entry(key.to_owned()).or_default().allows() {
             self.has_warned = true;
@@ -326,7 +329,7 @@ impl<M> Reporter<M> {
     }
 }
 
-/// The cause and, if a wrong address could be behind it, what to try before correcting that.
+/// Returns the cause and, if a wrong address is a possible reason, what to try before correcting the address.
 fn explain(error: &FrameError) -> (String, Option<&'static str>) {
     let (cause, advice) = match error {
         FrameError::Io(error) => match error.kind() {

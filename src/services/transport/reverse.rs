@@ -1,7 +1,7 @@
 //! Reverse connections, from peer protocol version 5: a broker dials a controller, which then sends on that connection.
 //!
-//! They are for a broker that [cannot tell a controller from a stranger](NodeSecurity::is_dial_only). It keeps one open to
-//! every voter, so a new leader reaches it at once. The controller admits it like any node, with ClusterAction.
+//! They are for a broker that [cannot authenticate controllers](NodeSecurity::is_dial_only). It keeps one open to every
+//! voter, so a new leader reaches it at once. The controller admits it like any node, with ClusterAction.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,10 +26,10 @@ use ringmain_config::Endpoint;
 use ringmain_security::node::NodeSecurity;
 
 pub(super) const VERSION: u16 = 5;
-/// In place of the length of the first frame. No message is empty.
+/// Sent in place of the first frame's length. Unambiguous, because no message is empty.
 pub(super) const MARKER: u32 = 0;
 const GREETING_BYTES_MAX: u32 = 4096;
-/// Controllers recognise this text. Those of earlier releases show it.
+/// Controllers recognise this text. Controllers of earlier releases display it.
 pub(super) const REFUSAL: &str = "this broker takes metadata only on connections that it opens, because the controller \
     listener does not authenticate; the controllers need Ringmain 0.4.0 or later";
 
@@ -37,14 +37,14 @@ const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The interval doubles up to this while a server answers, and connections do not last.
 const CONNECT_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// On the controller.
+/// The controller's end of a reverse connection.
 pub struct ReverseConnection {
     pub(super) to: Destination,
     pub(super) stream: Stream,
 }
 
 impl ReverseConnection {
-    /// After the marker.
+    /// Reads the greeting that follows [`MARKER`].
     pub(super) async fn read(mut stream: Stream) -> Result<Self, FrameError> {
         let length = frame::read_length(&mut stream).await?;
         if length > GREETING_BYTES_MAX {
@@ -71,7 +71,7 @@ impl PartialEq for ReverseConnection {
 
 /// On the broker: its reverse connections.
 pub(crate) struct Controllers<M> {
-    /// With the node that must answer. A task ends when its sender is dropped.
+    /// Each sender holds the id of the node expected at the address. A task ends when its sender is dropped.
     tasks: BTreeMap<Endpoint, watch::Sender<Option<NodeId>>>,
     events: mpsc::Sender<PeerEvent<M>>,
     own: watch::Receiver<Greeting>,
@@ -121,8 +121,8 @@ impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
         }
     }
 
-    /// Other brokers would refuse this one's messages, so the controller passes on what they need. The node's messages
-    /// to itself take no connection. Returns a message that is to be sent.
+    /// Returns the message if it should be sent. Messages to this node are delivered directly. Messages to other
+    /// brokers are dropped: they would reject them, and the controller passes on what they need.
     pub fn route(&self, to: &Destination, message: M) -> Option<M> {
         if self.own.borrow().address.as_ref() == Some(&to.address) {
             let _ = self.events.try_send(PeerEvent::Message(message));
@@ -132,7 +132,7 @@ impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
     }
 }
 
-/// Leaves it to the connection in the other direction to report that the controller cannot be reached.
+/// Does not report an unreachable controller, because the outbound connection does.
 async fn keep_receiving<M: DeserializeOwned>(
     mut dialer: Dialer,
     mut expected: watch::Receiver<Option<NodeId>>,

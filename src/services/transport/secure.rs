@@ -24,8 +24,8 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
 
-/// The side that has dialed `host`; also returns the version, and who has answered if its release says so.
-/// The caller bounds the time.
+/// Runs the handshake as the side that dialed `host`. Also returns the protocol version, and the peer's node id if its
+/// release sends one. The caller must apply a timeout.
 pub(super) async fn open(
     socket: TcpStream,
     host: &str,
@@ -53,7 +53,7 @@ pub(super) async fn open(
         let greeting = peer_login::receive(&mut stream, GREETING).await?;
         return Ok((stream, version, Some(postcard::from_bytes(&greeting)?)));
     }
-    // Without a greeting, a PLAINTEXT listener accepts by saying nothing.
+    // In versions without a greeting, a PLAINTEXT listener sends nothing if it accepts the log-in.
     if listener.protocol() == SecurityProtocol::Plaintext && security.authorizer().is_some() {
         let verdict = peer_login::receive(&mut stream, peer_login::REFUSED);
         if let Ok(verdict) = timeout(REFUSAL_WAIT, verdict).await {
@@ -66,7 +66,7 @@ pub(super) async fn open(
     Ok((stream, version, None))
 }
 
-/// Who has dialed.
+/// The kind of peer that opened the connection.
 pub(super) enum Dialer {
     Node {
         version: u16,
@@ -78,7 +78,7 @@ pub(super) enum Dialer {
     },
 }
 
-/// The side that was dialed. The caller bounds the time.
+/// Runs the handshake as the side that was dialed. The caller must apply a timeout.
 pub(super) async fn admit(
     socket: TcpStream,
     address: IpAddr,

@@ -1,4 +1,4 @@
-//! Carries out the balancer's moves, as one set for each core that gives partitions up.
+//! Executes the balancer's moves, as one set per source core.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use super::{Balancer, Memory};
 use crate::admin::state::MovedPartition;
 use ringmain_base::{PartitionKey, ShardId};
 
-/// Partitions that move at the same time. Each takes an fsync while the clients of all of them wait.
+/// The most partitions that move at once. Each needs an fsync, and the clients of all of them wait meanwhile.
 pub(super) const MOVES_AT_A_TIME: usize = 128;
 
 pub(super) struct Move {
     pub key: PartitionKey,
     pub to: ShardId,
     pub reason: Arc<str>,
-    /// It does not wait for compaction, and is logged only at debug level.
+    /// A routine move does not wait for compaction, and is logged only at debug level.
     pub is_routine: bool,
 }
 
 impl Balancer {
-    /// Returns the partitions that had to stay.
+    /// Returns the partitions that could not be moved.
     pub(super) async fn carry_out(
         &self,
         moves: &[Move],
@@ -69,7 +69,7 @@ impl Balancer {
         stayed
     }
 
-    /// True if the partition has moved or is gone.
+    /// Returns true if the partition has moved or no longer exists.
     fn record(
         &self,
         from: ShardId,

@@ -1,4 +1,4 @@
-//! Measures the cores for the [policy](ringmain_cluster::packing), and moves partitions to their hosts and back.
+//! Measures the cores for the [policy](ringmain_cluster::packing), and moves partitions to their host cores and back.
 //!
 //! Only partitions that are being written are packed. The others cost nothing where they are.
 
@@ -22,12 +22,13 @@ use ringmain_observability::cpu_use::CpuUse;
 
 const RETRY_ROUNDS_MAX: u32 = 32;
 
-/// A move takes a write and an fsync. Unless a node has to spread and its disks have no limit, it moves one set in each
-/// [`PROBE_INTERVAL`]: this part of what is due, or only the fewest while it packs on a volume.
+/// A move needs a write and an fsync, so moves are throttled to one set per [`PROBE_INTERVAL`], unless the node is
+/// spreading and its disks have no limit. A set is the pending moves divided by this number, or the minimum size while
+/// packing on a volume with limits.
 const PACED_PART: usize = 16;
 const PACED_MOVES_MIN: usize = 4;
 
-/// How many of the partitions that are due move together, and the pause after them.
+/// Returns how many of the pending partitions move together, and the pause afterwards.
 fn pace(due: usize, is_spreading: bool, is_limited: bool) -> (usize, Duration) {
     let part = (due / PACED_PART).clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME);
     match (is_spreading, is_limited) {
@@ -40,30 +41,30 @@ fn pace(due: usize, is_spreading: bool, is_limited: bool) -> (usize, Duration) {
 #[derive(Default)]
 pub(super) struct Packer {
     policy: Packing,
-    /// The policy's, by shard.
+    /// The host that the policy assigns to each shard.
     hosts: Vec<ShardId>,
     reason: Arc<str>,
     packed: HashMap<PartitionKey, Packed>,
-    /// Partitions that may not be on their hosts. The last go first.
+    /// Partitions that may need to move to their hosts. Processed from the end.
     due: Vec<PartitionKey>,
-    /// Those that could not leave a former host.
+    /// Partitions that could not leave a former host.
     refused: BTreeSet<PartitionKey>,
     /// Rounds since the hosts changed.
     rounds: u32,
-    /// What the shards were told.
+    /// The state last published to the shards.
     hosting: Hosting,
-    /// At the end of the last window.
+    /// The partitions' end offsets at the end of the last window.
     end_offsets: Option<HashMap<PartitionKey, i64>>,
     last_probes: BTreeMap<ShardId, Reading>,
     last_round: Vec<Reading>,
-    /// At that round. `None` if the shards are not pinned.
+    /// CPU use at the last round. `None` if the shards are not pinned.
     cpu_use: Option<CpuUse>,
     /// The shards on which a partition has grown. Only their hosts are probed, and get connections and budgets.
     written: BTreeSet<ShardId>,
     probe_at: Duration,
     round_at: Duration,
     move_at: Duration,
-    /// The last change was for a lack of capacity.
+    /// Whether the last change was caused by a lack of capacity.
     is_spreading: bool,
 }
 
@@ -83,17 +84,17 @@ impl Packer {
             .map_or(owner, |it| it.origin)
     }
 
-    /// For a partition that has been placed for another reason.
+    /// Stops tracking a partition that has been placed for another reason.
     pub fn forget(&mut self, key: PartitionKey) {
         self.packed.remove(&key);
     }
 
-    /// Whether the core runs partitions of others.
+    /// Whether the core runs partitions from other cores.
     pub fn is_host(&self, shard: ShardId) -> bool {
         self.hosting.guest_counts.contains_key(&shard)
     }
 
-    /// When [`Balancer::pack`] is due.
+    /// Returns when [`Balancer::pack`] should next be called.
     pub fn next_at(&self) -> Option<Instant> {
         let at = if !self.due.is_empty() {
             self.move_at
@@ -109,7 +110,7 @@ impl Packer {
 }
 
 impl Balancer {
-    /// Begins anew, with all cores in use, if the settings or the disks allow other groups.
+    /// Restarts the policy with all cores in use if the settings or the disks have changed which cores can be grouped.
     pub(super) fn limit_packing(&self, config: &BrokerConfig, memory: &mut Memory) {
         let (layout, dirs, count) = (
             &memory.layout,
@@ -160,7 +161,8 @@ impl Balancer {
         }
     }
 
-    /// Takes the measurements that are due, and moves one set. A node is packed in many calls, so that it can spread in between.
+    /// Takes any scheduled measurements, and moves one set of partitions. Packing takes many calls, so that the node
+    /// can spread again in between.
     pub(super) async fn pack(&self, memory: &mut Memory) {
         let (packer, now) = (&mut memory.packer, monotonic_now());
         if now >= packer.probe_at {
@@ -195,7 +197,7 @@ impl Balancer {
     }
 
     async fn measure_round(&self, packer: &mut Packer) {
-        // Ever more rarely, since each attempt may hold their requests.
+        // Retry failed moves with exponential backoff, since each attempt may pause the partitions' requests.
         packer.rounds += 1;
         if packer.rounds.is_power_of_two() || packer.rounds.is_multiple_of(RETRY_ROUNDS_MAX) {
             packer.due.extend(std::mem::take(&mut packer.refused));
@@ -227,7 +229,7 @@ impl Balancer {
         }
     }
 
-    /// Queues the partitions on guests that have grown since the last call.
+    /// Queues the partitions that have grown since the last call and are not on a host core.
     fn find_written(&self, packer: &mut Packer) {
         let mut ends = HashMap::new();
         for (shard, host) in self.state.metrics().shards().iter().zip(&packer.hosts) {
@@ -248,7 +250,7 @@ impl Balancer {
             }
         }
         packer.end_offsets = Some(ends);
-        // They may have left the node, or moved to another disk.
+        // Packed partitions may have left the node, or moved to another disk.
         let (image, node) = (self.state.image(), self.state.node_id());
         packer.packed.retain(|key, it| {
             self.state.owner_of(*key) == it.host
@@ -303,7 +305,7 @@ impl Balancer {
             .iter()
             .filter(|(_, it)| packer.hosts[usize::from(it.origin.0)] != it.host);
         packer.due = misplaced.map(|(key, _)| *key).collect();
-        // Those of one core together, so that its connections can follow.
+        // Move one core's partitions together, so that its connections can follow.
         packer
             .due
             .sort_by_cached_key(|key| packer.packed[key].origin);

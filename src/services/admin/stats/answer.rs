@@ -25,7 +25,7 @@ use ringmain_security::acl::{Caller, Operation, ResourceType};
 
 const OFFLINE_LISTED_MAX: usize = 20;
 const GROWING_LISTED_MAX: usize = 20;
-/// A core is saturated if it was idle for less than this share of so many samples.
+/// A core is saturated if its mean idle fraction over the last `SATURATED_SAMPLES` samples is below this.
 const SATURATED_IDLE_SHARE: f32 = 0.1;
 const SATURATED_SAMPLES: usize = 30;
 
@@ -100,7 +100,7 @@ fn group_totals(group: &GroupLag, counts: TopicFilter<'_>) -> GroupTotals {
     }
 }
 
-/// No topic passes on a node that does not have the current ACLs.
+/// If the node does not have the current ACLs, the filter rejects all topics.
 fn topic_filter<'a>(state: &'a AdminState, viewer: &'a User) -> impl Fn(&str) -> bool + 'a {
     let security = state.security().filter(|it| it.is_current());
     let rules = security.and_then(|it| Some((it.authorizer()?, it.image().acls)));
@@ -130,7 +130,7 @@ pub fn latency_bounds_seconds() -> [f64; BUCKETS - 1] {
     BOUNDS_NS.map(|it| it as f64 / 1e9)
 }
 
-/// `None` for a group without committed offsets, or if no leader has told where their partitions end.
+/// `None` for a group without committed offsets, or if no leader has reported its partitions' end offsets.
 pub(super) fn total_lag(group: &GroupLag) -> Option<u64> {
     let topics = group.topics.iter().filter(|it| it.is_known);
     topics.map(|it| it.records).reduce(u64::saturating_add)
@@ -332,7 +332,7 @@ impl Samples {
     }
 }
 
-/// 0 of nothing.
+/// Returns 0 if there are no values.
 fn mean(values: impl Iterator<Item = f32>) -> f64 {
     let (sum, count) = values.fold((0.0, 0_u32), |(sum, count), value| {
         (sum + f64::from(value), count + 1)

@@ -1,5 +1,5 @@
-//! The limits that hold for this node: each directory's saved disk limit, and for the network a saved
-//! measurement or else the link speed of the clients' interface.
+//! This node's hardware limits: each directory's saved disk limit, and for the network a saved measurement or else the
+//! speed of the clients' network interface.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ pub(super) struct Hardware {
     is_loopback: bool,
 }
 
-/// The files of one directory.
+/// The limits saved in one directory.
 #[derive(Debug, Default)]
 struct Saved {
     device: Option<u64>,
@@ -68,7 +68,7 @@ impl Hardware {
     }
 }
 
-/// Reads the limits at startup, and again while somebody looks at them.
+/// Reads the limits at startup, and again whenever they are queried.
 pub(super) async fn follow(state: &AdminState, config: &BrokerConfig) {
     let listeners = config.client_listeners.clone();
     let Ok(addresses) = spawn_blocking(move || ClientAddresses::resolve(&listeners)).await else {
@@ -136,7 +136,7 @@ impl ClientAddresses {
         !self.0.is_empty() && self.0.iter().all(|it| it.to_canonical().is_loopback())
     }
 
-    /// Of the interfaces that have the addresses, together. `None` if one of them has no known speed.
+    /// Returns the total speed of the interfaces that have these addresses, or `None` if any speed is unknown.
     fn link_speed(&self) -> Option<Limit> {
         let mut links: Vec<Link> = Vec::new();
         for address in self.0.iter().filter(|it| !it.to_canonical().is_loopback()) {
@@ -160,7 +160,7 @@ impl ClientAddresses {
     }
 }
 
-/// With several NICs, nobody knows which one the clients of a wildcard listener use.
+/// With several NICs, it is unknown which one the clients of a wildcard listener use.
 fn only_hardware(mut links: Vec<Link>) -> Option<Link> {
     links.retain(|it| it.megabits_per_second.is_some());
     links.pop().filter(|_| links.is_empty())

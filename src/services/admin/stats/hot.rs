@@ -48,7 +48,8 @@ impl Hot {
         } else {
             0
         };
-        // A partition's counters can be a snapshot behind the node's, and one more scan empties the lists.
+        // Stop scanning only after two idle scans: partition counters can lag the node's by one snapshot, and one more
+        // scan is needed to empty the lists.
         if self.idle_scans > 2 {
             return Scan::default();
         }

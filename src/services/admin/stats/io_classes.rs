@@ -14,12 +14,12 @@ pub(super) type IoSample = (Instant, Vec<ClassUsage>);
 pub struct IoClassStats {
     pub class: String,
     pub bytes_per_second: f64,
-    /// The shares of the time in which it had I/O in flight, and in which it waited for the scheduler.
+    /// The fractions of time in which the class had I/O in flight, and in which it waited for the scheduler.
     pub busy: f64,
     pub waiting: f64,
 }
 
-/// Between the oldest and the newest sample. Idle classes are left out.
+/// Returns the rates between the oldest and the newest sample. Idle classes are left out.
 pub(super) fn rates<'a>(samples: impl Iterator<Item = &'a IoSample> + Clone) -> Vec<IoClassStats> {
     let (first, last) = (
         samples.clone().min_by_key(|it| it.0),

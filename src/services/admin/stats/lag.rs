@@ -10,7 +10,7 @@ use ringmain_base::compact::{CollectCompact, SortCompact};
 
 pub const LAG_STEP_MS: i64 = 10_000;
 pub const LAG_POINTS: usize = 360;
-/// Beyond this many, the groups with the highest lag are kept. The same holds for pairs of group and topic.
+/// Beyond this many, only the groups with the highest lag are kept. The limit also applies to pairs of group and topic.
 pub(super) const GROUPS_MAX: usize = 5000;
 
 const UNKNOWN: u64 = u64::MAX;
@@ -18,7 +18,7 @@ const STEPS_PER_MINUTE: i64 = 60_000 / LAG_STEP_MS;
 const GROWTH_MINUTES: usize = 5;
 const GROWTH_RECORDS_MIN: u64 = 1000;
 
-/// Groups are known by a keyed hash, since their names can have any length.
+/// Groups are identified by a keyed hash, since their names can have any length.
 #[derive(Debug, Default)]
 pub(super) struct LagHistory {
     hasher: RandomState,
@@ -77,7 +77,7 @@ impl Ring {
 }
 
 impl<K: Ord + Clone> Rings<K> {
-    /// A group that is absent keeps its past while there is room: it may only have another coordinator.
+    /// An absent group keeps its history while there is capacity, since it may only have moved to another coordinator.
     fn record(&mut self, now_ms: i64, mut current: Vec<(K, u64)>) {
         let step = now_ms / LAG_STEP_MS;
         self.0
@@ -114,7 +114,7 @@ impl<K: Ord + Clone> Rings<K> {
         }
     }
 
-    /// A tree's nodes are at least half full.
+    /// B-tree nodes are at least half full.
     fn memory_bytes(&self) -> usize {
         self.0.len() * (2 * size_of::<(K, Box<Ring>)>() + size_of::<Ring>())
     }
@@ -171,8 +171,8 @@ impl LagHistory {
             .collect()
     }
 
-    /// Lag rises and falls between commits. It counts as growing if its lowest value rose in each of the last
-    /// minutes, to above all values of the first two.
+    /// Lag rises and falls between commits. So it counts as growing only if its per-minute minimum rose in each of the
+    /// last minutes, and ended above all values of the first two minutes.
     pub fn growth(&self, group: &str, filter: Option<TopicFilter<'_>>) -> Option<GrowingLag> {
         let ring = &self.ring(group, filter)?;
         let mut minutes = [(0, 0); GROWTH_MINUTES];
@@ -199,7 +199,7 @@ impl LagHistory {
     }
 }
 
-/// A table has a control byte for each slot, and is at most seven eighths full.
+/// A hash table has a control byte for each slot, and is at most seven eighths full.
 pub(super) fn table_bytes<K, V>(table: &HashMap<K, V>) -> usize {
     table.capacity() * 8 / 7 * (size_of::<(K, V)>() + 1)
 }

@@ -25,7 +25,7 @@ pub struct Limit {
     pub bytes_per_second: f64,
     #[serde(default)]
     pub measured_at_ms: Option<i64>,
-    /// `None` in a file of an older release, and in one that a person wrote.
+    /// `None` in a file that an older release or a person wrote.
     #[serde(default)]
     pub source: Option<Source>,
 }
@@ -44,15 +44,16 @@ pub enum Source {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Of all online disks together.
+    /// The total of all online disks.
     pub disk: Option<Limit>,
     pub network: Option<Limit>,
-    /// Whether only clients on the node's own host can reach it.
+    /// Whether only clients on the node's own host can reach the node.
     pub is_loopback: bool,
 }
 
 impl Limit {
-    /// Whether a network limit may be a loopback rate: earlier releases saved those, and no source.
+    /// Whether a network limit may have been measured over loopback. Earlier releases saved such limits, without a
+    /// `source`.
     pub fn may_be_loopback(&self) -> bool {
         self.measured_at_ms.is_some() && self.source.is_none()
     }
@@ -126,7 +127,7 @@ fn read(path: &Path) -> io::Result<Limit> {
     File::open(path)?
         .take(FILE_BYTES_MAX)
         .read_to_end(&mut bytes)?;
-    // This follows a byte order mark.
+    // `decode` honours a byte order mark.
     let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
     let Object::<Limit>(limit) = serde_json::from_str(&text)?;
     if limit.bytes_per_second < 1.0 {

@@ -2,7 +2,7 @@
 //!
 //! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`], [`topics`], [`lag`] and [`volume`] (what is kept),
 //! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured) and
-//! [`hardware`] (which of them hold).
+//! [`hardware`] (which limits apply).
 //!
 //! Samples are aligned to the wall clock, so that those of several nodes add up. Nothing is stored on disk.
 
@@ -54,7 +54,7 @@ pub(super) struct History {
 #[derive(Debug, Default)]
 struct Samples {
     traffic: Series<TrafficSample, TRAFFIC_SAMPLES>,
-    /// Each has an entry for each shard.
+    /// Each sample has one entry per shard.
     cores: Series<Box<[CoreSample]>, CORE_SAMPLES>,
     hot: Hot,
     topics: TopicHistory,
@@ -68,7 +68,7 @@ struct Samples {
 }
 
 impl History {
-    /// Of the directory at this position in `log.dirs`. `None` before its first sample.
+    /// Returns the stats of the directory at this position in `log.dirs`, or `None` before its first sample.
     pub(super) fn volume(&self, dir: u16) -> Option<volume::VolumeStats> {
         volume::stats(&self.samples().volumes, dir)
     }
@@ -90,7 +90,7 @@ impl Samples {
     }
 }
 
-/// The text as one word of a shell command.
+/// Quotes the text as one word of a shell command.
 pub fn shell_word(text: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-./:".contains(it);
     if !text.is_empty() && text.chars().all(is_plain) {

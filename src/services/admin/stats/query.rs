@@ -1,4 +1,5 @@
-//! What one node asks another for, as JSON. A response may come from another version, so lists can have any length.
+//! Statistics queries and responses between nodes, as JSON. A response may come from another version, so lists can have
+//! any length.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,8 +34,8 @@ pub enum Query {
     GroupLag {
         group: String,
     },
-    /// In the topics that the user may describe. It is a query of its own so that earlier releases refuse it, instead of
-    /// giving the total.
+    /// The lag in the topics that the user may describe. This is a separate query so that earlier releases reject it
+    /// instead of returning the total.
     VisibleGroupLag {
         group: String,
         viewer: User,
@@ -43,7 +44,7 @@ pub enum Query {
     TopicTraffic {
         topic: String,
     },
-    /// Of the groups that the node coordinates. Earlier releases refuse it.
+    /// The totals of the groups that the node coordinates. Earlier releases refuse it.
     GroupTotals {
         /// Only this topic counts.
         topic: Option<String>,
@@ -75,7 +76,7 @@ pub struct ClientStats {
     pub address: String,
     pub software_name: String,
     pub software_version: String,
-    /// Since its last telemetry request.
+    /// The time since the client's last telemetry request.
     pub idle_seconds: f64,
     pub is_closed: bool,
     pub latency: Option<Latency>,
@@ -86,7 +87,7 @@ pub struct ClientStats {
 #[serde(default)]
 pub struct GroupTotals {
     pub members: usize,
-    /// In how many topics it has an assignment or an offset.
+    /// The number of topics in which the group has an assignment or an offset.
     pub topics: usize,
     /// `None` if a partition's leader did not respond.
     pub lag: Option<i64>,
@@ -139,7 +140,7 @@ pub struct HotTopic {
     pub out_bytes_per_second: f64,
 }
 
-/// What only the node itself knows to be wrong.
+/// Problems that only the node itself can detect.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Symptoms {
@@ -220,7 +221,7 @@ pub struct CoreStats {
     pub load: Vec<Option<f32>>,
     pub flush_seconds: Vec<Option<f32>>,
     pub hottest: Vec<HotPartition>,
-    /// Those that can differ between cores. Empty from an older node.
+    /// The settings that can differ between cores. Empty from an older node.
     pub settings: Vec<EffectiveSetting>,
     pub pool: Option<String>,
     pub topics: Vec<TopicOnCore>,

@@ -132,9 +132,10 @@ impl Sampler {
 pub(super) struct CoreCounters {
     activity: Option<ShardActivity>,
     snapshot: Option<(Instant, Traffic, DiskWrites)>,
-    /// Snapshots have their own timer, so a tick may find the same one again. It then repeats this, once.
+    /// The last rates. Snapshots have their own timer, so if a tick finds the same snapshot again, it repeats these
+    /// once.
     repeat: Option<(Rates, Option<f32>)>,
-    /// Likewise: a dormant core reports its time only once a second.
+    /// The last time fractions, repeated in the same way, because a dormant core reports its time only once a second.
     repeat_time: Option<CoreShares>,
     /// Bytes written to each directory, and their rate in the last sample.
     dir_bytes: Vec<(u16, u64)>,
@@ -167,7 +168,7 @@ impl CoreCounters {
         }
     }
 
-    /// With the mean flush time. `None` without a new snapshot.
+    /// Returns the rates and the mean flush time, or `None` without a new snapshot.
     fn rates(&mut self, snapshot: &ShardSnapshot) -> Option<(Rates, Option<f32>)> {
         let (at, now, writes) = (snapshot.taken_at?, snapshot.traffic, snapshot.disk_writes);
         let dirs_before =

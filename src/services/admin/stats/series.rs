@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use super::SAMPLE_MS;
 use ringmain_observability::histogram::BUCKETS;
 
-/// The node's clients in one second.
+/// The node's client traffic in one second.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TrafficSample {
     pub in_bytes: f32,
     pub out_bytes: f32,
     pub in_records: f32,
-    /// Counts, because percentiles of several nodes or seconds cannot be merged.
+    /// Histogram counts, because percentiles of several nodes or seconds cannot be merged.
     pub produce_latency: [u32; BUCKETS],
 }
 
@@ -26,7 +26,7 @@ pub(super) struct CoreSample {
     pub rates: Rates,
 }
 
-/// Shares of a core's time.
+/// Fractions of a core's time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CoreShares {
     pub busy: f32,

@@ -19,7 +19,7 @@ fn traffic(in_bytes: u64) -> Traffic {
     }
 }
 
-/// A core whose partitions have received so many bytes.
+/// Returns the snapshot of a core whose partitions have received the given byte counts.
 fn snapshot(at: Instant, topic: TopicId, received: &[u64]) -> ShardSnapshot {
     let name: Arc<str> = "t".repeat(249).into();
     let partitions = (0..)

@@ -8,7 +8,7 @@ use ringmain_base::TopicId;
 /// The time between two scans of the partitions.
 pub const TOPIC_STEP_MS: i64 = RECENT_SAMPLES as i64 * SAMPLE_MS;
 pub const TOPIC_SECONDS: usize = 900;
-/// Of one scan. The rates of less busy topics are unknown.
+/// The most topics kept per scan. The rates of less busy topics are unknown.
 pub(super) const TOPICS_KEPT_MAX: usize = 1000;
 
 /// Bytes in, bytes out and records in, per second, of the topics that had traffic.

@@ -1,4 +1,4 @@
-//! How near a data directory's volume is to its limits, and where its backlog is heading.
+//! How close a data directory's volume is to its limits, and whether its backlog is growing or draining.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::series::Series;
 use ringmain_base::io_class::VolumeUse;
 use ringmain_observability::snapshot::{DirBacklog, ShardSnapshot};
 
-/// A backlog's trend is that of so many samples, which span the pauses between two steps of write-back.
+/// The number of samples for a backlog's trend. They span the pause between two write-back steps.
 const TREND_SAMPLES: usize = 10;
 
 /// By the position of the directory in `log.dirs`.
@@ -37,7 +37,7 @@ pub struct VolumeStats {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BacklogStats {
-    /// Of its files.
+    /// The size of the backlog files.
     pub bytes: u64,
     pub state: BacklogState,
     /// Only while it is draining.
@@ -91,8 +91,8 @@ pub(super) fn stats(volumes: &Volumes, dir: u16) -> Option<VolumeStats> {
     })
 }
 
-/// The size changes by whole files, often less than once in the time between the samples. So the rate of shrinking is
-/// what was written back less what was added.
+/// The size changes by whole files, often less than once per sampling window. So the drain rate is computed as bytes
+/// written back minus bytes added.
 fn trend(before: DirBacklog, now: DirBacklog, elapsed_ms: u64) -> BacklogStats {
     let added = now.deferred_bytes.saturating_sub(before.deferred_bytes);
     let written_back = (now.written_back_bytes).saturating_sub(before.written_back_bytes);

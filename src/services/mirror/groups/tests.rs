@@ -11,7 +11,8 @@ use crate::mirror::source::{Access, Source};
 use ringmain_client::groups::GroupListing;
 use ringmain_cluster::links::LinkSpec;
 
-/// Gives each group its name as the error code. The response for more than `groups_max` groups is too large.
+/// A mock broker that returns each group's name as its error code. The response for more than `groups_max` groups is
+/// too large.
 fn serve(mut stream: TcpStream, version: u8, groups_max: usize) {
     let mut length = [0; 4];
     while stream.read_exact(&mut length).is_ok() {
