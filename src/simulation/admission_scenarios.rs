@@ -25,7 +25,7 @@ fn batch(sequence: i32) -> Batch {
     }
 }
 
-/// The node gets the first two batches so far apart, the first one now.
+/// Sends the node the first two batches, `gap_ms` apart.
 fn pipeline(world: &Rc<World>, node: i32, gap_ms: u64) -> Response {
     let (broker, key) = (world.broker(NodeId(node)).unwrap(), world.keys()[0]);
     let request = Request::Pipeline(vec![batch(0), batch(1)], gap_ms);
@@ -42,7 +42,7 @@ fn refuse_the_first_batch_for_lack_of_memory() {
         .admission(script.key)
         .borrow_mut()
         .update(0, 0, script.clock.timestamp());
-    // A tick between the batches makes room.
+    // A tick between the batches frees memory.
     let response = pipeline(&script, 1, 500);
     assert_eq!(
         response,
@@ -173,7 +173,7 @@ fn a_batch_that_an_unclean_election_has_taken_delays_the_next_for_a_second() {
     script.power_off(2);
     script.wait_for(1, &[1, 3]);
     produce(0).unwrap();
-    // Before the high watermark is saved.
+    // The nodes fail before the high watermark is saved.
     script.power_off(1);
     script.power_off(3);
     script.start_node(NodeId(2));

@@ -15,12 +15,12 @@ use ringmain_protocol::produce::TopicRef;
 use ringmain_storage::log_manager::PartitionKey;
 
 impl Broker {
-    /// That of the partition's owner.
+    /// Returns the admission state of the partition's owner shard.
     pub fn admission(&self, key: PartitionKey) -> &RefCell<Admission> {
         self.owner(key).replicas.admission_cell()
     }
 
-    /// Recounts a core's producers. Now and then they fill its budget until the next tick.
+    /// Recounts a core's producers. At random, they fill its budget until the next tick.
     pub fn update_admission(&self, replicas: &Replicas) {
         let (world, online) = (&self.world, replicas.online());
         let count: usize = online.iter().map(|(_, it)| it.producer_count()).sum();
@@ -33,7 +33,7 @@ impl Broker {
         admission.update(count, budget_bytes, world.clock.timestamp());
     }
 
-    /// Takes a batch to its partition's owner, if this node has heard of the partition.
+    /// Routes a batch to its partition's owner, if the partition is in this node's image.
     pub async fn route_batch(&self, key: PartitionKey, batch: &[u8]) -> Result<(), PartitionError> {
         let (early, topic) = (&self.early_batches, TopicRef::Id(key.topic_id));
         let clock = &self.world.clock;
@@ -52,7 +52,7 @@ impl Broker {
         Ok(())
     }
 
-    /// The response to a batch that has not reached its log.
+    /// Returns the error for a batch that has not reached its log.
     pub async fn refuse(
         &self,
         key: PartitionKey,

@@ -16,7 +16,8 @@ use ringmain_protocol::marker::TransactionResult;
 use ringmain_storage::log_manager::PartitionKey;
 
 impl World {
-    /// Returns a replica's records. Each is what a leader wrote there, in the epoch that the replica takes it for.
+    /// Returns a replica's records, and checks that each is what a leader wrote at that offset in the epoch that the
+    /// replica assigns to it.
     pub async fn audit(&self, node: NodeId, replica: &Replica) -> Vec<Record> {
         let (mut records, mut next) = (Vec::new(), replica.log_start());
         while next < replica.log_end() {
@@ -63,7 +64,7 @@ impl World {
         records
     }
 
-    /// Without faults and load, the ISRs fill, each partition takes a write, and its replicas agree.
+    /// Checks that, without faults and load, the ISRs fill, each partition accepts a write, and its replicas agree.
     pub fn check_convergence(self: &Rc<Self>) {
         self.run_until("late requests have arrived", || {
             self.clock.now_ms() > self.network.borrow().last_request_ms
@@ -90,7 +91,7 @@ impl World {
             .for_each(|key| self.compare_replicas(key));
     }
 
-    /// All transactions end, and the group coordinator has each offset that was promised.
+    /// Checks that all transactions end, and that the group coordinator has every acknowledged offset.
     fn check_coordinators(self: &Rc<Self>) {
         // A late batch may still be verified, and so open a transaction.
         self.run_for(CALL_TIMEOUT_MS);
@@ -192,7 +193,7 @@ impl World {
         }
     }
 
-    /// The offset of each key's value, for a read_committed consumer that reads all of `records`.
+    /// Returns the offset of each key's latest value, for a read_committed consumer that reads all of `records`.
     pub fn last_values<'a>(
         &self,
         records: impl Iterator<Item = &'a Record>,

@@ -59,11 +59,11 @@ pub struct Broker {
     pub waiting: RefCell<WaitingConsumers>,
     pub tier_serial: Cell<u64>,
     pub share_sessions: SharedSessions,
-    /// When the locks end that members have got since the share-partition was loaded.
+    /// The expiry of each record lock that members have acquired since the share-partition was loaded.
     pub share_locks: RefCell<BTreeMap<i64, Duration>>,
     pub follower_contacts: RefCell<Contacts>,
     shards: OnceCell<Vec<Rc<Shard>>>,
-    /// From the end of the recovery to the shutdown.
+    /// True from the end of recovery until shutdown.
     pub is_serving: Cell<bool>,
     /// The leaders during the shutdown. An fsync may still raise their high watermarks.
     pub closing_leaders: RefCell<Vec<Replica>>,
@@ -71,7 +71,7 @@ pub struct Broker {
     /// The replicas that a reassignment has taken away in this run.
     pub unassigned: RefCell<BTreeSet<PartitionKey>>,
     pub image_changed: Notify,
-    /// Held while an image goes to the cores.
+    /// Held while an image is published to the cores.
     pub publishing_lock: Semaphore,
     pub is_disk_stalled: Cell<bool>,
     pub is_stopping: Cell<bool>,
@@ -166,7 +166,7 @@ impl Broker {
         self.process.spawn(async move { task(this).await });
     }
 
-    /// Gives each flush that has begun its duration.
+    /// Assigns a duration to each flush that has started.
     pub fn schedule_flushes(&self) {
         if self.is_disk_stalled.get() {
             return;
@@ -206,7 +206,7 @@ impl Broker {
             };
             setup.core_config.tail_cache_bytes = world.pick(&[1_000, 100_000]);
             setup.core_config.direct_bytes = world.pick(&[400, 9_000]);
-            // The small one has pages of two entries, and saves entries early.
+            // The small size gives pages of two entries, and saves entries early.
             setup.budgets.index_cache = setup.core_config.tail_cache_bytes;
             match ReplicaManager::recover(parts, readers.clone(), setup, deleted).await {
                 Ok(replicas) => Shard::new(self, replicas, metrics),
@@ -283,7 +283,7 @@ impl Broker {
         }
         self.process.has_exited.set(true);
         self.record_clean_stop(epoch.filter(|_| !self.has_failed_disk()));
-        // Keeps the locks from an image that would open the logs again.
+        // Holds the locks forever, so that a new image cannot reopen the logs.
         std::future::pending().await
     }
 
@@ -307,7 +307,7 @@ impl Broker {
         })
     }
 
-    /// The last one that all cores have followed.
+    /// Returns the last image that all cores have applied.
     pub fn image(&self) -> MetadataImage {
         let images = self.shards().iter().map(|it| it.image());
         let oldest = images.min_by_key(|it| it.version());
@@ -327,7 +327,7 @@ impl Broker {
         self.shards().iter().flat_map(|it| it.replicas.stores())
     }
 
-    /// The core that has the replica, or else responds for it.
+    /// Returns the core that has the replica, or else the core that it is routed to.
     pub fn owner(&self, key: PartitionKey) -> &Rc<Shard> {
         let found = (self.shards().iter()).find(|it| it.replicas.store_with(key).is_some());
         found.unwrap_or_else(|| self.shard(self.shards()[0].replicas.routes().owner_of(key)))
@@ -339,7 +339,7 @@ impl Broker {
             .then(|| self.owner(key).replicas.get(key).ok())?
     }
 
-    /// For a call that arrives on any core. It waits for a move to end.
+    /// Finds the replica for a request that arrives on a random core. Waits if the replica is moving.
     pub async fn route(&self, key: PartitionKey) -> Option<Replica> {
         let routes = self.any_shard()?.replicas.routes();
         routes.send(|moving| moving == key).await;

@@ -15,7 +15,7 @@ use ringmain_base::{NodeId, Offset, ProducerSession};
 use ringmain_engine::partition::PartitionError;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Of one request. Then its producer starts over, in a new epoch or under a new id.
+/// Attempts per request. After that the producer starts over, with a new epoch or a new id.
 pub const ATTEMPTS_MAX: usize = 12;
 
 impl World {
@@ -35,7 +35,7 @@ impl World {
             .await
     }
 
-    /// The leader that some node names, which may be a former one.
+    /// Returns the leader according to some node, which may be stale.
     fn find_leader(&self, key: PartitionKey) -> Option<NodeId> {
         let asked = self.broker(NodeId(1 + self.below(self.plan.node_count as u64) as i32));
         let image = asked.map_or_else(|| self.image(), |broker| broker.image());
@@ -61,7 +61,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Without clients.
+    /// Creates a load without clients.
     pub fn new(world: &Rc<World>) -> Rc<Self> {
         Rc::new(Self {
             world: Rc::clone(world),
@@ -101,7 +101,7 @@ impl Load {
             .run_until("the clients finish", || Rc::strong_count(&self) == 1);
     }
 
-    /// False when the client is to stop.
+    /// Returns false if the client must stop.
     pub async fn pause(&self, ms_max: u64) -> bool {
         let world = &self.world;
         world
@@ -191,7 +191,7 @@ impl Load {
         }
     }
 
-    /// Reads on, goes back now and then, and deletes some of what it has read.
+    /// Consumes, rewinds occasionally, and deletes some of the records that it has read.
     async fn consume(self: Rc<Self>, key: PartitionKey) {
         let (world, mut position) = (&self.world, Offset::ZERO);
         while self.pause(1_000).await && self.world.exists(key) {

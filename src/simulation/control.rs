@@ -30,10 +30,10 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_millis(4 * HEARTBEAT_MS);
 
 pub struct Control {
     plane: RefCell<ControlPlane<SimFiles>>,
-    /// Closed while the replicas get no new image.
+    /// Closed while new images are withheld from the replicas.
     pub publishing: Gate,
     pub is_ready: Cell<bool>,
-    /// As of the stored metadata.
+    /// According to the stored metadata.
     pub deleted_topics: BTreeSet<TopicId>,
     observed_version: Cell<i64>,
 }

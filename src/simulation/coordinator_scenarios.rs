@@ -32,7 +32,7 @@ pub fn start(seed: u64) -> Cluster {
     Cluster::start(plan)
 }
 
-/// The topic's leader loses its power, and all that it appended `meanwhile`.
+/// Powers off the topic's leader, which loses everything that it appended during `meanwhile`.
 fn lose_leader(cluster: &Cluster, topic: &str, meanwhile: impl FnOnce()) {
     let leader = cluster.partition(cluster.key_of(topic)).leader;
     let links = || {
@@ -118,7 +118,7 @@ fn only_an_acknowledged_takeover_fences_a_producer() {
     );
 }
 
-/// It might be deposed, and the request be for a transaction that only its successor knows.
+/// The coordinator might be deposed, and the request might be for a transaction that only its successor knows.
 #[test]
 fn a_coordinator_that_cannot_commit_confirms_no_repeated_end() {
     let cluster = start(1);

@@ -39,12 +39,12 @@ pub const SESSION_TIMEOUT_MS: i32 = 2_000;
 
 #[derive(Debug, Clone)]
 pub enum Call {
-    /// With the transaction that a commit is a part of.
+    /// Includes the transaction that an offset commit belongs to.
     Group(group::Request, Option<u64>),
     Transaction(transaction::Request),
     /// From a leader, with the coordinator epoch and the topic id that it knows.
     Verify(LeaderEpoch, TopicId, AddPartitions),
-    /// Of the one share group, which its first request creates.
+    /// For the only share group, which its first request creates.
     ShareState(PartitionKey, StateRequest),
 }
 
@@ -131,7 +131,7 @@ impl World {
 }
 
 impl Broker {
-    /// `None` if the call is dropped, because `is_wanted` has turned false.
+    /// Returns `None` if the call is dropped because `is_wanted` has become false.
     pub async fn coordinate(&self, call: Call, is_wanted: impl Fn() -> bool) -> Option<Reply> {
         self.own_id().filter(|_| self.is_serving.get())?;
         let (request, topic_id) = match call {
@@ -212,7 +212,7 @@ impl Broker {
         None
     }
 
-    /// Asks the transaction's coordinator whether this leader's partition is in it, or has it added.
+    /// Asks the transaction coordinator to verify that this partition is in the transaction, or to add it.
     pub async fn verify(&self, key: PartitionKey, transaction: u64) -> Result<(), PartitionError> {
         let (world, image) = (&self.world, self.image());
         let transaction = world.ledger.transaction(transaction);

@@ -124,7 +124,7 @@ fn a_last_survivor_serves_reads_and_writes_again_with_its_follower() {
     script.assert_writes_refused();
     assert_eq!(script.ask(Request::Consume(Offset::ZERO)), Ok(Offset(1)));
 
-    // To a consumer that has read from a later leader, it does not say that the log is shorter.
+    // It must not report a shorter log to a consumer that has read from a later leader.
     let (replica, isolation) = (script.replica(1), Isolation::HighWatermark);
     let epoch = replica.leader_epoch();
     let later = ringmain_base::LeaderEpoch(epoch.0 + 1);

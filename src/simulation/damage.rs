@@ -45,7 +45,7 @@ impl World {
         self.machine(node).damaged.get() == Some(key)
     }
 
-    /// Finds the damage that no read has met.
+    /// Scrubs the damaged replicas, to find corruption that no read has hit.
     pub fn scrub_damaged(&self) {
         for broker in self.plan.nodes().filter_map(|node| self.broker(node)) {
             if self.machine(broker.node).damaged.get().is_some() {
@@ -103,7 +103,7 @@ impl World {
         self.trace.count(node, "damaged metadata");
     }
 
-    /// Down to the reserve: appends are refused, and other writes go on.
+    /// Fills the disk down to the reserve, so appends are rejected but other writes continue.
     pub fn fill_disk(&self, node: NodeId, is_full: bool) {
         if is_full {
             self.count_excuse(node, "full disk");

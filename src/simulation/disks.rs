@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    /// As stored. Empty with one disk.
+    /// Returns the stored map, which is empty with one disk.
     fn replica_dirs(&self, node: NodeId) -> ReplicaDirs {
         let files = self.machine(node).map_files.borrow();
         match files.read(&file::path_in(path_of(FIRST))) {
@@ -82,7 +82,7 @@ impl Broker {
         self.lacks_disk || self.dirs.get().is_some_and(|it| it.has_had_failures())
     }
 
-    /// Only a fault fails a directory.
+    /// Checks that a directory fails only after an injected fault.
     pub fn check_dirs(&self) {
         for (_, dir) in self.dirs.get().into_iter().flat_map(|it| it.iter()) {
             let reason = dir.failure().unwrap_or(DISK_FAILURE);
@@ -165,7 +165,7 @@ impl Broker {
         dirs
     }
 
-    /// What is being written still reaches the disk, or not.
+    /// Writes in flight may or may not reach the disk.
     pub fn fail_second_disk(self: &Rc<Self>) {
         if self.is_serving.get()
             && self.own_id().is_some()

@@ -1,4 +1,4 @@
-//! What goes wrong in a random run. To add a fault, write a method and list it in [`FAULTS`].
+//! The faults of a random run. To add a fault, write a method and list it in [`FAULTS`].
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use ringmain_io::sim_disk::SimDisk;
 use ringmain_storage::log_manager::PartitionKey;
 use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
-/// Takes a partition and a node, which most often is its leader.
+/// Takes a partition and a node, which is usually the partition's leader.
 type Fault = fn(&mut Injector, PartitionKey, NodeId);
 type Repair = Box<dyn FnOnce(&Rc<World>)>;
 
@@ -45,7 +45,7 @@ const FAULTS: &[Fault] = &[
     Injector::damage_derived_file,
 ];
 
-/// Further ones, for nodes with two disks.
+/// Additional faults for nodes with two disks.
 const DISK_FAULTS: &[Fault] = &[
     Injector::fail_disk,
     Injector::move_between_disks,
@@ -54,14 +54,14 @@ const DISK_FAULTS: &[Fault] = &[
 
 pub struct Injector {
     world: Rc<World>,
-    /// Each ends a fault at its time.
+    /// Actions that end faults, with their scheduled times.
     repairs: Vec<(u64, Repair)>,
     has_destroyed_data: bool,
     has_failed_disk: bool,
 }
 
 impl Injector {
-    /// Injects faults for so long, and then ends them all. Each run has its own mix of them.
+    /// Injects faults for `duration_ms`, and then ends them all. Each run has its own mix of faults.
     pub fn run(world: &Rc<World>, duration_ms: u64) {
         let mut injector = Self {
             world: Rc::clone(world),
@@ -71,7 +71,7 @@ impl Injector {
         };
         let mix: Vec<Fault> = (0..3 + world.below(10))
             .map(|_| world.pick(FAULTS))
-            // It has many forms, and strikes only once a run.
+            // It has many variants, and occurs only once per run.
             .chain([Self::destroy_data as Fault])
             .chain(DISK_FAULTS.repeat(2 * usize::from(world.plan.disk_count - 1)))
             .chain(
@@ -121,7 +121,7 @@ impl Injector {
         NodeId(1 + self.world.below(self.world.plan.node_count as u64) as i32)
     }
 
-    /// Has writes under way when the fault comes.
+    /// Starts writes, so that some are in flight during the fault.
     fn write_burst(&self, key: PartitionKey) {
         let world = &self.world;
         if world.is_internal(key) {
@@ -161,7 +161,7 @@ impl Injector {
         world.run_for(2 * SESSION_TIMEOUT.as_millis() as u64);
     }
 
-    /// Recoveries and truncations are hit this way.
+    /// Causes crashes during recoveries and truncations.
     fn crash_in_disk_operation(&mut self, _: PartitionKey, node: NodeId) {
         let (world, machine) = (&self.world, self.world.machine(node));
         world.start_node(node);
@@ -222,7 +222,7 @@ impl Injector {
         self.later(|world| world.network.borrow_mut().fault_percent = 0);
     }
 
-    /// To one peer or all, in one direction or both, on one listener or both.
+    /// Cuts the network to one peer or all, in one direction or both, on one listener or both.
     fn cut_links(&mut self, _: PartitionKey, node: NodeId) {
         let world = &self.world;
         let peers = if world.percent(60) {
@@ -267,7 +267,7 @@ impl Injector {
         });
     }
 
-    /// Where a disk may be lost, the last three nodes stay voters.
+    /// If a disk may be lost, the last three nodes stay voters.
     fn change_voters(&mut self, key: PartitionKey, _: NodeId) {
         let world = Rc::clone(&self.world);
         for _ in 0..=world.below(3) {
@@ -315,7 +315,7 @@ impl Injector {
         }
     }
 
-    /// Moves time out, and the other cores get images first.
+    /// Delays one core, so that moves time out and the other cores get images first.
     fn slow_core(&mut self, key: PartitionKey, node: NodeId) {
         if let Some(shard) = self
             .world
@@ -340,7 +340,7 @@ impl Injector {
         self.world.add_partition(node);
     }
 
-    /// The disks pause, or the map cannot be written, or it is in doubt whether it was.
+    /// During a disk move, stalls the disks, or makes the write of the map fail or have an unknown outcome.
     fn disturb_handover(&mut self, key: PartitionKey, node: NodeId) {
         let world = Rc::clone(&self.world);
         world.on_broker(node, 0, move |it| it.request_disk_move(key));
@@ -405,7 +405,8 @@ impl Injector {
         self.world.reassign_randomly(node, key);
     }
 
-    /// Once a run, and only where every committed record has a second copy: more is not promised.
+    /// Occurs once per run, and only if every committed record has a second copy. Durability is not guaranteed beyond
+    /// that.
     fn destroy_data(&mut self, key: PartitionKey, node: NodeId) {
         let world = Rc::clone(&self.world);
         let image = world.image();
@@ -445,7 +446,7 @@ impl Injector {
         self.later(move |world| world.fill_disk(node, false));
     }
 
-    /// These can be rebuilt from the segments, so nothing may be lost.
+    /// Derived files can be rebuilt from the segments, so nothing may be lost.
     fn damage_derived_file(&mut self, key: PartitionKey, node: NodeId) {
         self.crash(key, node);
         let world = &self.world;
@@ -507,7 +508,7 @@ impl World {
         });
     }
 
-    /// Keeps new images from a node's replicas. Afterwards they get only the newest.
+    /// Withholds new images from a node's replicas. Afterwards they get only the newest.
     pub fn delay_images(&self, node: NodeId, is_delayed: bool) {
         self.trace
             .log(node, format_args!("images delayed: {is_delayed}"));

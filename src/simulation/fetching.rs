@@ -41,7 +41,7 @@ enum FetcherEvent {
     Reconnected,
 }
 
-/// A replica's state towards one leader node.
+/// A replica's fetch state for one leader node.
 #[derive(Default)]
 struct Fetcher {
     leader: Option<NodeId>,
@@ -286,7 +286,7 @@ impl Broker {
         }
         self.spawn(async move |this| {
             if let Some(replica) = this.route(key).await {
-                // The response to the fetch says what is wrong.
+                // The fetch response reports any error.
                 let _ = replica.record_progress(FollowerMessage {
                     from,
                     position: &position,
@@ -318,7 +318,7 @@ impl Broker {
             return None;
         }
         session.parked.set(None);
-        // A socket reads the extents when it has room, and the log may have changed by then.
+        // A socket reads the extents only when it is writable, and the log may have changed by then.
         if world.percent(world.network.borrow().fault_percent) {
             self.process.sleep(world.below(2_000)).await;
         }

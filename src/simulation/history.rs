@@ -1,4 +1,5 @@
-//! All that the leaders of one partition have appended and committed. It refuses what no correct log can hold.
+//! Everything that one partition's leaders have appended and committed. It panics on a history that no correct log can
+//! have.
 
 use std::cell::RefMut;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use ringmain_storage::log_manager::PartitionKey;
 
 pub struct History {
     pub cleanup: Cleanup,
-    /// It has gaps, and the producers below [`PROMOTED_EPOCH`] are another cluster's.
+    /// A mirror has gaps, and its producers below [`PROMOTED_EPOCH`] belong to another cluster.
     pub is_mirror: bool,
     pub leaders: BTreeMap<LeaderEpoch, Incarnation>,
     pub appended: BTreeMap<(LeaderEpoch, Offset), Record>,
@@ -24,13 +25,14 @@ pub struct History {
     pub committed: Vec<(Record, LeaderEpoch)>,
     /// Acknowledged by a replica that could no longer be observed, and not yet seen as committed.
     pub promised: BTreeMap<Offset, Content>,
-    /// By a leader's epoch and an offset: the epoch of a record that it was seen to hold uncommitted.
+    /// Maps a leader's epoch and an offset to the epoch of the uncommitted record that the leader was seen to hold
+    /// there.
     uncommitted: BTreeMap<(LeaderEpoch, Offset), LeaderEpoch>,
-    /// The highest that a leader has had.
+    /// The highest log start offset of any leader.
     pub log_start: Offset,
-    /// No replica has compacted from here on.
+    /// No replica has compacted at or above this offset.
     pub gaps_below: Offset,
-    /// The newest leader's last answers to ListOffsets, for read_uncommitted and read_committed.
+    /// The newest leader's last ListOffsets results, for read_uncommitted and read_committed.
     pub latest: [Option<LogEnd>; 2],
     producers: BTreeMap<ProducerId, LastWrite>,
     expired: BTreeSet<ProducerId>,
@@ -96,7 +98,7 @@ impl History {
         }
     }
 
-    /// The last record of the leader's log.
+    /// Records a transaction marker, which is the last record of the leader's log.
     pub fn appended_marker(&mut self, leader: &Replica, marker: &EndMarker) {
         let content = std::iter::once(Content::Marker(marker.result));
         self.appended(
@@ -107,7 +109,8 @@ impl History {
         );
     }
 
-    /// A single replica keeps its epoch over a restart. What it lost then, no other replica has seen.
+    /// A sole replica keeps its epoch across a restart. No other replica has seen the records that it lost in the
+    /// restart.
     pub fn resume_epoch(&mut self, epoch: LeaderEpoch, leader: Incarnation, log_end: Offset) {
         if self.leaders.insert(epoch, leader) != Some(leader) {
             self.appended
@@ -125,8 +128,8 @@ impl History {
             .map(|(record, _)| *record)
     }
 
-    /// Whether the replica's log is the committed one up to `end`, judged by its epochs. The audit compares those with
-    /// its records.
+    /// Whether the replica's log equals the committed log up to `end`, judged by its epochs. The audit checks the
+    /// epochs against the records.
     pub fn matches(&self, replica: &Replica, end: Offset) -> bool {
         end <= replica.log_start()
             || self
@@ -134,7 +137,7 @@ impl History {
                 .is_some_and(|it| it.epoch == replica.epoch_before(end))
     }
 
-    /// Follows a leader's high watermark.
+    /// Commits the records up to a leader's high watermark.
     pub fn commit(&mut self, leader: &Replica, ledger: &Ledger) {
         let own = leader.leader_epoch();
         for offset in (leader.high_watermark().0..leader.log_end().0).map(Offset) {
@@ -206,8 +209,8 @@ impl History {
         }
     }
 
-    /// As in Kafka, a replica that was copied after all records of a producer were deleted does not know that producer's
-    /// sequence. Once such a leader is sent a batch of it, nothing is promised to the producer any more.
+    /// As in Kafka, a replica that was copied after all of a producer's records were deleted does not know that
+    /// producer's sequence. Once such a leader receives a batch from the producer, the producer has no more guarantees.
     pub fn expire_producer(&mut self, leader: &Replica, id: ProducerId) {
         let is_deleted = self
             .producers

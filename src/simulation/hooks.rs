@@ -18,7 +18,7 @@ impl Hooks for SimHooks {
         running_broker().world.plan.config_of(&topic.name)
     }
 
-    /// Nodes differ in what they keep and copy.
+    /// Nodes differ in what they retain and copy.
     fn tier_config(&self, config: &BrokerConfig, topic: &TopicImage) -> Option<TierConfig> {
         let world = &running_broker().world;
         let number = world.plan.seed + config.node_id.0 as u64;
@@ -45,12 +45,12 @@ impl Hooks for SimHooks {
         Duration::from_secs(3)
     }
 
-    /// Every other process leaves its logs to compaction.
+    /// Alternate incarnations never rewrite their logs, and rely on compaction.
     fn rewrite_bytes_min(&self) -> u64 {
         [3_000, u64::MAX][running_broker().incarnation.0 as usize % 2]
     }
 
-    /// They would hide a change that lacks its mark.
+    /// Refreshes would hide a change that fails to mark its replica.
     fn refreshes_per_second(&self) -> usize {
         0
     }

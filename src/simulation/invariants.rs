@@ -21,7 +21,7 @@ use ringmain_storage::partition_files::PARTITION_METADATA;
 /// A replica is checked again when this changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Observed {
-    /// Rises with each move.
+    /// Increases with each move.
     ownership: u64,
     epoch: LeaderEpoch,
     start: Offset,
@@ -157,7 +157,7 @@ impl World {
             .is_some_and(|it| it.leader_epoch == epoch && it.replicas == [broker.node])
     }
 
-    /// Takes each image that a control plane hands out.
+    /// Must be called for each image that a control plane publishes.
     pub fn observe_image(&self, node: NodeId, image: &MetadataImage) {
         let former = self.image();
         if let Some(known) = self
@@ -238,8 +238,8 @@ impl World {
         }
     }
 
-    /// The end of the committed records that a follower has and must keep. What a later leader than its own has
-    /// committed does not count: its own may never have had that.
+    /// Returns the end of the committed records that a follower has and must retain. Records committed in a later epoch
+    /// than the follower's do not count, because its leader may never have had them.
     pub fn committed_prefix(&self, replica: &Replica) -> Option<Offset> {
         let history = self.history(replica.key());
         let known = history
@@ -346,7 +346,7 @@ impl World {
         }
     }
 
-    /// Only the damage that was meant to takes a replica offline.
+    /// Checks that only injected damage takes a replica offline.
     pub fn check_offline(&self, node: NodeId, key: PartitionKey, reason: &str) {
         let is_expected = (reason.contains(PARTITION_METADATA)
             && self.trace.count_of("damaged folder") > 0)
@@ -371,7 +371,7 @@ impl World {
         self.machine(node).excuses.borrow().contains(fault)
     }
 
-    /// Only the faults that were meant to end a process.
+    /// Checks that only an injected fatal fault ends a process.
     pub fn check_exit(&self, node: NodeId, message: &str) {
         let is_expected = self.machine(node).lacks_file.get()
             || (message.contains("replica-dirs") && self.has_excuse(node, "unwritable map"));
@@ -406,7 +406,7 @@ impl World {
     }
 }
 
-/// What ListOffsets answers for "latest", if it does.
+/// Returns the ListOffsets result for "latest", or `None` on an error.
 pub fn latest_offset(replica: &Replica, isolation: Isolation) -> Option<Offset> {
     let listed = block_on(poll_once(replica.find_offset(
         -1,
@@ -417,7 +417,7 @@ pub fn latest_offset(replica: &Replica, isolation: Isolation) -> Option<Offset> 
     listed.expect("it needs no I/O").ok().map(|it| it.offset)
 }
 
-/// A client that has seen a newer leader does not ask an older one.
+/// Ignores older leaders, which a client that has seen a newer one does not query.
 fn check_latest_offsets(history: &mut History, leader: &Replica) {
     let epoch = leader.leader_epoch();
     for (last, isolation) in history

@@ -1,5 +1,5 @@
-//! What clients were promised about transactions, offsets and assignments. An observation that contradicts an earlier
-//! one panics.
+//! The guarantees given to clients about transactions, offsets and assignments. An observation that contradicts an
+//! earlier one panics.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,11 +10,11 @@ use ringmain_protocol::marker::TransactionResult;
 
 #[derive(Default)]
 pub struct Ledger {
-    /// An unclean election may break any promise.
+    /// Set if unclean elections are allowed, which may break any guarantee.
     is_lenient: bool,
     count: Cell<u64>,
     pub transactions: RefCell<Vec<Transaction>>,
-    /// The producer process that was given each.
+    /// The producer process that was given each session.
     sessions: RefCell<BTreeMap<ProducerSession, u64>>,
     /// The highest offset that was acknowledged or fetched.
     pub offsets: RefCell<BTreeMap<GroupPartition, SeenOffset>>,
@@ -24,7 +24,7 @@ pub struct Ledger {
 
 pub type GroupPartition = (Text, PartitionIndex);
 
-/// An offset, and the epoch of the coordinator that told it.
+/// An offset, and the epoch of the coordinator that returned it.
 pub type SeenOffset = (Option<i64>, LeaderEpoch);
 
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct Transaction {
     pub producer: ProducerSession,
     /// KIP-890, part 2.
     pub has_own_epoch: bool,
-    /// Of the group coordinator that acknowledged its offset.
+    /// The epoch of the group coordinator that acknowledged its offset.
     pub offset_epoch: Option<LeaderEpoch>,
     is_commit_requested: bool,
     /// Whether a later epoch had been acknowledged when the commit was requested.
@@ -50,7 +50,7 @@ impl Ledger {
         }
     }
 
-    /// Higher with each call.
+    /// Returns an increasing number.
     pub fn next_number(&self) -> u64 {
         self.count.update(|count| count + 1);
         self.count.get()
@@ -101,7 +101,7 @@ impl Ledger {
             .any(|it| it.id == own.id && it.epoch > own.epoch);
     }
 
-    /// From a response to EndTxn, a committed marker or a fetched offset: all must agree.
+    /// Records a result from an EndTxn response, a committed marker or a fetched offset. All must agree.
     pub fn observe_result(&self, number: u64, result: TransactionResult, source: &str) {
         let it = &mut self.transactions.borrow_mut()[number as usize];
         let first = *it.result.get_or_insert(result);
@@ -126,7 +126,7 @@ impl Ledger {
         }
     }
 
-    /// `known` is from before the fetch. A deposed coordinator may not know it.
+    /// `known` is the offset seen before the fetch. A deposed coordinator may return an older one.
     pub fn check_fetched(
         &self,
         partition: &GroupPartition,

@@ -1,4 +1,4 @@
-//! What a leader tells a follower when one of the two has rebuilt a damaged epoch file.
+//! How a leader responds to a follower when one of the two has rebuilt a damaged epoch file.
 
 use super::plan::Cleanup;
 use super::script::{Script, plan};

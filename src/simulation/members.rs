@@ -18,7 +18,7 @@ use ringmain_coordinator::messages::{
 use ringmain_coordinator::{GroupError as Error, Reply, Request, Text};
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 
-/// All offsets are of this topic. The coordinator does not check their partitions.
+/// All offsets are for this topic. The coordinator does not check their partitions.
 const TOPIC: &str = "t1";
 const CLASSIC_PARTITIONS: u8 = 4;
 const REBALANCE_TIMEOUT_MS: i32 = 1_000;
@@ -109,7 +109,7 @@ impl Load {
         }
     }
 
-    /// It subscribes to all topics. One number stands for a topic and a partition.
+    /// The member subscribes to all topics. One number encodes both a topic and a partition.
     async fn run_consumer_member(self: Rc<Self>) {
         let world = &self.world;
         let mut topics: Vec<Text> = world

@@ -1,4 +1,4 @@
-//! A link from a scripted source, driven as `mirror` drives it, under the random faults and in a few scenarios.
+//! A cluster link from a scripted source, driven as `mirror` drives it, under the random faults and in a few scenarios.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ use ringmain_protocol::batch::{Attributes, assign, write_crc};
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A planned topic of this name is created by a link.
+/// A planned topic of this name is created by a cluster link.
 pub const MIRROR: &str = "mirror";
 /// The first two write transactions. Clients use the same ids after the promotion.
 const PRODUCERS: i64 = 4;
@@ -287,7 +287,7 @@ impl Linked {
         }
     }
 
-    /// The audits then compare each replica's records with the source's.
+    /// Records the copied batches, so that the audits compare each replica's records with the source's.
     fn note_copied(&self, replica: &Replica, from: Offset) {
         let (source, mut history) = (self.source.borrow(), self.world.history(self.key));
         for offset in (from.0..replica.log_end().0).map(Offset) {
@@ -386,7 +386,7 @@ impl Linked {
                         source_last_stable: end,
                         high_watermark,
                     };
-                    // Faster than in life, so that the faults meet the later steps too.
+                    // Faster than real time, so that faults also hit the later steps.
                     let (now, quiet_time) = (10 * world.clock.now(), Duration::from_secs(5));
                     if drain.observe(&[ends], now, quiet_time).is_ok() {
                         let topics = [(self.key.topic_id, 1)].into();
@@ -444,7 +444,7 @@ impl Linked {
                     it.producer_id == record.producer.id
                         && (it.first_offset..it.last_offset).contains(&record.offset)
                 });
-                // A failover also aborts those whose commit it has not copied.
+                // A failover also aborts transactions whose commit it has not copied.
                 let is_expected = is_aborted == source.aborted.contains(&record.offset)
                     || (is_aborted && is_failover);
                 assert!(

@@ -154,7 +154,7 @@ fn lose_the_new_folder_of_a_replica_whose_former_disk_returns() {
         script.run_for(1_000);
     }
     assert_eq!(script.dir_of(node, key), FIRST);
-    // As a power loss may, since the folder has no segment yet.
+    // A power loss may do this, since the folder has no segment yet.
     script.remove_folder(node, key);
     script.machine(node).is_second_disk_unmounted.set(false);
     script.finish();

@@ -11,7 +11,8 @@ use ringmain_engine::replica_manager::core_moves::{
 use ringmain_io::local::join_all;
 
 impl Broker {
-    /// To any other core of its disk, along with some other replicas of any core. `None` if it stays.
+    /// Moves a replica to a random other core of its disk, along with some replicas of any core. Returns `None` if it
+    /// stays.
     pub async fn move_replica(&self, key: PartitionKey) -> Option<()> {
         self.own_id()?;
         let _turn = self.dirs().moves.turn.lock().await;
@@ -32,7 +33,7 @@ impl Broker {
         moved.iter().any(|it| it.contains_key(&key)).then_some(())
     }
 
-    /// Returns those that have moved.
+    /// Returns the replicas that have moved.
     async fn move_set(&self, from: ShardId, mut set: Owners) -> Owners {
         let (world, owner) = (&self.world, self.shard(from));
         let _lock = owner.replicas.image_lock().acquire(1).await;
@@ -58,7 +59,7 @@ impl Broker {
         set
     }
 
-    /// As AlterReplicaLogDirs. Now and then it names the present disk, which cancels a move.
+    /// Acts like AlterReplicaLogDirs. Sometimes it names the current disk, which cancels a move.
     pub fn request_disk_move(&self, key: PartitionKey) {
         let image = self.image();
         if self.own_id().is_some()

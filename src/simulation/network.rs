@@ -18,7 +18,7 @@ use ringmain_engine::partition::replication::{FetchResponse, Position, ReplicaId
 use ringmain_io::local::{OneshotSender, oneshot};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// After which a follower notices that its connection is broken.
+/// The time after which a follower notices that its connection is broken.
 const DISCONNECT_MS: u64 = 250;
 pub const CALL_TIMEOUT_MS: u64 = 700;
 
@@ -135,7 +135,7 @@ impl World {
         self.deliver(link, *arrival_ms - now_ms, message);
     }
 
-    /// From a follower to its leader. Only a link that is cut or held loses it.
+    /// Pings a leader from its follower. The ping is lost only if the link is cut or held.
     pub fn ping(&self, from: NodeId, to: NodeId) {
         let (link, network) = ((from, to, Kind::Position), self.network.borrow());
         if !network.cut.contains(&link) && !network.held.contains_key(&link) {
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// Sends a message with a new id, and waits for the one that answers it.
+    /// Sends a message with a new id, and waits for its response.
     pub async fn exchange(
         self: &Rc<Self>,
         from: NodeId,
@@ -188,7 +188,7 @@ impl World {
         process.timeout(CALL_TIMEOUT_MS, response).await?.ok()
     }
 
-    /// Keeps back what is sent over the link from now on.
+    /// Holds back all messages sent over the link from now on.
     pub fn hold(&self, link: Link) {
         self.network.borrow_mut().held.entry(link).or_default();
     }
@@ -219,7 +219,8 @@ impl World {
         held.into_iter().for_each(|link| self.release(link));
     }
 
-    /// Tells the follower at one end of a replication link. Nothing else repeats a fetch, so a lost wake-up shows.
+    /// Notifies a replication link's follower of a disconnect. Nothing else retries a fetch, so a lost wakeup is
+    /// detected.
     pub fn disconnect(&self, (from, to, kind): Link, delay_ms: u64) {
         let (follower, leader) = match kind {
             Kind::Position => (from, to),
@@ -293,7 +294,7 @@ impl World {
             | Message::Reply { id, .. }
             | Message::GapResponse(id, _) => {
                 if let Some(caller) = self.network.borrow_mut().calls.remove(&id) {
-                    // It may have timed out.
+                    // The caller may have timed out.
                     let _ = caller.send(message);
                 }
             }

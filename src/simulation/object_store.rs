@@ -19,7 +19,7 @@ use ringmain_storage::log_manager::PartitionKey;
 /// A request may take effect this long after its sender has given up.
 const LATE_MS_MAX: u64 = 3_000;
 
-/// What outlives all processes.
+/// The object store's state, which outlives all processes.
 #[derive(Default)]
 pub struct Objects {
     pub contents: RefCell<BTreeMap<String, Bytes>>,
@@ -27,7 +27,7 @@ pub struct Objects {
     pub denied: RefCell<BTreeSet<String>>,
     pub fault_percent: Cell<u64>,
     pub is_down: Cell<bool>,
-    /// The node whose listings wait, and whether one has.
+    /// The node whose listings stall; the next field records whether one has.
     pub stalls_listings_of: Cell<Option<NodeId>>,
     pub has_stalled_listing: Cell<bool>,
     /// When the last late request takes effect.
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// Takes each newest image. The tier only moves forward, and has the committed records from its start to its end.
+    /// Checks each new image: the tier only advances, and holds the committed records from its start to its end.
     pub fn check_tier(&self, former: &MetadataImage, image: &MetadataImage, key: PartitionKey) {
         let before = former.tier(key);
         let Some(tier) = image.tier(key).filter(|it| Some(*it) != before) else {
@@ -209,7 +209,8 @@ impl World {
         assert_eq!(next, tier.end.offset, "the tier has a gap");
     }
 
-    /// Without faults and load, all garbage goes, and every replica can read and search the whole log.
+    /// Checks that, without faults and load, all garbage is deleted, and every replica can read and search the whole
+    /// log.
     pub fn check_tiers_settle(self: &Rc<Self>) {
         self.run_until("late store requests have arrived", || {
             self.clock.now_ms() > self.objects.last_effect_ms.get()

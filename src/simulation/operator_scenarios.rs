@@ -69,7 +69,7 @@ impl World {
     }
 }
 
-/// Within a folder.
+/// Renames within one folder.
 fn rename(disk: &SimDisk, from: &Path, to: &Path) {
     block_on(disk.rename(from, to)).unwrap();
     block_on(disk.sync_dir(from.parent().unwrap())).unwrap();
@@ -130,7 +130,7 @@ fn pinned_seeds_remove_every_kind_of_file() {
     run_pinned(&[1, 2, 4], &expected, start_without_a_file);
 }
 
-/// Copies a stopped node. The result puts the copy back.
+/// Copies a stopped node. The returned closure restores the copy.
 fn back_up(world: &World, node: NodeId) -> impl FnOnce() {
     let (machine, disk) = (world.machine(node), world.disk(node, FIRST));
     let [copy, original] = [(); 2].map(|()| disk.kill(world.next_seed()));

@@ -11,31 +11,31 @@ use ringmain_io::sim_disk::SimRandom;
 pub struct Plan {
     pub seed: u64,
     pub node_count: i32,
-    /// Of each node: 1 or 2.
+    /// Per node: 1 or 2.
     pub disk_count: u16,
     /// Each begins with one partition.
     pub topics: Vec<Topic>,
     pub min_in_sync: usize,
-    /// Committed records may be lost then, so the checks that need them are off.
+    /// Committed records may then be lost, so the checks that need them are disabled.
     pub allows_unclean_election: bool,
     /// Above 1, records survive a kill but no power loss.
     pub flush_messages: u64,
     pub flush_ms_max: u64,
     pub replica_lag_ms_max: u64,
     pub fetch_bytes_max: usize,
-    /// No response here reaches the broker's value.
+    /// Configurable because no simulated response reaches the broker's threshold.
     pub pipelined_bytes_min: usize,
-    /// To their preferred replicas.
+    /// Whether leadership returns to the preferred replicas.
     pub returns_leaders: bool,
     /// Whether nodes verify all their logs every few seconds.
     pub scrubs: bool,
-    /// Followers hear of each commit at once, for their consumers.
+    /// Followers are then notified of each commit immediately, for their consumers.
     pub has_rack_selector: bool,
-    /// The share of ticks after which a core has no memory for another producer.
+    /// The percentage of ticks after which a core has no memory for another producer.
     pub full_producer_state_percent: u64,
-    /// By how much the first leaders hear of their topics later than the other nodes.
+    /// How much later than the other nodes the first leaders learn of their topics.
     pub topics_late_ms: u64,
-    /// All topics that clients write to.
+    /// Applies to all topics that clients write to.
     pub is_tiered: bool,
     pub keeps_trace: bool,
 }
@@ -129,7 +129,7 @@ impl Plan {
             .cleanup
     }
 
-    /// Not from the metadata, which allows no segments this small.
+    /// Does not use the metadata, which does not allow segments this small.
     pub fn config_of(&self, topic: &str) -> TopicConfig {
         let cleanup = self.cleanup_of(topic);
         let mut config = TopicConfig {

@@ -9,7 +9,7 @@ use ringmain_cluster::plane::Event;
 use ringmain_storage::log_manager::PartitionKey;
 
 impl World {
-    /// `None` cancels.
+    /// A `target` of `None` cancels the reassignment.
     pub fn reassign(&self, asked: NodeId, key: PartitionKey, target: Option<Vec<NodeId>>) {
         let request = Reassignments {
             targets: [(key, target)].into(),
@@ -23,7 +23,7 @@ impl World {
         });
     }
 
-    /// A few in quick succession, so that they overtake each other and replicas return.
+    /// Starts a few reassignments in quick succession, so that they overlap and removed replicas return.
     pub fn reassign_randomly(&self, asked: NodeId, key: PartitionKey) {
         for _ in 0..=self.below(3) {
             let mut nodes: Vec<NodeId> = self.plan.nodes().collect();

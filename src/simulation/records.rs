@@ -93,7 +93,7 @@ impl Batch {
     }
 }
 
-/// The records of whole batches, and the offset behind the last batch.
+/// Returns the records of whole batches, and the offset after the last batch.
 pub fn decode(mut batches: Bytes) -> (Vec<Record>, Offset) {
     let number = |bytes: &[u8]| u64::from_be_bytes(*bytes.first_chunk().expect("eight bytes"));
     let (mut records, mut end) = (Vec::new(), Offset::ZERO);

@@ -8,7 +8,7 @@ use ringmain_base::NodeId;
 use ringmain_engine::partition::flaws::Flaw;
 
 impl Script {
-    /// Commits more than a segment, and damages that on the node.
+    /// Commits more than a segment, and corrupts that segment on the node.
     fn write_and_damage(&self, node: i32) {
         while self.replica(node).log().segments().len() < 3 {
             self.commit(self.random_batch());
@@ -60,7 +60,8 @@ fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
     }
 }
 
-/// The leader never hears from the empty replica, and must not admit it for what the damaged one had.
+/// The leader gets no progress from the empty replica, and must not add it to the ISR based on the damaged one's
+/// progress.
 fn rebuild_unheard() {
     let script = Script::start(plan(2, 1, Cleanup::Never));
     script.write_and_damage(2);

@@ -1,4 +1,4 @@
-//! A broker's answers to clients and coordinators, by the same calls that the shards make.
+//! Serves requests from clients and coordinators, with the same calls that the shards make.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,18 +20,20 @@ use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The last one in which a producer keeps its epoch over transactions, so that only its stamp stops a late marker.
+/// The last version in which a producer keeps its epoch across transactions, so that only its stamp stops a late
+/// marker.
 const PRODUCE_VERSION: i16 = 11;
 
 #[derive(Debug, Clone)]
 pub enum Request {
     Produce(Batch, Acks),
-    /// Requests with `acks=all` on one connection, which arrive so many milliseconds apart. The response is the last one's.
+    /// Requests with `acks=all` on one connection, which arrive the given milliseconds apart. The response is that of
+    /// the last request.
     Pipeline(Vec<Batch>, u64),
     Marker(EndMarker, MarkerStamp),
     /// With read_committed, from the offset or the log start.
     Consume(Offset),
-    /// The same, from a leader or a follower.
+    /// Like `Consume`, from a leader or a follower.
     ConsumeNearby(Offset),
     DeleteRecords(Offset),
 }
@@ -42,7 +44,7 @@ pub enum Acks {
     All,
 }
 
-/// The offset behind what was written, read or deleted.
+/// The offset after the records that were written, read or deleted.
 pub type Response = Result<Offset, CommitError>;
 
 impl Broker {
@@ -221,7 +223,7 @@ impl Broker {
     }
 
     pub async fn consume(&self, replica: &Replica, from: Offset) -> Response {
-        // Local retention may have deleted the damage unseen.
+        // Local retention may have deleted the damage before it was detected.
         let is_local = from >= replica.log_start();
         let is_damaged = || {
             is_local

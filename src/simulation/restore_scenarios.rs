@@ -1,5 +1,5 @@
-//! Replicas that return with the disk of another history, or with none. Two scripts with one plan are one cluster up to
-//! their first different step.
+//! Replicas that return with a disk from another history, or with none. Two scripts with the same plan are identical
+//! clusters until their steps differ.
 
 use super::plan::{Cleanup, Plan};
 use super::records::Batch;
@@ -8,8 +8,8 @@ use super::world::Stop;
 use ringmain_base::{NodeId, ProducerId, ProducerSession};
 use ringmain_engine::partition::flaws::Flaw;
 
-/// Two runs of one cluster. The checks after each event know one history only, and are off where unclean elections
-/// are allowed.
+/// Two runs of one cluster. The per-event checks assume a single history, so the plan allows unclean elections, which
+/// disables them.
 fn two_histories(replicas: i32, cleanup: Cleanup) -> [Script; 2] {
     let plan = Plan {
         allows_unclean_election: true,

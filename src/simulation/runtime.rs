@@ -115,7 +115,7 @@ impl Runtime for SimRuntime {
     }
 }
 
-/// The task ends when the result is dropped without a message.
+/// Dropping the returned sender cancels the task; sending on it detaches the task.
 fn start(task: LocalTask) -> OneshotSender<()> {
     let (detach, detached) = oneshot();
     let cancelled = async {

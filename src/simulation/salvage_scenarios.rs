@@ -1,4 +1,4 @@
-//! Files that are lost for good: segments that the operator removes, and the operator's `log salvage`.
+//! Permanent file loss: segments that the operator removes, and the operator's `log salvage`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,11 +28,11 @@ use ringmain_io::sim_executor::SimExecutor;
 use ringmain_storage::names::{FileKind, file_name};
 use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
 
-/// What the salvage has shown of a partition.
+/// What the salvage has reported for a partition.
 #[derive(Default)]
 struct Shown {
     lost: Vec<Range<Offset>>,
-    /// Where the offsets begin that were skipped because the end is uncertain.
+    /// The first of the offsets that were skipped because the log end is uncertain.
     skipped_from: Option<Offset>,
     has_guessed: bool,
     /// Known to the test only.
@@ -50,12 +50,12 @@ impl World {
                 let file = block_on(disk.open(&folder.join(name), OpenMode::Existing));
                 block_on(file.unwrap().sync_data()).unwrap();
             }
-            // It may be the one that was removed.
+            // This folder may be the one that was removed.
             let _ = block_on(disk.sync_dir(&folder));
         }
     }
 
-    /// Returns whether it ran to its end.
+    /// Returns whether the salvage completed.
     fn salvage(&self, node: NodeId, shown: &mut BTreeMap<PartitionKey, Shown>) -> bool {
         let replica = |key| Replica {
             key,
@@ -93,7 +93,8 @@ impl World {
         finished.is_some()
     }
 
-    /// The replica has each committed record that was not shown as lost, and its transactions have their results.
+    /// Checks that the replica has every committed record that was not reported as lost, and that its transactions have
+    /// their results.
     fn check_salvaged(self: &Rc<Self>, node: NodeId, key: PartitionKey, shown: &Shown) {
         let replica = self.broker(node).unwrap().replica(key).unwrap();
         let (reader, end) = (Rc::clone(&replica), replica.log_end());
@@ -262,7 +263,7 @@ impl Script {
         segment.end
     }
 
-    /// As its next retention check would.
+    /// Detects the gap, as the node's next retention check would.
     fn notice_gap(&self, node: i32) {
         let replica = self.replica(node);
         self.block_on(NodeId(node), async move {
@@ -335,7 +336,7 @@ fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
     }
 }
 
-/// The power fails at another moment of the repair in each run.
+/// Each run loses power at a different point of the repair.
 #[test]
 fn replicas_that_lack_different_segments_fill_their_gaps_from_each_other() {
     for delay_ms in (0..700).step_by(sized(230, 3)) {

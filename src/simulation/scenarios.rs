@@ -46,7 +46,7 @@ fn a_record_committed_by_an_fsync_during_the_shutdown_is_kept() {
     script.finish();
 }
 
-/// Node 2 leads briefly and writes a record that nobody gets. Then node 3 leads.
+/// Node 2 leads briefly and writes a record that no follower gets. Then node 3 leads.
 fn two_quick_elections(before: fn(&Script)) {
     let script = Script::start(plan(3, 1, Never));
     script.hold_responses(1, 2);

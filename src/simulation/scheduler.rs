@@ -24,7 +24,7 @@ struct Timer {
 #[derive(Default)]
 pub struct Clock {
     now_ms: Cell<u64>,
-    /// By due time, then in the order in which they were set.
+    /// Ordered by deadline, then by creation.
     timers: RefCell<BTreeMap<(u64, u64), Timer>>,
     timer_count: Cell<u64>,
 }
@@ -75,8 +75,8 @@ impl Clock {
     }
 }
 
-/// Tasks that are paused and killed together. They run only when a timer of theirs fires, so everything from outside
-/// goes through [`Process::after`].
+/// Tasks that are paused and killed together. They run only when one of their timers fires, so all external input goes
+/// through [`Process::after`].
 pub struct Process {
     pub node: NodeId,
     pub spawner: Spawn,
@@ -85,7 +85,7 @@ pub struct Process {
     pub broker: RefCell<Weak<Broker>>,
     pub has_exited: Cell<bool>,
     executor: Rc<RefCell<Option<SimExecutor>>>,
-    /// While it is paused: the timers that became due.
+    /// The timers that expired while the process is paused.
     backlog: RefCell<Option<Vec<Callback>>>,
 }
 

@@ -93,7 +93,7 @@ impl Script {
         self.ask(Request::Produce(batch, Acks::All)).unwrap()
     }
 
-    /// With `acks=1`, and with time for the followers to fetch it.
+    /// Appends with `acks=1`, and leaves time for the followers to fetch.
     #[track_caller]
     pub fn append(&self) {
         self.ask(Request::Produce(self.record(), Acks::Leader))
@@ -101,7 +101,7 @@ impl Script {
         self.run_for(500);
     }
 
-    /// As a coordinator would send it now.
+    /// Returns the marker request that a coordinator would send now.
     pub fn marker(&self, producer: ProducerSession, result: TransactionResult) -> Request {
         let serial = MarkerSerial {
             coordinator_epoch: 0,
@@ -138,12 +138,12 @@ impl Script {
         self.stop_node(NodeId(node), Stop::PowerLoss);
     }
 
-    /// Keeps back the leader's responses to the follower.
+    /// Holds back the leader's responses to the follower.
     pub fn hold_responses(&self, leader: i32, follower: i32) {
         self.hold((NodeId(leader), NodeId(follower), Kind::Fetched));
     }
 
-    /// Keeps back the follower's fetches and progress.
+    /// Holds back the follower's fetches and progress.
     pub fn hold_progress(&self, follower: i32, leader: i32) {
         self.hold((NodeId(follower), NodeId(leader), Kind::Position));
     }

@@ -1,7 +1,7 @@
 //! Random runs: load and faults, then convergence.
 //!
-//! `RINGMAIN_CLUSTER_SEEDS=10000` runs so many seeds, from `RINGMAIN_CLUSTER_FIRST_SEED` on. `RINGMAIN_CLUSTER_SEED=17`
-//! runs that one, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
+//! `RINGMAIN_CLUSTER_SEEDS=10000` runs that many seeds, from `RINGMAIN_CLUSTER_FIRST_SEED` on.
+//! `RINGMAIN_CLUSTER_SEED=17` runs a single seed, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
 
 use super::clients::Load;
 use super::faults::Injector;
@@ -182,7 +182,7 @@ fn the_same_seed_gives_the_same_trace() {
     }
 }
 
-/// The flaws that need a rare order of events have their scenarios.
+/// Flaws that need a rare order of events have scripted scenarios instead.
 #[test]
 #[ignore = "gate"]
 fn random_runs_catch_broken_rules() {

@@ -1,4 +1,4 @@
-//! One core of a broker: a replica manager, its coordinators, and a mailbox that takes time.
+//! One core of a broker: a replica manager, its coordinators, and a mailbox with delays.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ pub struct Shard {
     pub shares: Shares,
     pub tiering: Option<Rc<Tiering<SimHost>>>,
     pub metrics: Arc<ShardMetrics>,
-    /// The most that a message waits.
+    /// The maximum delay of a message.
     pub delay_ms_max: Cell<u64>,
     pub background: RefCell<Vec<SimTask<()>>>,
     /// The replicas that rounds of replication have visited.
@@ -159,12 +159,13 @@ impl Shard {
         }
     }
 
-    /// Makes up an overloaded disk and a full producer budget. Ticks come more often than in a broker, since runs are short.
+    /// Simulates an overloaded disk and a full producer budget. Ticks are more frequent than in a broker, since runs
+    /// are short.
     async fn tick_storage(&self, broker: &Broker) {
         let world = &broker.world;
         for store in self.replicas.stores() {
             if let Some(commit_log) = store.storage.commit_log() {
-                // Two of three seconds, at another time on each node.
+                // Overloaded for two seconds in three, at a different phase on each node.
                 let second = world.clock.now_ms() / 1_000 + broker.node.0 as u64;
                 commit_log.force_overload(!second.is_multiple_of(3));
                 (store.storage.disk).set_piece_bytes(second.is_multiple_of(2).then_some(4096));

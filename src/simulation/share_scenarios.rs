@@ -42,10 +42,10 @@ const TOPIC: &str = "t1";
 const GROUP: &str = "share";
 const FAULTS_MS: u64 = 10_000;
 
-/// What the members know.
+/// What the members have observed.
 #[derive(Default)]
 struct Seen {
-    /// With the time.
+    /// The confirmed offsets, with the time of confirmation.
     confirmed: RefCell<BTreeMap<i64, Duration>>,
     is_over: Cell<bool>,
 }
@@ -57,7 +57,7 @@ impl ShareHost for Shard {
         &self.shares
     }
 
-    /// Even one that is cut off goes on, so that the lease alone must stop it.
+    /// A leader that is cut off continues too, so that the lease alone must stop it.
     fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
         let replica = self.replicas.get(key)?;
         replica
@@ -174,7 +174,7 @@ impl Broker {
 }
 
 impl Seen {
-    /// Has every broker, also after a restart, serve the share-partition when it leads.
+    /// Makes every broker, also after a restart, serve the share-partition while it leads.
     fn start(world: &Rc<World>) -> Rc<Self> {
         let this = Rc::new(Self::default());
         let (seen, own) = (Rc::clone(&this), Rc::clone(world));
@@ -202,7 +202,7 @@ impl Seen {
         this
     }
 
-    /// Runs until a record is confirmed that has yet to be committed, and none before it is skipped.
+    /// Runs until a record beyond the current committed end is confirmed, and all earlier records are accepted.
     fn progress(&self, world: &World) {
         let key = world.key_of(TOPIC);
         let end = world.history(key).committed_end();
@@ -310,13 +310,13 @@ fn locks_outlast_the_removal_of_one_follower_after_another() {
     assert_eq!(remove_followers(false), 1);
 }
 
-/// It cannot know that no other node has led meanwhile.
+/// The leader cannot know that no other node has led meanwhile.
 #[test]
 fn a_leader_that_skips_an_epoch_loads_the_share_partition_again() {
     assert_eq!(remove_followers(true), 2);
 }
 
-/// The leader is paused with records left to deliver, and does not hear of its successor.
+/// The leader is paused with records left to deliver, and does not learn of its successor.
 fn resume_a_deposed_leader() {
     let (cluster, node) = (start(0), NodeId(1));
     let (key, broker) = (cluster.key_of(TOPIC), cluster.broker(node).unwrap());

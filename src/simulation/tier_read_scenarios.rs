@@ -1,4 +1,4 @@
-//! What consumers of any pace download through one core's cache. Sizes are 1/128 of a broker's.
+//! How much consumers of any speed download through one core's cache. Sizes are 1/128 of a broker's.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -156,7 +156,7 @@ impl<'a> Consumer<'a> {
         self.next.values().map(|it| it.1).sum()
     }
 
-    /// Returns with the first records, and leaves the other partitions' loads behind.
+    /// Returns as soon as any records were read, while the other partitions' loads continue.
     async fn fetch(&mut self) {
         let before = self.read_bytes();
         loop {

@@ -1,4 +1,4 @@
-//! Tiered storage: random runs with a faulty store, and the orders of events that those reach too seldom.
+//! Tiered storage: random runs with a faulty object store, and the orders of events that they reach too seldom.
 //!
 //! The variables of [`super::seeds`] apply.
 
@@ -90,7 +90,7 @@ impl Script {
         }
     }
 
-    /// Until node 1 has deleted the local copy of all that it has now.
+    /// Writes until node 1 has deleted the local copy of all the records that it has now.
     fn write_into_the_tier(&self) {
         let end = self.replica(1).log_end();
         self.write_segments();
@@ -123,7 +123,7 @@ fn nothing_local_goes_during_an_outage() {
 #[test]
 #[ignore = "gate"]
 fn uploads_go_on_when_older_objects_are_denied() {
-    // The ending of the denied keys, and whether the leader loses the manifest that it has in memory.
+    // The suffix of the denied keys, and whether the leader loses the manifest that it has in memory.
     for (suffix, restarts) in [(".meta", true), ("manifest", true), ("", false)] {
         let script = start(1, false);
         script.write_into_the_tier();

@@ -12,7 +12,7 @@ use ringmain_cluster::plane::Event;
 use ringmain_cluster::{Command, MetadataImage};
 use ringmain_config::tier::ENABLE;
 
-/// The others stay as they are, so that clients always have one.
+/// The other topics never change, so that clients always have one.
 pub const CHANGING: &str = "t2";
 
 impl World {
@@ -29,7 +29,7 @@ impl World {
         format!("{}-{}", self.topic_name(key), key.partition)
     }
 
-    /// The newest, unless the partition is deleted.
+    /// Returns the newest image that has the partition.
     pub fn last_image_with(&self, key: PartitionKey) -> MetadataImage {
         let images = self.images.borrow();
         let found = images.values().rfind(|it| it.partition(key).is_some());

@@ -17,7 +17,7 @@ use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_T
 use ringmain_protocol::marker::TransactionResult::{self, Abort, Commit};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A transaction's offset is for the partition of its own number, so a fetch shows its outcome.
+/// Each transaction commits its offset for the partition with the transaction's number, so a fetch reveals its outcome.
 const GROUP: &str = "transactional";
 
 impl Load {
@@ -163,7 +163,7 @@ impl Load {
         Some(())
     }
 
-    /// With retries. Returns the session that the response names, if it succeeds.
+    /// Sends a request with retries. On success, returns the session in the response.
     async fn ask(&self, request: Request, may_be_late: bool) -> Option<Option<ProducerSession>> {
         for _ in 0..ATTEMPTS_MAX {
             let call = Call::Transaction(request.clone());
@@ -204,7 +204,8 @@ impl Load {
 }
 
 impl World {
-    /// An acknowledged offset shares its transaction's outcome. False while that cannot be fetched.
+    /// Checks that an acknowledged offset has its transaction's outcome. Returns false while the offset cannot be
+    /// fetched.
     pub async fn check_transactional_offset(self: &Rc<Self>, number: u64) -> bool {
         let Some(acknowledged_in) = self.ledger.transaction(number).offset_epoch else {
             return true;

@@ -1,5 +1,5 @@
-//! Consumers that wait at the end of each replica, and read only when they are notified. After every step, what they
-//! know must be what a read would tell them.
+//! Consumers that wait at the end of each replica, and read only when they are notified. After every step, their cached
+//! result must equal that of a fresh read.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -10,10 +10,10 @@ use ringmain_engine::partition::consumers::watch_set::{Position, Status, WatchSe
 use ringmain_engine::partition::state::Isolation;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A replica may be out of use for so long before its consumers hear of it: it waits for its disk first.
+/// How long a removed replica may take to notify its consumers. It waits for its disk first.
 const REMOVAL_MS_MAX: u64 = 5_000;
 
-/// Those of one broker.
+/// The waiting consumers of one broker.
 #[derive(Default)]
 pub struct WaitingConsumers {
     watch: WatchSet,

@@ -36,7 +36,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
     }
 }
 
-/// On this thread, until the result is dropped.
+/// Watches this thread's log events until the guard is dropped.
 pub fn watch_warnings() -> DefaultGuard {
     let registry = tracing_subscriber::registry();
     tracing::subscriber::set_default(registry.with(LevelFilter::WARN).with(Warnings))

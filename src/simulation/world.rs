@@ -46,24 +46,24 @@ pub struct World {
     random: RefCell<SimRandom>,
 }
 
-/// What outlives a broker's process.
+/// The state that outlives a broker's process.
 pub struct Machine {
     pub disks: RefCell<Vec<SimDisk>>,
-    /// They have the map of replicas, and faults of their own.
+    /// The files of the replica map, which have their own faults.
     pub map_files: RefCell<SimFiles>,
-    /// Counts at startup.
+    /// Takes effect at startup.
     pub is_second_disk_unmounted: Cell<bool>,
     pub metadata: RefCell<SimFiles>,
     pub clean_stop: Cell<Option<BrokerEpoch>>,
-    /// The operator has taken one away, so replicas may be offline and the startup may fail.
+    /// The operator has removed a file, so replicas may be offline and startup may fail.
     pub lacks_file: Cell<bool>,
-    /// Records were given up, so its replicas no longer match the history.
+    /// A salvage has dropped records, so the node's replicas no longer match the history.
     pub is_salvaged: Cell<bool>,
-    /// The faults since the last stop that excuse an error.
+    /// The faults injected since the last stop that make an error expected.
     pub excuses: RefCell<BTreeSet<&'static str>>,
-    /// An older copy stays in the ELR, where it loses to any longer log.
+    /// The node was restored from a backup. Its older copy stays in the ELR, where it loses to any longer log.
     pub is_restored: Cell<bool>,
-    /// With power and without a process, it refuses connections.
+    /// A machine with power but no process refuses connections.
     pub has_power: Cell<bool>,
     /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
     pub destroyed: RefCell<BTreeSet<PartitionKey>>,
@@ -248,7 +248,7 @@ impl World {
         }
     }
 
-    /// One that the plan's flush setting promises to survive.
+    /// Returns a random kind of stop that the plan's flush setting guarantees to survive.
     pub fn any_stop(&self) -> Stop {
         if self.plan.flush_messages == 1 && self.percent(60) {
             Stop::PowerLoss
@@ -261,7 +261,7 @@ impl World {
         &self.machines[node.0 as usize - 1]
     }
 
-    /// `None` while it is down, and for an id that is no node's.
+    /// Returns `None` if the node is down or unknown.
     pub fn broker(&self, node: NodeId) -> Option<Rc<Broker>> {
         self.machines
             .get(usize::try_from(node.0 - 1).ok()?)?
@@ -289,7 +289,7 @@ impl World {
         }
     }
 
-    /// The newest on any node.
+    /// Returns the newest image on any node.
     pub fn image(&self) -> MetadataImage {
         self.images
             .borrow()
@@ -308,7 +308,7 @@ impl World {
             .collect()
     }
 
-    /// Those that clients write to.
+    /// Returns the partitions that clients write to.
     pub fn data_keys(&self) -> Vec<PartitionKey> {
         let mut keys = self.keys();
         keys.retain(|key| !self.is_internal(*key));
@@ -323,7 +323,7 @@ impl World {
         self.image().topic(topic).expect("a planned topic").key(0)
     }
 
-    /// In the newest image that has it.
+    /// Returns the partition from the newest image that has it.
     pub fn partition(&self, key: PartitionKey) -> PartitionImage {
         partition_in(&self.last_image_with(key), key)
             .unwrap()
