@@ -1,8 +1,8 @@
-//! Aborted transactions, as Kafka's `.txnindex` files list them: one file a segment, with those whose
-//! marker is in it, in the order of the markers. No file is an empty list.
+//! Aborted transactions in Kafka's `.txnindex` format. Each segment's file lists the transactions whose abort marker is
+//! in that segment, in marker order. A missing file means an empty list.
 //!
-//! The broker itself goes by the list in the snapshots of the derived state; the files are written along with
-//! the other indexes, and brought up to date by each start.
+//! The broker itself uses the list in the snapshots of the derived state. The files are written along with the other
+//! indexes, and updated at each startup.
 //!
 //! ```text
 //! version             int16  0
@@ -24,10 +24,10 @@ pub const ABORTED_BYTES: usize = 34;
 pub struct AbortedTransaction {
     pub producer_id: ProducerId,
     pub first_offset: Offset,
-    /// Of the marker that ended it.
+    /// The offset of the abort marker.
     pub last_offset: Offset,
-    /// Where the first transaction began that was open after the marker, or the offset behind it. All that
-    /// end later begin there or above.
+    /// The first offset of the oldest transaction still open after the abort marker, or the offset after that marker if
+    /// none is open. All transactions that end later begin at or above this offset.
     pub last_stable_offset: Offset,
 }
 
@@ -63,7 +63,7 @@ pub fn encode_aborted<'a>(aborted: impl IntoIterator<Item = &'a AbortedTransacti
 }
 
 /// # Errors
-/// The reason why the bytes are no such list.
+/// Returns the reason if the bytes are not a valid list.
 pub fn decode_aborted(bytes: &[u8]) -> Result<Vec<AbortedTransaction>, String> {
     let (entries, rest) = bytes.as_chunks::<ABORTED_BYTES>();
     if !rest.is_empty() {

@@ -1,5 +1,6 @@
-//! The backlog: batches whose only copy is in a core's sequential log. While the disk is the bottleneck, a core writes
-//! runs of batches to *backlog files* instead of its commit log, and does not write them to their segments.
+//! The backlog: batches that are not yet in their segments. While the disk is the bottleneck, a core appends runs of
+//! batches to sequential *backlog files* instead of its commit log, and defers the writes to their segments. The
+//! backlog then holds the only copy.
 //!
 //! ```text
 //!   segment file   [== written ==][....... hole .......][= direct =][... hole
@@ -9,18 +10,20 @@
 //! - A *run* is the consecutive batches of one segment in one commit group. The *run table* at the end of a file says where
 //!   each belongs ([`table`]).
 //! - A *span* is a range of a segment whose runs are all in one file. Memory holds spans, and run tables are read on demand.
-//! - A segment with runs has a *marker* beside it, an empty file whose name has the random id that its runs carry. Removing
-//!   the marker voids them, so deletion, truncation and compaction never change a backlog file.
-//! - Reads take from the runs what they have, and the rest from the segment's file ([`segment`]). [`write_back`] fills the
-//!   holes. It reads small runs as large [`blocks`], and takes a file first if readers [`demand`] it. Cores
-//!   that have partitions in the same file do that in step ([`sharing`]).
+//! - A segment with runs has a *backlog marker* beside it: an empty file whose name contains the random id that its
+//!   runs carry. Removing the backlog marker invalidates the runs, so deletion, truncation and compaction never modify
+//!   a backlog file.
+//! - A read uses the runs where they exist, and the segment file for the rest ([`segment`]). [`write_back`] fills the
+//!   holes. It reads small runs in large [`blocks`], and prioritises a file if readers [`demand`] it. Cores that have
+//!   partitions in the same file write it back in lockstep ([`sharing`]).
 //!
 //! Invariants:
-//! - A run on disk whose marker exists has the right bytes for its position, as far as its segment reaches.
-//! - A segment gives up a span only when the bytes are fsynced in its file, or durably deleted.
-//! - A file is removed when it has no users. A span that is dropped without a [release](Backlog::release) keeps its file
-//!   until the next startup.
-//! - No log opens with a hole that no span fills ([`missing`]), and no run is released for being [`unclaimed`].
+//! - A run on disk whose backlog marker exists has the right bytes for its position, up to the end of its segment.
+//! - A segment releases a span only when the bytes are fsynced in the segment file, or durably deleted.
+//! - A file is removed when it has no users. A span that is dropped without a [release](Backlog::release) keeps its
+//!   file until the next startup.
+//! - No log opens with a hole that no span fills ([`missing`]), and no run is released merely because it is
+//!   [`unclaimed`].
 
 pub(crate) mod blocks;
 pub(crate) mod demand;
@@ -54,10 +57,10 @@ use unclaimed::Unclaimed;
 /// The folder of the backlog files in a data directory.
 pub const BACKLOG_DIR: &str = "backlog";
 
-/// No file is begun beyond so many spans on a node: 256 MiB of them.
+/// No new file is created once a node has this many spans, which take 256 MiB of memory.
 const SPANS_MAX: usize = 16 << 20;
 
-/// Names the runs of one segment. Random, but for the low 16 bits, which count the truncations of its log.
+/// Identifies the runs of one segment. The low 16 bits are the log's truncation count; the rest is random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MarkerId(pub u64);
 
@@ -66,21 +69,22 @@ impl MarkerId {
         Self((rand::random::<u64>() << u16::BITS) | u64::from(truncations as u16))
     }
 
-    /// Whether no truncation can have voided its runs, in a log that has had so many. Release 0.2.0 chose all bits at random.
+    /// Whether no truncation can have invalidated this id's runs, given the log's truncation count. Release 0.2.0 chose
+    /// all bits at random.
     pub fn follows(self, truncations: u32) -> bool {
         truncations == 0 || self.0 as u16 == truncations as u16
     }
 }
 
-/// How a core uses the backlog.
+/// A core's backlog settings.
 #[derive(Debug, Clone, Copy)]
 pub struct BacklogSetup {
-    /// Of all files of the node; 0 begins none.
+    /// The limit on the total size of the node's backlog files. 0 disables new files.
     pub bytes_max: u64,
     pub file_bytes: u64,
-    /// So long a file may hold expired records before the others in it are written back, whatever the load.
+    /// How long a file may hold expired records before its other records are written back regardless of load.
     pub expired_ms_max: i64,
-    /// Makes releases without a backlog refuse the data directory. Blocks.
+    /// Raises the data directory's format, so that releases without backlog support refuse it. Blocks.
     pub raise_format: fn(&Path) -> io::Result<()>,
 }
 
@@ -88,7 +92,7 @@ impl BacklogSetup {
     /// A span takes 16 bytes of memory, and a crash leaves one file per core to be scanned.
     const FILE_BYTES_MAX: u64 = 128 << 20;
 
-    /// Write-back on a full disk needs room for one file, which the reserve for the commit log provides.
+    /// Write-back on a full disk needs free space for one file, which the commit log's reserve provides.
     pub fn new(
         bytes_max: u64,
         commit_log_bytes: u64,
@@ -122,29 +126,29 @@ impl BacklogSetup {
 pub struct BacklogFile {
     /// Ascending in the order of creation.
     pub number: u64,
-    /// The log id of its groups. Random, so that records cannot imitate a group or a table.
+    /// The log id in the file's commit groups. Random, so that records cannot imitate a commit group or a run table.
     pub id: u64,
     size_bytes: AtomicU64,
-    /// Spans, reads, and whoever writes or seals it.
+    /// Reference count: spans, reads in progress, and the task that writes or seals the file.
     users: AtomicUsize,
     span_count: AtomicUsize,
     participants: Mutex<Vec<Weak<sharing::Progress>>>,
     has_expired_runs: AtomicBool,
     is_pinned: AtomicBool,
-    /// Set before the inventory gets it.
+    /// Set before the entry is added to the inventory.
     entry: OnceLock<InventoryEntry>,
     expired_bytes: AtomicU64,
     table: Mutex<Table>,
     blocks: Mutex<blocks::Blocks>,
     is_from_earlier_run: bool,
-    /// The small runs that readers have wanted since its last write-back.
+    /// The number of small runs that readers have requested since the file's last write-back.
     small_reads: AtomicU64,
-    /// Readers do not wait for another attempt.
+    /// If set, readers do not wait for another write-back attempt.
     has_failed_write_back: AtomicBool,
 }
 
 impl BacklogFile {
-    /// One that startup has found.
+    /// Describes an existing file found at startup.
     fn found(number: u64, id: u64, size_bytes: u64) -> Arc<Self> {
         Arc::new(Self {
             is_from_earlier_run: true,
@@ -188,7 +192,7 @@ impl BacklogFile {
         format!("{:020}-{:016x}.log", self.number, self.id)
     }
 
-    /// Gives the file its entry, which the caller adds to the inventory.
+    /// Creates the file's inventory entry, which the caller must add to the inventory.
     fn list(&self, generation: u64, size_bytes: u64) -> InventoryEntry {
         let file = RequiredFile::Backlog {
             number: self.number,
@@ -200,12 +204,12 @@ impl BacklogFile {
             .get_or_init(|| InventoryEntry { generation, file })
     }
 
-    /// Whether [`unclaimed`] runs keep it, whatever is written back.
+    /// Whether [`unclaimed`] runs keep the file alive, even if all other runs are written back.
     pub(crate) fn is_pinned(&self) -> bool {
         self.is_pinned.load(Ordering::Relaxed)
     }
 
-    /// The number and the id.
+    /// Returns the file's number and id.
     pub(crate) fn parse_name(name: &str) -> Option<(u64, u64)> {
         let (number, id) = name.strip_suffix(".log")?.split_once('-')?;
         let (number, id) = (number.parse().ok()?, u64::from_str_radix(id, 16).ok()?);
@@ -216,13 +220,13 @@ impl BacklogFile {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The caller has a use already.
+    /// The caller must already hold a reference in `users`.
     fn add_user(&self) {
         self.users.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// A range of a segment whose runs are in one file. A clone is the same use of that file, not a further one.
+/// A range of a segment whose runs are in one file. Cloning a span does not increment the file's user count.
 #[derive(Debug, Clone)]
 pub struct Span {
     pub file: Arc<BacklogFile>,
@@ -230,11 +234,12 @@ pub struct Span {
     pub end: u32,
 }
 
-/// Why a span is not needed any more.
+/// Why a span is no longer needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
     WrittenBack,
-    /// By retention or truncation. Its neighbours may expire soon too, which spares their write-back.
+    /// Removed by retention or truncation. The file's other runs may expire soon too, which would save their
+    /// write-back.
     Expired,
     Deleted,
 }
@@ -251,9 +256,10 @@ pub struct BacklogUsage {
 pub struct Backlog {
     data_dir: PathBuf,
     spans: AtomicUsize,
-    /// Files up to this number are written back whatever the load.
+    /// Files up to this number are written back regardless of load.
     due_through: AtomicU64,
-    /// Of all cores since startup: the bytes of runs, and those that fetches have read from the disk for segments with runs.
+    /// Totals of all cores since startup: bytes written as runs, and bytes that fetches read from disk for segments
+    /// with runs.
     deferred_bytes: AtomicU64,
     read_bytes: AtomicU64,
     recovery_blocks: Mutex<blocks::RecoveryBlocks>,
@@ -267,17 +273,17 @@ struct State {
     files: u64,
     /// The numbers of the files that have users.
     in_use: BTreeSet<u64>,
-    /// The numbers of the files that a bad batch has kept.
+    /// The numbers of the files that cannot be freed because they hold a corrupt batch.
     damaged: BTreeSet<u64>,
     unclaimed: Unclaimed,
     mismatches: Mismatches,
     invitations: sharing::Invitations,
-    /// Full files without a run table on disk. The list is a user of each.
+    /// Full files without a run table on disk. The list counts as a user of each file.
     unsealed: Vec<Arc<BacklogFile>>,
     unused: Vec<Arc<BacklogFile>>,
-    /// Files with expired runs, and since when.
+    /// Files with expired runs, and the time when they were first seen.
     expiring: VecDeque<(Arc<BacklogFile>, Option<TimestampMs>)>,
-    /// In those files, as of the last tick.
+    /// Expired bytes in the `expiring` files, as of the last tick.
     expired_bytes: u64,
 }
 
@@ -315,12 +321,12 @@ impl Backlog {
         }
     }
 
-    /// Of all cores since startup, as of their last ticks.
+    /// The total of all cores since startup, as of their last ticks.
     pub(crate) fn deferred_bytes(&self) -> u64 {
         self.deferred_bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts a new file, whose one user is the caller. `None` at the limit.
+    /// Registers a new file, whose only user is the caller. Returns `None` if a limit is reached.
     fn begin_file(&self, setup: &BacklogSetup) -> Option<Arc<BacklogFile>> {
         let mut state = self.state();
         let bytes = state.bytes.saturating_add(setup.file_bytes);
@@ -338,12 +344,13 @@ impl Backlog {
         Some(Arc::new(BacklogFile::new(number, id, setup.file_bytes)))
     }
 
-    /// Takes over the caller's use of a file that gets no more groups, until it is sealed.
+    /// Takes over the caller's reference to a file that gets no more commit groups, and holds it until the file is
+    /// sealed.
     pub fn finish_file(&self, file: Arc<BacklogFile>) {
         self.state().unsealed.push(file);
     }
 
-    /// The caller has a use of the file.
+    /// The caller must hold a reference to the file.
     pub fn new_span(&self, file: &Arc<BacklogFile>, start: u32, end: u32) -> Span {
         file.add_user();
         self.spans.fetch_add(1, Ordering::Relaxed);
@@ -364,7 +371,7 @@ impl Backlog {
         }
     }
 
-    /// Of spans that a log took over up to `kept_bytes` of their segment, releases the rest.
+    /// Releases the parts of `spans` beyond `kept_bytes` of their segment. The log has taken over the parts below.
     pub fn release_beyond(&self, spans: Vec<Span>, kept_bytes: u32) {
         for span in spans {
             if span.start >= kept_bytes {
@@ -375,11 +382,12 @@ impl Backlog {
         }
     }
 
-    /// Some runs of the file belong to no span.
+    /// Records that some runs of the file no longer belong to any span.
     pub fn note_unneeded(&self, file: &Arc<BacklogFile>, why: Release) {
         match why {
             Release::Deleted => drop(self.due_through.fetch_max(file.number, Ordering::Relaxed)),
-            // A run that was written back counts as expired: no later deletion would find its copy here.
+            // A run that was written back counts as expired, because a later deletion would not find its copy in this
+            // file.
             _ if file.has_expired_runs.swap(true, Ordering::Relaxed) => {}
             Release::Expired | Release::WrittenBack => {
                 self.state().expiring.push_back((Arc::clone(file), None));
@@ -406,7 +414,7 @@ impl Backlog {
         })
     }
 
-    /// Write-back stops at these spans.
+    /// Records that write-back of these spans stops at corrupt data.
     pub(crate) fn note_damage(&self, spans: &[Span]) {
         self.state()
             .damaged
@@ -423,7 +431,7 @@ impl Backlog {
         self.due_through.load(Ordering::Relaxed)
     }
 
-    /// Makes the files due that have held expired runs for too long, or hold too many.
+    /// Schedules write-back of the files that have held expired runs for too long, or hold too many.
     fn tick(&self, now: TimestampMs, expired_ms_max: i64) {
         let state = &mut *self.state();
         let expiring = &mut state.expiring;

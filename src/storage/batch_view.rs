@@ -12,7 +12,7 @@
 use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, crc};
 
-/// Bytes before those that the length field counts.
+/// The bytes that the length field does not count.
 const LENGTH_OVERHEAD_BYTES: usize = 12;
 const CRC_START: usize = 21;
 
@@ -40,10 +40,10 @@ pub struct BatchView<'a> {
 }
 
 impl<'a> BatchView<'a> {
-    /// Looks at the header at the front of `bytes`; the records need not be there.
+    /// Parses the header at the start of `bytes`. The records need not be present.
     ///
     /// # Errors
-    /// The fault, where no header of a batch v2 is there.
+    /// Fails if `bytes` does not start with a v2 batch header.
     pub fn header(bytes: &'a [u8]) -> Result<Self, BatchFault> {
         if bytes.len() < BATCH_HEADER_BYTES {
             return Err(BatchFault::Truncated {
@@ -65,10 +65,10 @@ impl<'a> BatchView<'a> {
         Ok(view)
     }
 
-    /// The batch at the front of `bytes`, whole and with the right checksum.
+    /// Parses the batch at the start of `bytes`, and verifies its checksum.
     ///
     /// # Errors
-    /// The fault, where it is not.
+    /// Fails if the batch is malformed, incomplete or has a wrong checksum.
     pub fn whole(bytes: &'a [u8]) -> Result<Self, BatchFault> {
         let header = Self::header(bytes)?;
         let len = header.len();
@@ -101,12 +101,12 @@ impl<'a> BatchView<'a> {
         i64::from_be_bytes(self.array_at(at))
     }
 
-    /// The bytes that the view was made of.
+    /// The underlying bytes.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The batch's extent in bytes, header included.
+    /// The batch's size in bytes, header included.
     #[allow(clippy::len_without_is_empty)] // at least a header
     pub fn len(&self) -> usize {
         // Not negative: checked when the view was made.
@@ -175,8 +175,7 @@ pub(super) mod testing {
         noise
     });
 
-    /// A batch of `records` offsets from `base` whose records are `payload_bytes` of a pattern
-    /// drawn from `seed`.
+    /// Builds a batch of `records` offsets from `base`, with `payload_bytes` of a pattern derived from `seed`.
     pub fn batch(
         base: Offset,
         records: i32,

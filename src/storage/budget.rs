@@ -1,10 +1,10 @@
-//! A bound on things that are loaded on demand and can be loaded again: open files, index pages.
+//! Bounds a cache of values that are loaded on demand and can be reloaded: open files and index pages.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-/// A value that is there or can be made again.
+/// A cached value that can be evicted and reloaded.
 #[derive(Debug)]
 pub struct Slot<T> {
     value: RefCell<Option<Rc<T>>>,
@@ -21,7 +21,7 @@ impl<T> Default for Slot<T> {
 }
 
 impl<T> Slot<T> {
-    /// The value, where it is loaded. Counts as a use.
+    /// Returns the value if it is loaded, and marks it as recently used.
     pub fn get(&self) -> Option<Rc<T>> {
         let value = self.value.borrow().clone();
         if value.is_some() {
@@ -34,7 +34,7 @@ impl<T> Slot<T> {
         !self.is_loaded()
     }
 
-    /// Forgets the value; who holds it still keeps it alive.
+    /// Empties the slot. Other references keep the value alive.
     pub fn clear(&self) {
         self.value.borrow_mut().take();
     }
@@ -75,8 +75,8 @@ impl Drop for Pinned {
     }
 }
 
-/// The bound: the sum of the weights of loaded slots and of what is pinned. What was not used for the longest time goes
-/// first, roughly (second chance).
+/// Limits the total weight of loaded slots and pinned values. Eviction approximates LRU with the second-chance
+/// algorithm.
 pub struct Budget {
     max: Cell<usize>,
     pinned: Rc<Cell<usize>>,
@@ -94,7 +94,7 @@ impl Budget {
         }
     }
 
-    /// The weight of what is loaded or pinned; what was dropped meanwhile may count still.
+    /// The loaded and pinned weight. Values that were dropped meanwhile may still be counted.
     pub fn used(&self) -> usize {
         self.used.get() + self.pinned()
     }
@@ -118,7 +118,7 @@ impl Budget {
         self.pinned.get()
     }
 
-    /// Sets the weight of `pinned`, and evicts values to make room for it.
+    /// Sets the weight of `pinned`, and evicts values to stay within the budget.
     #[inline]
     pub fn pin(&self, pinned: &Pinned, weight: usize) {
         if pinned.weight.get() != weight {

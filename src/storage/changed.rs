@@ -1,7 +1,8 @@
 //! Which logs of a log store have changed, so that periodic work costs nothing for idle ones.
 //!
-//! A mark says only that a log is worth a look: it may have come, gone, or not changed at all. Each [`Reader`] takes
-//! the marks at its own interval, and [keeps](ChangedLogs::keep) the logs that it must see again without a change.
+//! A mark only means that a log should be checked: it may have been added, removed, or not changed at all. Each
+//! [`Reader`] takes the marks at its own interval, and [keeps](ChangedLogs::keep) the logs that it must revisit even
+//! without a change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
@@ -26,11 +27,11 @@ pub enum Reader {
 
 #[derive(Default)]
 pub struct ChangedLogs {
-    /// Not passed to the readers yet.
+    /// Marks that have not been passed to the readers yet.
     fresh: RefCell<Keys>,
-    /// Rises when they are.
+    /// Incremented whenever `fresh` is passed to the readers.
     round: Cell<u64>,
-    /// A reader is here from its first look on, so nothing piles up for one that never runs.
+    /// A reader is added at its first call, so marks do not pile up for a reader that never runs.
     pending: RefCell<BTreeMap<Reader, Keys>>,
 }
 
@@ -46,7 +47,8 @@ impl ChangedLogs {
         }
     }
 
-    /// The logs that were marked since the reader's last call. `None` at its first, when it must look at all.
+    /// Returns the logs that were marked since the reader's last call. The first call returns `None`, and the reader
+    /// must check all logs.
     pub fn take(&self, reader: Reader) -> Option<Vec<PartitionKey>> {
         let (mut fresh, mut pending) = (self.fresh.borrow_mut(), self.pending.borrow_mut());
         let count = fresh.len();
@@ -61,7 +63,8 @@ impl ChangedLogs {
         pending.insert(reader, Keys::default()).map(Vec::from_iter)
     }
 
-    /// For an empty log store that replaces a failed one, whose readers have yet to learn that its logs are gone.
+    /// Takes over the marks of a failed log store that this empty log store replaces, so that the readers learn that
+    /// its logs are gone.
     pub fn succeed(&self, former: &Self) {
         self.fresh.borrow_mut().extend(former.fresh.take());
         self.pending.replace(former.pending.take());
@@ -98,7 +101,8 @@ impl ChangeFlag {
         }
     }
 
-    /// For a change that may come to all logs at once, and that only the readers which yield depend on.
+    /// Marks the log only for the readers that yield. For changes that may hit all logs at once, and that no other
+    /// reader depends on.
     pub fn mark_settings(&self) {
         for reader in [Reader::Replication, Reader::Snapshots] {
             self.logs.keep(reader, [self.key]);

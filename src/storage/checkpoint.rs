@@ -1,18 +1,18 @@
-//! What a core knew to be durable, in one file per core: `core-NNN/checkpoint`. Recovery begins
-//! there.
+//! The per-core checkpoint, `core-NNN/checkpoint`. It records how far each partition is durable, and recovery starts
+//! from there.
 //!
 //! ```text
 //! "RMCP"  u32 version  u32 CRC-32C of all that follows
 //! u64 generation  u64 sequence  u64 released group of the commit log
-//! u16 shards that guests come from, each a u16  u32 partitions
+//! u16 count of shards whose partitions may have moved here, each a u16  u32 partitions
 //! each: topic id (16)  i32 partition  u16 moves  i64 log start  i64 durable offset
 //!       i64 segment base  u64 position  i64 flushed offset  u8 has snapshot
 //!       with one: i64 offset  u32 length  bytes
 //! ```
-//! Big-endian. A start writes its first checkpoint beside the last run's, as `checkpoint-next`,
-//! which goes when all cores have theirs: partitions may have changed cores. A generation is one run
-//! of the process; whatever the number of cores, the valid entry of a partition is that of the greatest
-//! generation, then of the most moves within it, then of the greatest sequence.
+//! Big-endian. Startup writes its first checkpoint as `checkpoint-next`, beside the previous process's. Both are kept
+//! until all cores have written theirs, because partitions may have changed cores. A generation is one run of the
+//! process. Regardless of the number of cores, the valid entry of a partition is the one with the greatest generation,
+//! then the most core moves within that generation, then the greatest sequence.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -30,35 +30,35 @@ mod tests;
 
 const FILE_NAME: &str = "checkpoint";
 const FIRST_FILE_NAME: &str = "checkpoint-next";
-/// How the names of core folders that are being removed end.
+/// The suffix of core folders that are being removed.
 const REMOVED_SUFFIX: &str = "-removed";
 const MAGIC: &[u8; 4] = b"RMCP";
 const VERSION: u32 = 3;
-/// No partition changed its core while the process ran; readable still.
+/// The format from before partitions could move between cores at run time. Still readable.
 const VERSION_WITHOUT_MOVES: u32 = 2;
-/// What was durable was all flushed in the segments; readable still.
+/// The format from before the commit log, when all durable data was flushed in the segments. Still readable.
 const VERSION_WITHOUT_COMMIT_LOG: u32 = 1;
 const FRAME_BYTES: usize = 12;
 
-/// Where a log was known to be good, and from where recovery must look.
+/// How far a log is known to be intact, and where recovery must start scanning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionCheckpoint {
-    /// Records below it were deleted.
+    /// Records below this offset were deleted.
     pub log_start: Offset,
-    /// Records below it are on stable media, in the segments or in the commit log: damage there is
+    /// Records below this offset are on stable storage, in the segments or the commit log. Damage below it is
     /// corruption.
     pub durable_offset: Offset,
-    /// The segment that was written, and the bytes of it that were flushed.
+    /// The segment that was being written, and how many of its bytes were flushed.
     pub segment_base: Offset,
     pub position: FilePosition,
     /// The offset at that position.
     pub flushed_offset: Offset,
-    /// The derived state at an offset, where it is small enough to be kept here.
+    /// The derived state at an offset, if it is small enough to embed here.
     pub snapshot: Option<(Offset, Vec<u8>)>,
 }
 
 impl PartitionCheckpoint {
-    /// Then the partition's folder is durable.
+    /// If true, the partition's folder is durable.
     pub fn has_segments(&self) -> bool {
         self.flushed_offset > Offset::ZERO || self.position.0 > 0
     }
@@ -69,7 +69,7 @@ impl PartitionCheckpoint {
 pub struct CheckpointEntry {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// How often the partition had changed its core in this run.
+    /// How often the partition had moved between cores in this generation.
     pub moves: u16,
     pub state: PartitionCheckpoint,
 }
@@ -79,10 +79,9 @@ pub struct CheckpointEntry {
 pub struct CoreCheckpoint {
     pub generation: u64,
     pub sequence: u64,
-    /// The groups of this generation's commit log up to this one are needed no more, and their file
-    /// may be in use again.
+    /// This generation's commit groups up to this sequence are no longer needed, and their files may have been reused.
     pub released_group: u64,
-    /// This generation's commit log may hold entries of partitions that start on these shards.
+    /// This generation's commit log may hold entries of partitions whose initial owner is one of these shards.
     pub guests_from: BTreeSet<ShardId>,
     pub entries: Vec<CheckpointEntry>,
 }
@@ -90,16 +89,15 @@ pub struct CoreCheckpoint {
 /// All cores' files, merged.
 #[derive(Debug, Default)]
 pub struct MergedCheckpoint {
-    /// The greatest generation found: this run takes the next one.
+    /// The greatest generation found. This process uses the next one.
     pub generation: u64,
     pub partitions: HashMap<(TopicId, PartitionIndex), PartitionCheckpoint>,
-    /// By the core's folder: a generation, and the groups of its commit log that are not needed.
+    /// For each core folder: a generation, and the last released commit group of that generation's commit log.
     pub released_groups: HashMap<PathBuf, (u64, u64)>,
-    /// By the core's folder: where partitions start that its commit log may hold, too. Unknown where no
-    /// whole checkpoint tells.
+    /// For each core folder: the other shards whose partitions its commit log may hold. Absent if unknown, because no
+    /// intact checkpoint says so.
     pub guests_from: HashMap<PathBuf, BTreeSet<ShardId>>,
-    /// Files that were damaged and so ignored, each with its reason; their partitions are scanned
-    /// whole.
+    /// Damaged files that were ignored, each with the reason. Their partitions are scanned in full.
     pub damaged: Vec<(PathBuf, String)>,
 }
 
@@ -130,14 +128,14 @@ pub async fn write<D: Disk>(
     let dir = core_dir(data_dir, shard);
     replace_file(disk, &dir, FILE_NAME, &bytes).await?;
     match disk.remove_file(&dir.join(FIRST_FILE_NAME)).await {
-        // Should it come back, its sequence is lower.
+        // If the file reappears after a crash, its sequence is lower.
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Writes a start's first checkpoint beside the one of the last run; durable when it resolves. The
-/// next [`write`] replaces both.
+/// Writes the first checkpoint after startup, beside the previous process's; durable when it resolves. The next
+/// [`write`] replaces both.
 pub async fn write_first<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -148,11 +146,11 @@ pub async fn write_first<D: Disk>(
     replace_file(disk, &core_dir(data_dir, shard), FIRST_FILE_NAME, &bytes).await
 }
 
-/// Reads the checkpoints of all cores there ever were and keeps the newest entry of each partition.
+/// Reads the checkpoints of all current and former cores, and keeps the newest entry of each partition.
 ///
 /// # Errors
-/// A file of a version that is not ours, or a folder that cannot be read. A damaged file is
-/// none: it is reported in [`MergedCheckpoint::damaged`].
+/// Fails if a file has an unknown version or a folder cannot be read. A damaged file is not an error: it is reported in
+/// [`MergedCheckpoint::damaged`].
 pub async fn read_all<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -160,7 +158,7 @@ pub async fn read_all<D: Disk>(
     read(disk, data_dir, false).await
 }
 
-/// The same, but a file that is unreadable or has another version counts as damaged.
+/// Like [`read_all`], but a file that is unreadable or has an unknown version counts as damaged.
 pub(crate) async fn read_usable<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -180,8 +178,8 @@ async fn read<D: Disk>(
     let mut merged = MergedCheckpoint::default();
     let mut newest = HashMap::new();
     let dirs = core_dirs(disk, data_dir).await.map_err(failed)?;
-    // A killed process may leave a file whose new name is not durable yet, and what is read now is
-    // acted upon at once.
+    // A killed process may leave a rename that is not durable yet, and the caller acts on the file's contents
+    // immediately.
     for dir in &dirs {
         disk.sync_dir(dir).await.map_err(failed)?;
     }
@@ -230,19 +228,20 @@ async fn read<D: Disk>(
         }
     }
     for (file, _) in &merged.damaged {
-        // It may have named some.
+        // The damaged file may have listed more shards.
         file.parent().and_then(|dir| merged.guests_from.remove(dir));
     }
     Ok(merged)
 }
 
-/// Removes the folders of cores that are not among the first `cores`: to be called when every
-/// partition is in a checkpoint of this run, and all that their commit logs hold in its segment or with its core.
+/// Removes the folders of all but the first `cores` cores. Call this only when every partition is in a checkpoint of
+/// this generation, and every entry of those commit logs is in its segment or held by the partition's current core.
 pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> io::Result<()> {
     let kept: Vec<PathBuf> = (0..cores)
         .filter_map(|shard| Some(core_dir(data_dir, ShardId(shard.try_into().ok()?))))
         .collect();
-    // Under its own name a folder is whole: half of a commit log looks like a damaged one.
+    // Rename first, so that a folder with its original name is always complete. A partly removed commit log would look
+    // damaged.
     let mut renamed = false;
     for dir in core_dirs(disk, data_dir).await? {
         let holds_partition = core_folders::is_ambiguous(&dir)
@@ -270,7 +269,8 @@ pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> 
     Ok(())
 }
 
-/// The folders of all cores that there ever were, in order. Partitions of a topic named `core` look alike.
+/// Returns the folders of all current and former cores, in order. Partitions of a topic named `core` have similar
+/// names.
 pub async fn core_dirs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names = disk.list_dir(data_dir).await?;
     names.retain(|name| core_folders::shard_of(Path::new(name)).is_some());

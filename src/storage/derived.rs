@@ -1,5 +1,5 @@
-//! State that is a function of a log's batches: producers, epochs. The log keeps snapshots of it
-//! and replays what came after.
+//! State that is derived from a log's batches, such as producer state and leader epochs. The log keeps snapshots of it,
+//! and replays the later batches.
 
 use std::collections::HashSet;
 
@@ -9,10 +9,9 @@ use ringmain_base::{LeaderEpoch, Offset, ProducerId};
 
 /// State that follows from the batches of one log, in order.
 ///
-/// The log asks for a snapshot at its own end: whenever it calls
-/// [`encode_snapshot`](Self::encode_snapshot), the state must reflect exactly the batches appended
-/// so far. So a batch is appended first and applied to the state right after, without an await in
-/// between, and nobody holds the state borrowed mutably during an append.
+/// The log takes snapshots at its end offset: whenever it calls [`encode_snapshot`](Self::encode_snapshot), the state
+/// must reflect exactly the batches appended so far. So the caller must append a batch first and apply it to the state
+/// right after, without an await in between, and must not hold a mutable borrow of the state during an append.
 pub trait DerivedState: 'static {
     /// The state in bytes, as the `.snapshot` file holds it.
     fn encode_snapshot(&self) -> Vec<u8>;
@@ -20,21 +19,20 @@ pub trait DerivedState: 'static {
     /// Replaces the state by a snapshot's.
     ///
     /// # Errors
-    /// The reason why the bytes are no snapshot; the log tries an older one then.
+    /// Returns the reason if the snapshot is invalid. The log then tries an older one.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String>;
 
-    /// Applies a batch that recovery found: whole, and with the right checksum.
+    /// Applies a batch that recovery has found and verified.
     fn replay(&mut self, batch: &BatchView<'_>);
 
-    /// Recovery has verified that the log holds `batch`. Called for every batch that recovery
-    /// scans, whether the state reflects it already or not, and before
-    /// [`replay`](Self::replay): for what is kept outside the snapshot, as leader epochs are.
+    /// Called for every batch that recovery scans and verifies, whether or not the state already reflects it, and
+    /// before [`replay`](Self::replay). Used for state that is kept outside the snapshot, such as leader epochs.
     fn scanned(&mut self, batch: &BatchView<'_>) {
         let _ = batch;
     }
 
-    /// The aborted transactions whose markers are at or after `from` and before `until`. Their list is a
-    /// part of the snapshot; the segments' `.txnindex` files are for Kafka's tools.
+    /// Returns the aborted transactions whose abort markers are in `from..until`. The list is part of the snapshot; the
+    /// segments' `.txnindex` files are for Kafka's tools.
     fn aborted(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let _ = (from, until);
         Vec::new()
@@ -46,34 +44,35 @@ pub trait DerivedState: 'static {
         false
     }
 
-    /// The log has no records any more of the transactions that these markers end, and will not have the
-    /// markers for long.
+    /// Forgets the aborted transactions that these transaction markers end. The log has none of their records left, and
+    /// will soon remove the transaction markers too.
     fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
         let _ = markers;
     }
 
-    /// The leader epoch of a record, where the history of epochs has one.
+    /// Returns the leader epoch of an offset, if the epoch history covers it.
     fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let _ = offset;
         None
     }
 
-    /// The contents that the leader epochs' file needs for a log with these offsets, unless it has them.
+    /// Returns the contents of the leader epoch checkpoint for a log with these offsets, or `None` if the file is up to
+    /// date.
     fn unsaved_epochs(&self, from: Offset, until: Offset) -> Option<String> {
         let _ = (from, until);
         None
     }
 
-    /// The leader epochs' file has these contents now.
+    /// Called after `text` was written to the leader epoch checkpoint.
     fn epochs_saved(&mut self, text: &str) {
         let _ = text;
     }
 
-    /// Back to the state of an empty log.
+    /// Resets the state to that of an empty log.
     fn clear(&mut self);
 }
 
-/// For logs of which nothing is derived.
+/// For logs without derived state.
 impl DerivedState for () {
     fn encode_snapshot(&self) -> Vec<u8> {
         Vec::new()

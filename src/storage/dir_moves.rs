@@ -9,7 +9,8 @@
 //! | the future folder gets the replica's name | does the rest |
 //! | the original is deleted, and then the `-moving` file | nothing |
 //!
-//! Only that file allows a startup to delete a replica's folder that lies in another directory than the map says.
+//! Only the `-moving` file allows a startup to delete a replica's folder that is in a different directory than the map
+//! says.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,7 +26,7 @@ use ringmain_io::disk::Disk;
 const FUTURE: &str = "-future";
 const MOVING: &str = "-moving";
 
-/// Where the files of one move lie.
+/// The paths of one disk move.
 #[derive(Debug, Clone)]
 pub struct MovePaths {
     source: PathBuf,
@@ -48,7 +49,7 @@ impl MovePaths {
         }
     }
 
-    /// Creates the future folder if it is missing, so that the move outlasts a restart.
+    /// Creates the future folder if it is missing, so that the move survives a restart.
     pub async fn announce<D: Disk>(&self, target: &D) -> io::Result<()> {
         target.create_dir_all(&self.future).await?;
         target.sync_dir(&self.target).await
@@ -70,18 +71,18 @@ impl MovePaths {
         self.announce(target).await
     }
 
-    /// Due before the commit. Durable when it resolves.
+    /// Must be called before the commit point. Durable when it resolves.
     pub async fn mark_source<D: Disk>(&self, source: &D) -> io::Result<()> {
         source.write_file(&self.marker, &[]).await?;
         source.sync_dir(&self.source).await
     }
 
-    /// For a move that is given up, or whose original is durably deleted.
+    /// Call this when a move is cancelled, or its original is durably deleted.
     pub async fn unmark_source<D: Disk>(&self, source: &D) -> io::Result<()> {
         source.remove_files(vec![self.marker.clone()]).await
     }
 
-    /// Due after the commit. Durable when it resolves.
+    /// Must be called after the commit point. Durable when it resolves.
     pub async fn install<D: Disk>(&self, target: &D) -> io::Result<()> {
         target.rename(&self.future, &self.folder).await?;
         target.sync_dir(&self.target).await
@@ -97,7 +98,7 @@ impl MovePaths {
         target.remove_dir_all(&marked).await
     }
 
-    /// Leaves what was copied to the operator, because the original is a last copy on a failed disk.
+    /// Preserves the partial copy for the operator, because the original is the last copy and is on a failed disk.
     pub async fn keep_future<D: Disk>(&self, target: &D) -> io::Result<()> {
         if target.list_dir(&self.future).await?.is_empty() {
             return self.discard_future(target).await;
@@ -107,7 +108,7 @@ impl MovePaths {
     }
 }
 
-/// The new name of a future folder that is kept. Tells the operator.
+/// Returns the new name of a preserved future folder, and logs it for the operator.
 pub fn stray_of(future: &Path) -> PathBuf {
     let stray = renamed_aside(future, "-stray");
     warn!(dir = %stray.display(), "a last copy is on a failed disk, so the part that a move had copied is kept; `ringmain log dump` reads it; remove it when it is not needed");
@@ -119,7 +120,7 @@ fn renamed_aside(folder: &Path, suffix: &str) -> PathBuf {
     folder.with_file_name(folder_aside(&name, Uuid::new_v4(), suffix))
 }
 
-/// The partition of which a folder with this name is the future copy.
+/// Returns the partition that a future folder with this name belongs to.
 pub fn key_of_future(name: &str) -> Option<PartitionKey> {
     parse_key_aside(name, FUTURE)
 }
@@ -132,7 +133,7 @@ pub struct Listing {
     pub sealed: BTreeSet<String>,
 }
 
-/// Each is to be durable before the next begins.
+/// Each repair must be durable before the next begins.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Repair {
     Rename(PathBuf, PathBuf),
@@ -141,8 +142,8 @@ pub enum Repair {
     Resume(PartitionKey, PathBuf),
 }
 
-/// What finishes or restarts the moves that the last run left. `locate` gives the directory and the folder's name of
-/// a replica of this node, by the map.
+/// Plans the repairs that finish or restart the moves that the previous process left. `locate` returns the directory
+/// and folder name of a local replica, according to the map.
 pub fn plan_repairs(
     listings: &[Listing],
     locate: impl Fn(PartitionKey) -> Option<(PathBuf, String)>,
@@ -179,7 +180,7 @@ pub fn plan_repairs(
                 && names.contains(&folder)
             {
                 let has_folder = |it: &Listing| it.dir == home && it.names.contains(&folder);
-                // Where the target has failed since, the original may be the last copy of most records.
+                // If the target has failed since, the original may be the last copy of most records.
                 let suffix = match installed.contains(&key) || listings.iter().any(has_folder) {
                     true => "-delete",
                     false => "-stray",

@@ -1,4 +1,4 @@
-//! The file `dropped-below`: the offset above the highest tombstone or transaction marker that a log lacks.
+//! The file `dropped-below`: the offset after the highest tombstone or transaction marker that was removed from a log.
 //! Its body is that offset, an `i64`.
 
 use super::framing::{frame, unframe};

@@ -1,4 +1,4 @@
-//! What can go wrong with a log, one enum an operation.
+//! The errors of a log, with one enum per operation.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,15 +8,15 @@ use rustix::io::Errno;
 use ringmain_base::Offset;
 use ringmain_io::error::errno_of;
 
-/// How messages about lost records end.
+/// The ending of messages about lost records.
 pub const SALVAGE_ADVICE: &str =
     "run `ringmain log salvage DATA_DIR` to give up what is lost and keep all other records";
 
-/// How messages about a discarded end of a file go on.
+/// The continuation of messages about a discarded torn tail.
 pub const TORN_TAIL_CAUSES: &str =
     "a crash interrupted the write, or it was the last one before a crash and is damaged";
 
-/// A log could not be opened: its partition is offline until a person acted.
+/// A log could not be opened. Its partition is offline until an operator intervenes.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Acknowledged records are damaged or missing; nothing was changed.
@@ -52,21 +52,21 @@ pub enum AppendError {
     Log(#[from] LogError),
 }
 
-/// Why a log takes or confirms nothing at present.
+/// Why a log currently accepts or acknowledges no appends.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// Retriable: what is pending is written when there is space again.
+    /// Retriable: pending batches are written when there is space again.
     #[error("no space left on the device")]
     StorageFull,
-    /// A write or a flush failed, and what is on the device is unknown until recovery. Or one of several disks is
-    /// stalled, which may pass.
+    /// A write or flush failed, and the device's contents are unknown until recovery. Or one of several disks is
+    /// stalled, which may be temporary.
     #[error("the log has failed: {reason}")]
     Failed { reason: String },
     #[error("the log is closed")]
     Closed,
 }
 
-/// A read brought nothing.
+/// A read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("offset {offset} is outside of {start}..={end}")]

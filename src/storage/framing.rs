@@ -15,7 +15,7 @@ pub fn frame(magic: &[u8; 4], body: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// The body, or what is wrong with the file.
+/// Returns the body, or a description of what is wrong with the file.
 pub fn unframe<'a>(magic: &[u8; 4], file: &'a [u8]) -> Result<&'a [u8], String> {
     let mut rest = file
         .strip_prefix(magic)

@@ -4,7 +4,7 @@
 //! "RMHW"  u32 version  u32 CRC-32C of all that follows
 //! each: topic id (16)  i32 partition  i64 offset  i32 leader epoch of the offset before it
 //! ```
-//! They are lower bounds, and nothing is truncated by them: a stale, missing or damaged file does no harm.
+//! The offsets are lower bounds and never cause a truncation, so a stale, missing or damaged file does no harm.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,14 +19,14 @@ use super::partition_files::replace_file;
 use ringmain_base::{LeaderEpoch, Offset, ShardId, TopicId};
 use ringmain_io::disk::Disk;
 
-/// Of replicated partitions.
+/// The high watermarks of replicated partitions.
 pub const HIGH_WATERMARKS: &str = "high-watermarks";
 /// Producers whose last write is below the offset have expired.
 pub const EXPIRED_PRODUCERS: &str = "expired-producers";
 const MAGIC: &[u8; 4] = b"RMHW";
 const ENTRY_BYTES: usize = 32;
 
-/// The epoch tells whether the log still has the records below the offset.
+/// The epoch shows whether the log still has the same records below the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SavedOffset {
     pub epoch_before: LeaderEpoch,

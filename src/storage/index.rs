@@ -1,13 +1,12 @@
-//! A segment's sparse indexes, in Kafka's files and by Kafka's rules.
+//! A segment's sparse indexes, in Kafka's format and by Kafka's rules.
 //!
 //! ```text
 //! .index      i32 last offset of a batch, relative to the segment's base; i32 the batch's position
 //! .timeindex  i64 greatest timestamp so far; i32 last offset of its batch, relative
 //! ```
-//! Big-endian. A batch gets an entry when more than `index.interval.bytes` lie between it and the
-//! batch of the entry before; the time index gets one along with it when the greatest timestamp
-//! grew, and a last one when the segment is rolled or closed. Both are derived data: whatever is
-//! wrong with them is mended from the log.
+//! Big-endian. A batch gets an offset entry if more than `index.interval.bytes` lie between it and the previous entry's
+//! batch. The time index gets an entry at the same time if the max timestamp has grown, and a final entry when the
+//! segment is rolled or closed. Both indexes are derived data, and are rebuilt from the log if damaged.
 
 use std::ops::Range;
 
@@ -19,14 +18,12 @@ pub(crate) mod search;
 #[cfg(test)]
 mod tests;
 
-/// Bytes of an entry in the `.index` file.
 pub const OFFSET_ENTRY_BYTES: usize = 8;
-/// Bytes of an entry in the `.timeindex` file.
 pub const TIME_ENTRY_BYTES: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetEntry {
-    /// The batch's last offset less the segment's base.
+    /// The batch's last offset, relative to the segment's base offset.
     pub relative: i32,
     /// Where the batch begins in the file, in bytes.
     pub position: i32,
@@ -44,7 +41,7 @@ impl OffsetEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeEntry {
     pub timestamp: TimestampMs,
-    /// The last offset of the batch with that timestamp, less the segment's base.
+    /// The last offset of the batch with that timestamp, relative to the segment's base offset.
     pub relative: i32,
 }
 
@@ -72,12 +69,12 @@ pub struct SegmentIndex {
     base: Offset,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    /// Of the time entry before `times`, which only the file has.
+    /// The timestamp of the entry before `times`, which is only in the file.
     stored_time: TimestampMs,
     bytes_since_entry: u64,
     /// The greatest timestamp and the last offset of its batch.
     max_timestamp: Option<(TimestampMs, Offset)>,
-    /// Of the first batch: the segment's age counts from it.
+    /// The timestamp of the first batch, from which the segment's age is measured.
     first_timestamp: Option<TimestampMs>,
 }
 
@@ -94,7 +91,7 @@ impl SegmentIndex {
         }
     }
 
-    /// Notes the next batch of the segment.
+    /// Indexes the next batch of the segment.
     pub fn note(&mut self, batch: IndexedBatch, interval_bytes: u64) {
         if batch.position == 0 {
             self.first_timestamp = Some(batch.max_timestamp);
@@ -166,7 +163,7 @@ impl SegmentIndex {
         self.first_timestamp = Some(timestamp);
     }
 
-    /// The position of the batch of the last entry: a scan that continues the index begins there.
+    /// The position of the last entry's batch. A scan that extends the index begins there.
     pub fn last_position(&self) -> u64 {
         self.offsets.last().map_or(0, |entry| entry.position as u64)
     }
@@ -190,7 +187,8 @@ impl SegmentIndex {
         middle.is_some_and(|entry| (entry.position as u64) < position)
     }
 
-    /// Whether a scan from the last entry of `earlier` has found that entry again, and no time entry missing before it.
+    /// Whether a scan from the last entry of `earlier` has found that entry again, with no time entry missing before
+    /// it.
     pub fn continues(&self, earlier: &Self) -> bool {
         let last = earlier.offsets.last().map_or(-1, |entry| entry.relative);
         let next_time = self.times.get(earlier.times.len());
@@ -202,9 +200,9 @@ impl SegmentIndex {
         self.times.drain(..kept.start);
     }
 
-    /// Forgets what is known of batches at or after `position`, the start of a batch. What it says
-    /// of the batches between the last entry that is left and `position` is forgotten too: a scan
-    /// from [`last_position`](Self::last_position) restores it.
+    /// Removes the entries of batches at or after `position`, which must be the start of a batch. Also forgets the
+    /// batches between the last remaining entry and `position`; a scan from [`last_position`](Self::last_position)
+    /// restores them.
     pub fn cut(&mut self, position: u64) {
         self.offsets
             .retain(|entry| (entry.position as u64) < position);
@@ -213,8 +211,8 @@ impl SegmentIndex {
         self.forget_after_last_entry();
     }
 
-    /// The state just before the batch of the last entry was noted, with that entry taken back, so
-    /// that a scan from its position notes it again. Returns that position.
+    /// Removes the last entry and restores the state from just before its batch was indexed, so that a scan from that
+    /// batch adds the entry again. Returns the batch's position.
     pub fn rewind_to_last_entry(&mut self, interval_bytes: u64) -> u64 {
         let Some(entry) = self.offsets.pop() else {
             self.times.clear();
@@ -222,8 +220,8 @@ impl SegmentIndex {
             self.bytes_since_entry = 0;
             return 0;
         };
-        // The greatest timestamp may belong to a batch before this one: what was noted along with
-        // the entry stays, and noting the batch again adds nothing to it.
+        // The max timestamp may belong to an earlier batch. So the time entry that was added with this entry stays, and
+        // indexing the batch again adds no other.
         self.times.retain(|time| time.relative <= entry.relative);
         self.forget_after_last_entry();
         // Enough for the batch at the position to get its entry again.
@@ -268,7 +266,7 @@ impl SegmentIndex {
     /// Reads both files of a segment of `size_bytes` bytes that ends before `end`.
     ///
     /// # Errors
-    /// The reason, where the files cannot be the indexes of such a segment: rebuild them.
+    /// Returns the reason if the files are not valid indexes of such a segment. The caller must rebuild them.
     pub fn decode(
         base: Offset,
         offsets: &[u8],
@@ -302,7 +300,7 @@ impl SegmentIndex {
 /// The entries of an `.index` file, which must ascend and lie in a segment of `size_bytes`.
 ///
 /// # Errors
-/// The reason why they cannot be an index's.
+/// Returns the reason if the entries are invalid.
 pub fn decode_offsets(bytes: &[u8], size_bytes: u64) -> Result<Vec<OffsetEntry>, String> {
     let (entries, rest) = bytes.as_chunks::<OFFSET_ENTRY_BYTES>();
     if !rest.is_empty() {
@@ -333,7 +331,7 @@ pub fn decode_offsets(bytes: &[u8], size_bytes: u64) -> Result<Vec<OffsetEntry>,
 /// The entries of a `.timeindex` file, which must ascend.
 ///
 /// # Errors
-/// The reason why they cannot be an index's.
+/// Returns the reason if the entries are invalid.
 pub fn decode_times(bytes: &[u8]) -> Result<Vec<TimeEntry>, String> {
     let (entries, rest) = bytes.as_chunks::<TIME_ENTRY_BYTES>();
     if !rest.is_empty() {

@@ -1,5 +1,6 @@
-//! The folder `inventory` lists the files that may be the only copy of acknowledged records, so that startup notices
-//! when one is missing. Each entry is an empty file, so cores need no lock to change it and a full disk no free block.
+//! The folder `inventory` lists the files that may be the only copy of acknowledged records, so that startup detects a
+//! missing file. Each entry is an empty file, so changing the inventory needs no lock between cores, and no free block
+//! on a full disk.
 //!
 //! ```text
 //! commit.GENERATION.SHARD              the core's commit log is in use; removed by a clean stop
@@ -7,11 +8,12 @@
 //! log.GENERATION.HIGH.LOW.INDEX.OWNER  a partition has direct writes, and none in a checkpoint yet: the halves of its
 //!                                      topic id, its index and its ownership
 //! ```
-//! All numbers are decimal. The generation is that of the run that wrote the file.
+//! All numbers are decimal. The generation is that of the process that wrote the file.
 //!
-//! Invariant: an entry is durable after its file and before the file's first record, and is removed before the file.
-//! Release 0.2.0 ignores the folder, so an entry can be stale and a file unlisted. Neither alone takes a log offline.
-//! A partition's entry counts as one in the commit log of its run, and is removed after the next checkpoint.
+//! Invariant: an entry becomes durable after its file and before the file's first record, and is removed before the
+//! file. Release 0.2.0 ignores the folder, so an entry can be stale and a file unlisted. Neither alone takes a log
+//! offline. A partition's entry is treated like an entry in its generation's commit log, and is removed after the next
+//! checkpoint.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -90,7 +92,7 @@ impl InventoryEntry {
         Some(Self { generation, file }).filter(|it| it.name() == name)
     }
 
-    /// The core, if the entry is of a commit log.
+    /// Returns the core if this is a commit log's entry.
     pub fn shard(&self) -> Option<ShardId> {
         match self.file {
             RequiredFile::CommitLog(shard) => Some(shard),
@@ -98,7 +100,7 @@ impl InventoryEntry {
         }
     }
 
-    /// A partition's entry as an empty reference: it says that there is a segment, but not what that holds.
+    /// Converts a partition's entry to an empty reference, which says that a segment exists but not what it holds.
     pub fn to_reference(self) -> Option<Entry> {
         let RequiredFile::Log(log) = self.file else {
             return None;
@@ -135,8 +137,8 @@ pub(crate) fn recent_references(
     recent.filter_map(|it| it.to_reference()).collect()
 }
 
-/// The generation of the last run, if it did not stop cleanly and no startup has recovered it since. Only its files can
-/// hold records beyond the checkpoints.
+/// Returns the previous process's generation, if it did not stop cleanly and no startup has recovered it since. Only
+/// that generation's files can hold records beyond the checkpoints.
 pub(crate) fn crashed_generation(
     entries: &[InventoryEntry],
     checkpoint_generation: u64,

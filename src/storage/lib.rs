@@ -1,13 +1,12 @@
-//! A partition's log on the disk, in Kafka's files.
+//! A partition's log on disk, in Kafka's file formats.
 //!
-//! Reading order: the batch and what is derived from it ([`batch_view`], [`index`]), the memory of
-//! the newest batches ([`tail`]), the log itself ([`log`]), what makes small appends of all logs
-//! durable together ([`commit`]), what stays there under load (`backlog`), and the files that outlive them ([`checkpoint`],
-//! [`partition_files`]). `log_manager` starts, checkpoints and closes the logs of a core.
-//! [`salvage`] makes a stopped node's logs whole after a loss. [`trial`] runs all that under load, to measure it.
+//! Reading order: batches and their indexes ([`batch_view`], [`index`]), the cache of the newest batches ([`tail`]),
+//! the log itself ([`log`]), the per-core WAL that group-commits small appends ([`commit`]), the batches that are not
+//! yet in their segments under load (`backlog`), and the metadata files ([`checkpoint`], [`partition_files`]).
+//! `log_manager` starts, checkpoints and closes the logs of a core. [`salvage`] repairs a stopped node's logs after
+//! data loss. [`trial`] benchmarks the storage engine.
 //!
-//! Absent: what offsets mean to clients (high watermark, leader epochs, producers), which is the
-//! partition's.
+//! The high watermark, leader epochs and producer state belong to the partition layer, not to this crate.
 
 pub mod aborted;
 pub mod backlog;

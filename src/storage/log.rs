@@ -1,4 +1,4 @@
-//! One partition's log: batches appended at its end, made durable by its writer, read by offset.
+//! One partition's log. Batches are appended at its end, made durable by its writer, and read by offset.
 //!
 //! ```text
 //!   log start      flushed            written        durable        log end
@@ -7,22 +7,22 @@
 //!                                            [= commit log =][= unlogged =]
 //!                           [--------------- tail cache -----------------]
 //! ```
-//! `flushed <= written <= log end`, `flushed <= durable <= log end` and `log start <= durable`; none of them
-//! goes back but by a [truncation](truncate). An append places a batch in memory at once, and
-//! then goes one of two ways:
-//! - *inline*: the core's commit log takes the batch, and its flush makes it durable. The writer
-//!   puts it into the segment later, in whole blocks, without a flush of its own.
-//! - *direct*: where much is waiting, the writer puts all that is pending into the segment at once
-//!   and flushes it, which makes it durable. The commit log takes a reference within a second: a start
-//!   then knows damage from a torn tail.
+//! `flushed <= written <= log end`, `flushed <= durable <= log end` and `log start <= durable`. None of them decreases,
+//! except by a [truncation](truncate). An append places a batch in memory immediately, and then takes one of two
+//! routes:
+//! - *inline*: the batch goes to the core's commit log, whose flush makes it durable. The writer later *stages* it:
+//!   writes it to the segment in whole blocks, without a flush of its own.
+//! - *direct*: if a lot of data is waiting, the writer writes all pending batches to the segment at once and flushes
+//!   it, which makes them durable. The commit log gets a reference within a second, so that startup can distinguish
+//!   damage from a torn tail.
 //!
-//! While the disk is overloaded, a log [defers](deferring) its inline appends: the backlog keeps them, and they
-//! count as written and flushed. They are [written back](write_back) later, or never.
+//! While the disk is overloaded, a log [defers](deferring) its inline appends: the backlog holds them, and they count
+//! as written and flushed. They are [written back](write_back) later, or never.
 //!
-//! The durable offset is what acknowledgements and reads go by. A log without a commit log, or one
-//! whose `flush.messages` relaxes flushing, has the writer alone.
+//! Acknowledgements and reads are based on the durable offset. A log without a commit log, or with a relaxed
+//! `flush.messages`, uses only the writer.
 //!
-//! Everything of a log happens on its core; nothing is borrowed over an await.
+//! A log is used only on its own core, and no borrow is held across an await.
 
 mod announce;
 mod append;
@@ -124,7 +124,7 @@ pub(crate) use write_back::{Copying, SegmentCopy};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
-/// What the logs of one core share.
+/// The state shared by the logs of one core.
 pub struct CoreStorage<D: Disk> {
     pub disk: D,
     pub spawn: Spawn,
@@ -139,15 +139,15 @@ pub struct CoreStorage<D: Disk> {
     commit_log: RefCell<Option<Rc<CommitLog<D>>>>,
     pub backlog: Rc<CoreBacklog<D>>,
     pub changed: Rc<super::changed::ChangedLogs>,
-    /// Logs that the next tick looks at.
+    /// The dirty logs, which the next tick visits.
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
-    /// Logs that put into their segments what is in the commit log, at the same time.
+    /// Limits how many logs concurrently stage batches from the commit log to their segments.
     staging: Semaphore,
-    /// Logs that finish a segment with runs at the same time.
+    /// Limits how many logs concurrently finish a segment with runs.
     rolling: Semaphore,
-    /// Logs that create a marker at the same time.
+    /// Limits how many logs concurrently create a backlog marker.
     marking: Semaphore,
-    /// These three bound the files that are in use, which stay open whatever `files` evicts.
+    /// These three limit the files in use, which stay open even if `files` evicts them.
     writers: Semaphore,
     index_saves: Semaphore,
     time_searches: Semaphore,
@@ -158,25 +158,25 @@ pub struct CoreStorage<D: Disk> {
     noted_keys: Rc<keys::KeyMemory>,
     unwritten_bytes: Cell<usize>,
     awaited_bytes: Cell<usize>,
-    /// Notified when the unwritten bytes are down to `awaited_bytes`, when a log leaves, and
-    /// when appends may have begun to be refused.
+    /// Notified when the unwritten bytes drop to `awaited_bytes`, when a log leaves, and when appends may have started
+    /// to be refused.
     pub capacity_changed: Notify,
-    /// At startup, each core of the last run had a whole one.
+    /// Whether startup found an intact checkpoint for each core of the previous process.
     pub(crate) found_all_checkpoints: Cell<bool>,
     /// Set when a log finds a segment missing.
     pub has_new_gap: Cell<bool>,
-    /// What its logs have added to the inventory.
+    /// The entries that this core's logs have added to the inventory.
     announced: RefCell<Vec<(PartitionKey, super::inventory::InventoryEntry)>>,
     segment_writes: RefCell<DiskWrites>,
     direct_fsync_time: Cell<std::time::Duration>,
-    /// What stored batches decompressed to on the executor since that last yielded for it.
+    /// Bytes decompressed from stored batches on the executor since decompression last yielded.
     expanded_bytes: Cell<usize>,
     direct_bytes_min: Cell<usize>,
     reserve: Reserve,
     is_stalled: Cell<bool>,
     data_dir_flushes: DataDirFlushes,
     compaction_pace: RefCell<CompactionPace>,
-    /// A promise that is broken on purpose, so that tests show that this is noticed.
+    /// A deliberately injected bug, so that tests can show that it is detected.
     #[cfg(test)]
     flaw: Cell<Flaw>,
 }
@@ -187,24 +187,25 @@ pub struct CoreStorage<D: Disk> {
 enum Flaw {
     #[default]
     None,
-    /// A direct write leaves out what is pending and in the commit log only.
+    /// A direct write omits the pending batches that are only in the commit log.
     DirectWithoutPending,
-    /// A direct append is acknowledged when it is written, and not flushed.
+    /// A direct append is acknowledged once it is written, before it is flushed.
     DirectWithoutFlush,
-    /// A partition moves to a core whose checkpoint does not say that its commit log has guests.
+    /// A partition moves to a core whose checkpoint does not say that its commit log has partitions from another core.
     UnannouncedGuest,
-    /// A commit file is used again although its entries are in no flushed segment.
+    /// A commit file is reused although its entries are not in flushed segments.
     ReleasedTooEarly,
-    /// A start writes its first checkpoint without having kept what its logs carried over.
+    /// Startup writes its first checkpoint without having saved the WAL-only batches to a spill file.
     CarriedUnkept,
     /// A span is released although its segment was not flushed.
     WriteBackWithoutFlush,
 }
 
-/// A device has use for a few writes in flight beside the commit log's.
+/// A device benefits from a few writes in flight beside the commit log's.
 const STAGED_AT_A_TIME: usize = 4;
 
-/// All logs want their markers when an overload begins, and they roll together. Their fsyncs share cache flushes.
+/// All logs create their backlog markers when an overload begins, and they roll together. Their fsyncs share cache
+/// flushes.
 const MARKED_AT_A_TIME: usize = 64;
 
 /// Smaller appends cost less through the commit log, although it writes them twice.
@@ -262,12 +263,12 @@ impl<D: Disk> CoreStorage<D> {
         })
     }
 
-    /// Closes the segments that nobody is using. They are opened again on demand.
+    /// Closes the segment files that are not in use. They are reopened on demand.
     pub fn close_cached_files(&self) {
         self.files.evict_all();
     }
 
-    /// What logs that are opened from now on have for [`LogConfig::direct_bytes_min`].
+    /// Sets the [`LogConfig::direct_bytes_min`] for logs that are opened from now on.
     pub fn set_direct_bytes_min(&self, bytes: usize) {
         self.direct_bytes_min.set(bytes);
     }
@@ -299,22 +300,22 @@ impl<D: Disk> CoreStorage<D> {
         self.commit_log.borrow().clone()
     }
 
-    /// What the logs' writers have done since the start.
+    /// The write statistics of the logs' writers since startup.
     pub fn segment_writes(&self) -> DiskWrites {
         *self.segment_writes.borrow()
     }
 
-    /// The part of their fsyncs' time for which producers have waited.
+    /// The part of the writers' fsync time that producers have waited for.
     pub fn direct_fsync_time(&self) -> std::time::Duration {
         self.direct_fsync_time.get()
     }
 
-    /// Of batches that are in no segment yet: they stay in memory, whatever the budget says.
+    /// Bytes of batches that are not in a segment yet. They stay in memory regardless of the budget.
     pub fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes.get()
     }
 
-    /// All who wait at one time name the same limit.
+    /// All concurrent waiters must pass the same limit.
     pub fn capacity_change(&self, unwritten_bytes_max: usize) -> Notified {
         self.awaited_bytes.set(unwritten_bytes_max);
         if let Some(commit_log) = self.commit_log() {
@@ -333,7 +334,7 @@ impl<D: Disk> CoreStorage<D> {
         }
     }
 
-    /// Compaction asks this now and then whether it may go on.
+    /// Sets the throttle that compaction calls periodically.
     pub fn set_compaction_pace(&self, pace: CompactionPace) {
         *self.compaction_pace.borrow_mut() = pace;
     }
@@ -342,38 +343,40 @@ impl<D: Disk> CoreStorage<D> {
 /// A log's settings; they may change while it is open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
-    /// `segment.bytes`: a segment is rolled before it would grow beyond.
+    /// `segment.bytes`: a segment is rolled before it would exceed this size.
     pub segment_bytes: u64,
-    /// The log's own number, by which `segment.jitter.ms` spreads the ends of segments.
+    /// A per-log number by which `segment.jitter.ms` spreads out segment rolls.
     pub jitter: u64,
     /// `segment.ms`: a segment is rolled when its first batch is older, by record time.
     pub segment_ms: i64,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u64,
-    /// `segment.index.bytes`: a segment is rolled when one of its indexes is as large.
+    /// `segment.index.bytes`: a segment is rolled when one of its indexes reaches this size.
     pub segment_index_bytes: usize,
-    /// Files grow by their own size at a time, at least by the first and at most by the second,
-    /// in bytes: a small partition stays small and a busy one seldom changes its size.
+    /// A file is preallocated by doubling its size, in steps between these two bounds. So a small partition stays
+    /// small, and a busy partition rarely changes its file size.
     pub preallocate_bytes_min: u64,
     pub preallocate_bytes_max: u64,
-    /// What one write takes at most, in bytes (a larger batch goes alone); four times as much while the commit log rests.
+    /// The size limit of one write; a larger batch is written alone. The limit is four times as high while the commit
+    /// log is idle.
     pub write_bytes_max: usize,
-    /// A write of so many bytes begins although the flush before it runs.
+    /// A write of at least this size starts while the previous flush is still running.
     pub ahead_bytes_min: usize,
-    /// Beyond so many unwritten bytes [`Log::wait_for_room`] waits.
+    /// Above this many unwritten bytes, [`Log::wait_for_room`] waits.
     pub pending_bytes_max: usize,
-    /// Whether `cleanup.policy` has `compact`: the keys of what is appended are noted then.
+    /// Whether `cleanup.policy` includes `compact`. If so, the keys of appended records are collected for compaction.
     pub is_compacted: bool,
-    /// `flush.messages`: a flush is due after so many records. One: before each acknowledgement.
-    /// More: an acknowledgement means that the device or the page cache has the write.
+    /// `flush.messages`: the log is flushed after this many records. With 1 (*strict*), it is flushed before each
+    /// acknowledgement. With more (*relaxed*), an acknowledgement means only that the device or the page cache has the
+    /// write.
     pub flush_messages: u64,
-    /// `flush.ms`: so long such a log's records wait for a flush.
+    /// `flush.ms`: how long records of a relaxed log wait for a flush.
     pub flush_ms: i64,
-    /// Where so many bytes wait for the commit log, they go directly to the segment.
+    /// If this many bytes are waiting for the commit log, they go directly to the segment instead.
     pub direct_bytes_min: usize,
-    /// What batches lie in together in memory, in bytes; one of half of it lies alone.
+    /// The size limit of a tail cache chunk. A batch of at least half this size gets its own chunk.
     pub chunk_bytes_max: usize,
-    /// What is pending is put into the segment in pieces of at least so many bytes.
+    /// Pending batches are staged to the segment in writes of at least this size.
     pub stage_bytes_min: usize,
 }
 
@@ -400,12 +403,12 @@ impl Default for LogConfig {
     }
 }
 
-/// Whom a log tells; all are called on its core, outside of any borrow.
+/// A log's callbacks. All are called on the log's core, with no borrow held.
 pub struct LogEvents {
     /// The durable offset moved to the given one.
     pub on_durable: Box<dyn Fn(Offset)>,
-    /// A write or a flush failed: nothing is acknowledged any more, and the disk must not be
-    /// written until the recovery of the next startup has decided what is on it.
+    /// A write or flush failed. Nothing is acknowledged any more, and the disk must not be written until the next
+    /// startup's recovery has determined its contents.
     pub on_failed: Box<dyn Fn(&str)>,
     /// Reads that were [loading](ReadOutcome::is_loading) may find their batches now.
     pub on_loaded: Box<dyn Fn()>,
@@ -421,12 +424,11 @@ impl Default for LogEvents {
     }
 }
 
-/// Whose log it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogIdentity {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// Greater with each run of the process and each move of the partition.
+    /// Increases with each process restart and each core move of the partition.
     pub ownership: u64,
 }
 
@@ -439,7 +441,7 @@ impl LogIdentity {
     }
 }
 
-/// What a log is opened with.
+/// The parameters for opening a log.
 pub struct LogSetup<S> {
     pub identity: LogIdentity,
     /// The partition's folder, which must exist; the first append makes it durable.
@@ -447,14 +449,14 @@ pub struct LogSetup<S> {
     pub config: LogConfig,
     /// Where recovery begins; without one, everything is scanned.
     pub checkpoint: Option<PartitionCheckpoint>,
-    /// What the commit logs hold of the partition, in order. A little of it may be only in memory afterwards:
-    /// see [`Log::carried_over`].
+    /// The partition's commit log entries, in order. After recovery, a few of their batches may be only in memory: see
+    /// [`Log::carried_over`].
     pub logged: Vec<Entry>,
     pub derived: Rc<RefCell<S>>,
     pub events: LogEvents,
 }
 
-/// An open log. Clones are the same log.
+/// An open log. Clones refer to the same log.
 pub struct Log<D: Disk, S: DerivedState> {
     inner: Rc<LogInner<D, S>>,
 }
@@ -467,34 +469,34 @@ impl<D: Disk, S: DerivedState> Clone for Log<D, S> {
     }
 }
 
-/// What an append needs stands together, here and in the state: of a log among thousands none of it is in the
-/// processor's cache, and the append waits for each line.
+/// The fields that an append needs are adjacent, here and in the state. With thousands of logs none of them is in the
+/// CPU cache, and an append stalls on each cache line.
 #[repr(C)]
 struct LogInner<D: Disk, S: DerivedState> {
     core: Rc<CoreStorage<D>>,
     /// Tasks that wait for a durable offset.
     durable_waiters: Waiters,
-    /// Tasks that wait for room, or for the writer to be idle.
+    /// Tasks that wait for capacity, or for the writer to become idle.
     progress_waiters: Waiters,
     identity: LogIdentity,
-    /// How often the log was truncated or reset, in all runs.
+    /// How often the log was truncated or reset, across restarts.
     truncations: Cell<u32>,
     events: LogEvents,
     state: RefCell<LogState<D::File>>,
     derived: Rc<RefCell<S>>,
     dir: PathBuf,
     report: RecoveryReport,
-    /// For whoever removes or replaces segments. Nobody holds it for long.
+    /// Held while removing or replacing segments, and never for long.
     maintenance: Semaphore,
     /// One compaction runs at a time.
     compaction_turn: Semaphore,
-    /// Copies to another disk that are in progress. No compaction begins while there is one.
+    /// The number of copies to another disk in progress. No compaction starts during a copy.
     copies: Cell<usize>,
     /// Held throughout a truncation.
     truncating: Semaphore,
-    /// Keeps a checkpoint and a truncation apart.
+    /// Makes checkpoints and truncations mutually exclusive.
     checkpointing: Semaphore,
-    /// For whoever writes the leader epochs or `dropped-below`.
+    /// Held while writing the leader epoch checkpoint or `dropped-below`.
     small_files: Semaphore,
     /// Keeps the writer and write-back from writing the same block.
     last_block: Semaphore,
@@ -502,7 +504,7 @@ struct LogInner<D: Disk, S: DerivedState> {
     committed: RefCell<Box<dyn Fn() -> Offset>>,
 }
 
-/// Whether a log takes appends.
+/// Whether a log accepts appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Condition {
     Open,
@@ -512,7 +514,7 @@ enum Condition {
     Closed,
 }
 
-/// A place that a write or flush has come to.
+/// The point in the log that a write or flush has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Mark {
     offset: Offset,
@@ -520,61 +522,63 @@ struct Mark {
     position: u64,
 }
 
-/// The way that appends take to stable media.
+/// The route by which appends become durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Route {
     Inline,
     Direct,
 }
 
-/// A log's part in the commit log of its core.
+/// A log's state as a participant in its core's commit log.
 #[repr(C)]
 struct CommitState {
     route: Route,
-    /// Whether the commit log knows that there is something.
+    /// Whether the log is queued in the commit lane.
     is_waiting: bool,
-    /// Batches were written that the commit log has not: the next ones go directly too.
+    /// Batches were written to the segment that are not in the commit log, so the next batches must take the direct
+    /// route too.
     has_unlogged_writes: bool,
-    /// Staging takes the last block too, however little is in it.
+    /// Staging also writes the last, partial block.
     stages_all: bool,
-    /// It waits in the commit log's queue for its turn to stage.
+    /// Whether the log is in the commit log's staging queue.
     is_queued: bool,
-    /// Since the log was opened on this core.
+    /// Whether the log has staged since it was opened on this core.
     has_staged: bool,
-    /// With relaxed flushing: its batches are so large that its writes bypass the page cache.
+    /// With relaxed flushing: the batches are large enough for writes to bypass the page cache.
     has_large_batches: bool,
-    /// Acknowledgements that the commit log owes, and before them those for records from before a truncation.
+    /// Outstanding acknowledgements from the commit log. The stale ones arrive first, and are for records from before a
+    /// truncation.
     due_acks: u16,
     stale_acks: u16,
-    /// The last ones that are pending, which the commit log does not have.
+    /// The newest pending batches, which are not in the commit log yet.
     unlogged_count: usize,
     unlogged_bytes: usize,
     deferring: Deferring,
-    /// Which commit files hold batches of the log, and up to which offset; oldest first. Number 0 is those of former
-    /// runs.
+    /// The commit files that hold batches of this log, each with the end offset of those batches, oldest first. Number
+    /// 0 stands for the files of earlier generations.
     files: VecDeque<(u64, Offset)>,
-    /// Flushed in their segments, to be logged.
+    /// References to flushed direct writes that have yet to be logged.
     references: VecDeque<(EntryPlace, Reference)>,
-    /// Pending batches below it are to be logged once more, so that an older file is free.
+    /// Pending batches below this offset must be re-logged, so that an older commit file can be released.
     log_again: Option<Offset>,
-    /// Up to where that was done, and in which file.
+    /// The end offset of the re-logged batches, and the commit file that has them.
     logged_again: (Offset, u64),
-    /// Where that began: what is below must be flushed.
+    /// The offset at which re-logging began. Everything below it must be flushed.
     again_from: Offset,
-    /// What is durable below it is to be put into the segment, however little it is.
+    /// Durable batches below this offset must be staged, however small they are.
     stage_through: Option<Offset>,
 }
 
-/// See [`LogInner`] for the order.
+/// See [`LogInner`] for the field order.
 #[repr(C)]
 struct LogState<F: ringmain_io::disk::DiskFile> {
     log_end: Offset,
     durable: Offset,
     /// Where the log ended at the last [tick](CoreStorage::tick).
     end_at_tick: Offset,
-    /// The next tick looks at it.
+    /// Whether the next tick visits this log.
     is_stirred: bool,
-    /// The last ones of the tail, of which the segment's file does not have all bytes yet.
+    /// The last batches of `tail`, which are not yet completely in the segment file.
     pending_count: usize,
     pending_bytes: usize,
     /// The newest batches, without gaps between them.
@@ -582,29 +586,29 @@ struct LogState<F: ringmain_io::disk::DiskFile> {
     /// By base offset; the last one is active. Never empty.
     segments: VecDeque<Rc<Segment<F>>>,
     condition: Condition,
-    /// The log is being closed: all that is pending goes to the segment.
+    /// The log is being closed, so all pending batches go to the segment.
     drains: bool,
     writer_runs: bool,
     commit: CommitState,
-    /// Up to the last batch of which the device has all bytes.
+    /// The end of the last batch that is completely written.
     written: Mark,
     config: LogConfig,
     log_start: Offset,
     /// The end of the last [gap](gaps).
     missing_below: Offset,
     flushed: Mark,
-    /// The bytes of the last, partly filled block that was written, to be repeated by the next
-    /// write; nothing where they must be read first.
+    /// The contents of the last, partly filled block that was written, which the next write repeats. `None` if they
+    /// must be read first.
     tail_block: Option<Vec<u8>>,
     writer_waker: Option<Waker>,
-    /// Tasks of this log beside the writer.
+    /// The number of this log's tasks other than the writer.
     background_tasks: usize,
     records_since_flush: u64,
     /// The first tick that saw records that are to be flushed after `flush.ms`.
     unflushed_since: Option<TimestampMs>,
-    /// A flush is due whatever the rule where less than this is flushed.
+    /// A flush is forced while less than this offset is flushed, regardless of the flush policy.
     flush_wanted: Offset,
-    /// The same, as far as more than the recycling of commit files waits for it.
+    /// Like `flush_wanted`, but only for waiters other than the recycling of commit files.
     flush_awaited: Offset,
     /// See [`Log::limit_preallocation`].
     is_trim_wanted: bool,
@@ -615,23 +619,23 @@ struct LogState<F: ringmain_io::disk::DiskFile> {
     compaction: CompactionMark,
     /// See [`Log::dropped_below`].
     dropped_below: Offset,
-    /// The snapshot that recovery began with. The one at the recovered end is of no use to a truncation.
+    /// The snapshot that recovery started from. A snapshot at the recovered end offset is useless for a truncation.
     recovered_snapshot: Option<(Offset, Vec<u8>)>,
     /// The derived state has changed without an append since the last checkpoint.
     is_snapshot_stale: bool,
-    /// Another core has the log and its derived state.
+    /// The log and its derived state have moved to another core.
     has_moved: bool,
     announced: announce::Announced,
-    /// It is closed only for the moment, and can be read: see [`Log::freeze`].
+    /// The log is closed only temporarily, and can be read: see [`Log::freeze`].
     is_frozen: bool,
     /// How many segments were removed since the log was opened.
     removed_segments: u64,
     integrity: verify::Integrity,
 }
 
-/// A log that is flushed whole, as it was found or taken over.
+/// A fully flushed log, as recovered or taken over from another core.
 struct FlushedLog<F: ringmain_io::disk::DiskFile> {
-    /// See [`LogState`], of which these are fields.
+    /// These fields correspond to those of [`LogState`].
     segments: VecDeque<Rc<Segment<F>>>,
     tail_block: Option<Vec<u8>>,
     snapshots: Vec<Offset>,
@@ -643,7 +647,7 @@ struct FlushedLog<F: ringmain_io::disk::DiskFile> {
     mark: Mark,
 }
 
-/// Whose log it is, and who hears of it.
+/// A log's identity, settings and callbacks.
 struct OpenedLog<S> {
     identity: LogIdentity,
     dir: PathBuf,
@@ -753,7 +757,7 @@ impl<F: ringmain_io::disk::DiskFile> LogState<F> {
         self.pending().next()
     }
 
-    /// Forgets what is pending; returns its bytes.
+    /// Discards the pending batches, and returns their size in bytes.
     fn clear_pending(&mut self) -> usize {
         self.pending_count = 0;
         self.commit.unlogged_count = 0;
@@ -774,12 +778,11 @@ impl<F: ringmain_io::disk::DiskFile> LogState<F> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Opens a partition's log and recovers it. Nothing is created: the first segment's file
-    /// comes with the first append.
+    /// Opens and recovers a partition's log. Creates no files: the first append creates the first segment file.
     ///
-    /// When it resolves, everything below the log's end is on stable media, and the derived state
-    /// reflects it. What is [carried over](Self::carried_over) is so when it is kept: a killed process may have
-    /// written it to its commit log without a flush.
+    /// When it resolves, everything below the log end offset is durable and reflected in the derived state. [WAL-only
+    /// batches](Self::carried_over) are durable only once they are saved to a spill file, because a killed process may
+    /// have written them to its commit log without a flush.
     ///
     /// # Errors
     /// Acknowledged records are damaged or missing, or the device failed.
@@ -791,8 +794,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         recovery::open(core, setup, recovery::Spans::Startup, now).await
     }
 
-    /// The end of the contiguous prefix that may be acknowledged: flushed, or, where
-    /// `flush.messages` relaxes that, written.
+    /// The end of the contiguous prefix that may be acknowledged: flushed, or merely written if `flush.messages` is
+    /// relaxed.
     pub fn durable_offset(&self) -> Offset {
         self.inner.state.borrow().durable
     }
@@ -834,19 +837,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().config.clone()
     }
 
-    /// [`LogConfig::direct_bytes_min`] from the next append on.
+    /// Sets [`LogConfig::direct_bytes_min`], effective from the next append.
     pub fn set_direct_bytes_min(&self, bytes: usize) {
         self.inner.state.borrow_mut().config.direct_bytes_min = bytes;
     }
 
-    /// Takes new settings; they hold from the next append and write on.
+    /// Applies new settings, effective from the next append and write.
     pub fn set_config(&self, config: LogConfig) {
         let changes_rule = {
             let mut state = self.inner.state.borrow_mut();
             let was_strict = state.is_strict();
             state.config = config;
             if !state.config.is_compacted {
-                // Nobody asks for them, and from now on some would be missing.
+                // The collected keys are no longer needed, and would be incomplete from now on.
                 for segment in &state.segments {
                     segment.noted_keys.take();
                 }
@@ -854,7 +857,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             state.is_strict() != was_strict
         };
         if changes_rule {
-            // What is pending may go another way now.
+            // Pending batches may take another route now.
             self.inner.wake_writer();
         }
     }
@@ -862,7 +865,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Resolves when records below `end` may be acknowledged.
     ///
     /// # Errors
-    /// The device is full, which may pass, or the log failed or was closed before.
+    /// The device is full, which may be temporary, or the log failed or was closed first.
     pub async fn wait_durable(&self, end: Offset) -> Result<(), LogError> {
         let truncations = self.inner.truncations.get();
         self.inner
@@ -881,7 +884,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 {
                     return Some(Err(error));
                 }
-                // What waits for the commit log may wait for long.
+                // Batches that wait for the commit log may be blocked for a long time.
                 let commit_log = self.inner.core.commit_log();
                 let is_stuck = commit_log.is_some_and(|log| {
                     let (commit, deferring) = (&state.commit, &state.commit.deferring);
@@ -913,7 +916,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Stops the log for good and tells whoever waits and the owner.
+    /// Stops the log permanently, and notifies the waiters and the owner.
     fn fail(&self, error: &io::Error) {
         let reason = error.to_string();
         {

@@ -1,8 +1,8 @@
 //! All logs of one core: their startup, checkpoints, moves between cores, and shutdown. The shards and the crash
 //! simulation both run this code.
 //!
-//! Absent: topics and their settings, and the messages between cores. The caller says which logs exist, and makes
-//! the cores wait for each other where [`startup`] requires it.
+//! This module knows nothing of topics, their settings, or the messages between cores. The caller says which logs
+//! exist, and synchronises the cores where [`startup`] requires it.
 
 mod awaited;
 mod checkpoints;
@@ -38,11 +38,12 @@ use ringmain_io::local::{Semaphore, oneshot};
 pub use startup::Found;
 pub use unassigned::FormerLog;
 
-/// An ownership epoch is a run's generation and, in so many low bits, the moves of the partition in it.
+/// An ownership epoch consists of the generation and, in this many low bits, the partition's core moves within that
+/// generation.
 const MOVES_BITS: u32 = u16::BITS;
 
-/// A core with more logs closes them [in a hurry](Log::close_with), or it would outlast a container's grace period.
-/// Simulations have few.
+/// A core with more logs uses the [fast close](Log::close_with), or it would exceed a container's grace period. The
+/// limit is small in simulations.
 fn unhurried_logs_max() -> usize {
     ringmain_base::limits::small_in_tests(2, 64)
 }
@@ -51,7 +52,7 @@ pub use ringmain_base::PartitionKey;
 
 type KeyMap<T> = IdMap<PartitionKey, T>;
 
-/// The shard, of so many, that opens a partition at startup.
+/// Returns the shard that opens a partition at startup, given the shard count.
 pub type Placement = fn(TopicId, PartitionIndex, u16) -> ShardId;
 
 /// A cheap handle to whatever owns a log.
@@ -86,7 +87,7 @@ pub enum Slot<L> {
 pub struct Offline {
     pub folder: String,
     pub reason: String,
-    /// By its checkpoint and its entries.
+    /// The truncation count, according to the log's checkpoint and commit log entries.
     truncations: u32,
     /// Repeated in every later checkpoint, so that recovery keeps knowing what was acknowledged.
     checkpoint: Option<PartitionCheckpoint>,
@@ -97,7 +98,7 @@ pub struct ManagerSetup {
     pub shard: ShardId,
     pub shard_count: u16,
     pub placement: Placement,
-    /// Of this run: greater than [`Found::generation`].
+    /// This process's generation, greater than [`Found::generation`].
     pub generation: u64,
     pub commit_log_bytes: u64,
     /// See [`CoreStorage::set_reserve`].
@@ -111,12 +112,13 @@ pub struct LogManager<D: Disk, L> {
     storage: Rc<CoreStorage<D>>,
     setup: ManagerSetup,
     slots: RefCell<KeyMap<Slot<L>>>,
-    /// Logs that moved to another core, as they left. Until that core writes a checkpoint, only ours has them.
+    /// The last state of the logs that moved to another core. Until that core writes a checkpoint, only this core's
+    /// checkpoint has them.
     departed: RefCell<KeyMap<CheckpointEntry>>,
     unassigned: RefCell<KeyMap<FormerLog>>,
     checkpoints: Checkpoints,
     write_back: write_back::WriteBack,
-    /// Since unclaimed runs were last looked at.
+    /// Ticks since unclaimed runs were last checked.
     ticks_since_release: Cell<u32>,
     has_failed: Cell<bool>,
 }
@@ -154,7 +156,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         online.collect()
     }
 
-    /// Of open and offline logs.
+    /// The number of online and offline logs.
     pub fn count(&self) -> usize {
         self.slots.borrow().len()
     }
@@ -163,7 +165,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.slots.borrow().keys().copied().collect()
     }
 
-    /// The logs that have changed, come or gone since the reader's last call, in order.
+    /// Returns the logs that were changed, added or removed since the reader's last call, in order.
     pub fn take_changed(&self, reader: Reader) -> Vec<PartitionKey> {
         let mut keys = self
             .storage
@@ -174,7 +176,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         keys
     }
 
-    /// All logs that meet the reader's condition, which is always the same and begins to hold only with a mark.
+    /// Returns all logs that meet `condition`. A reader must always pass the same condition, which may become true only
+    /// when the log is marked as changed.
     pub fn matching(
         &self,
         reader: Reader,
@@ -207,7 +210,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         slot.inspect(|slot| self.stop_awaiting(key, slot))
     }
 
-    /// The identity of a log that has moved so often in this run.
+    /// Returns the identity of a log that has moved `moves` times in this generation.
     pub fn identity(&self, key: PartitionKey, moves: u16) -> LogIdentity {
         LogIdentity {
             topic_id: key.topic_id,
@@ -216,7 +219,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
-    /// Gives up a log that was just [taken apart](Log::take_apart) for another core.
+    /// Hands over a log that was just [taken apart](Log::take_apart) for another core.
     pub fn depart(&self, key: PartitionKey) {
         let slot = self.take_slot(key);
         if let Some(Slot::Online(owner)) = slot {
@@ -236,8 +239,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.put_slot(key, Slot::Online(log));
     }
 
-    /// For a deleted partition that had moved away: the future logs the deletion behind what this core's commit log
-    /// holds of it, since the other core may reuse its commit log first.
+    /// For a deleted partition that had moved away, returns a future that logs the deletion after the partition's
+    /// entries in this core's commit log. The other core may reuse its commit files first.
     pub fn forget_departed(
         &self,
         key: PartitionKey,
@@ -263,8 +266,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Starts the flushes that are due, and the write-back, retries the writes that found no space, and seals an idle
-    /// commit log.
+    /// Starts postponed flushes and write-back, retries the writes that found no space, and seals an idle commit log.
     pub fn tick(self: &Rc<Self>, now: TimestampMs) {
         if self.has_failed() {
             return;
@@ -315,8 +317,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             entries.push(entry(key, moves_of(owner.log()), state));
         }
         let Some(commit_log) = self.storage.commit_log() else {
-            // Another shard may not have read what it needs: the former checkpoint stays, and what
-            // former commit logs hold with it.
+            // Startup did not finish, so another shard may not have read what it needs. Keep the previous checkpoint,
+            // which keeps the previous commit logs valid.
             return Ok(unclosed);
         };
         self.write_entries(entries).await?;
@@ -333,7 +335,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         Ok(unclosed)
     }
 
-    /// Runs each future as a task, so many at a time, and returns their results in order.
+    /// Runs each future as a task, with limited concurrency, and returns their results in order.
     async fn run_all<T: 'static>(
         &self,
         at_a_time: usize,
@@ -382,7 +384,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     }
 }
 
-/// How often the log has moved in this run.
+/// Returns how often the log has moved between cores in this generation.
 pub fn moves_of<D: Disk, S: DerivedState>(log: &Log<D, S>) -> u16 {
     (log.identity().ownership & ((1 << MOVES_BITS) - 1)) as u16
 }

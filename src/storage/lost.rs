@@ -1,6 +1,7 @@
-//! A replica whose folder was taken away while the broker was down. A sole replica stays offline. One of several begins
-//! again, empty, with the file `lost` in its folder until the controller has been told: it must not be elected before it
-//! is refilled. Either way its commit log entries wait in a [`spill_folder`], in case the folder is put back.
+//! Handles a replica whose folder was removed while the broker was down. A sole replica stays offline. A replica with
+//! peers restarts empty, with the file `lost` in its folder until the controller has been notified, because it must not
+//! be elected before it has caught up. Either way, its commit log entries are retained in a [`spill_folder`], in case
+//! the folder is restored.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -46,7 +47,8 @@ pub async fn detect<D: Disk>(
     Ok(true)
 }
 
-/// Due before a log's folder is created: a new one would be in the way of the one that the operator puts back.
+/// Must be called before a log's folder is created, because a new folder would block the operator from restoring the
+/// old one.
 ///
 /// # Errors
 /// The folder is missing, and had segments.
@@ -73,8 +75,8 @@ pub async fn require_folder<D: Disk>(
     ))
 }
 
-/// The partitions whose folders no crash can have taken from a data directory, by its checkpoints and its inventory.
-/// `None` if those cannot be read.
+/// Returns the partitions whose folders are durable in a data directory, according to its checkpoints and inventory.
+/// Returns `None` if those cannot be read.
 pub async fn durable_folders<D: Disk>(disk: &D, data_dir: &Path) -> Option<BTreeSet<PartitionKey>> {
     let checkpoints = checkpoint::read_all(disk, data_dir).await.ok()?;
     let mut keys = BTreeSet::new();
@@ -119,8 +121,8 @@ pub async fn spill_folders<D: Disk>(
     Ok(folders.collect())
 }
 
-/// Creates the folder of a replica whose former folder had so many truncations, with the empty file `marker`. As after
-/// a reset, recovery ignores what checkpoints and commit logs still have of the former one.
+/// Creates a replica's folder with the empty file `marker`, given the truncation count of its former folder. As after a
+/// reset, recovery ignores the checkpoints and commit log entries of the former folder.
 pub(super) async fn create_empty<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -137,7 +139,7 @@ pub(super) async fn create_empty<D: Disk>(
         last_base: Offset::UNKNOWN,
         last_size_bytes: 0,
     };
-    // A start removes a folder of this name, so the new one appears whole or not at all.
+    // Startup removes a folder with this name, so the new folder appears atomically.
     let staged = dir.with_file_name(folder_aside(
         &dir.file_name().unwrap_or_default().to_string_lossy(),
         uuid::Uuid::new_v4(),
@@ -162,7 +164,8 @@ pub(super) async fn create_empty<D: Disk>(
     disk.sync_dir(dir.parent().unwrap_or(dir)).await
 }
 
-/// A folder is durable only with its first segment. Until then a crash may take it, and the commit logs have all records.
+/// A folder becomes durable only with its first segment. Until then a crash may lose it, and the commit logs have all
+/// records.
 fn is_all_logged(checkpoint: Option<&PartitionCheckpoint>, logged: &[Entry]) -> bool {
     let Some(first) = logged.first() else {
         return checkpoint.is_none_or(|it| it.durable_offset == Offset::ZERO);
@@ -174,7 +177,7 @@ fn is_all_logged(checkpoint: Option<&PartitionCheckpoint>, logged: &[Entry]) -> 
             .all(|entry| matches!(entry.kind, EntryKind::Inline(_)))
 }
 
-/// The controller knows. Durable when it resolves.
+/// Removes the file `lost`, once the controller has been notified. Durable when it resolves.
 pub async fn clear<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     disk.remove_files(vec![dir.join(LOST)]).await?;
     disk.sync_dir(dir).await

@@ -6,7 +6,6 @@ use super::log_manager::PartitionKey;
 use ringmain_base::limits::FILE_NAME_BYTES_MAX;
 use ringmain_base::{Offset, PartitionIndex, TopicId};
 
-/// What a file of a partition's folder is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
     Log,
@@ -29,8 +28,8 @@ impl FileKind {
     }
 }
 
-/// What a partition's folder is called when its own name is to be free for another one, shortened to what
-/// file systems take.
+/// Returns the name under which a partition's folder is set aside to free its own name, shortened to the file system's
+/// limit.
 pub fn folder_aside(folder: &str, id: uuid::Uuid, suffix: &str) -> String {
     let suffix = format!(".{}{suffix}", id.simple());
     let kept = folder.floor_char_boundary(FILE_NAME_BYTES_MAX - suffix.len());
@@ -43,7 +42,8 @@ pub fn is_folder_aside(name: &str, suffix: &str) -> bool {
     parts.is_some_and(|(_, id)| uuid::Uuid::try_parse(id).is_ok())
 }
 
-/// `TOPIC.TOPIC_ID.PARTITION` and the suffix: a name that tells its partition even where the topic is shortened.
+/// Returns `TOPIC.TOPIC_ID.PARTITION` plus the suffix. The name identifies its partition even if the topic is
+/// shortened.
 pub(crate) fn key_aside(topic: &str, key: PartitionKey, suffix: &str) -> String {
     let suffix = format!(".{}{suffix}", key.partition);
     folder_aside(topic, key.topic_id.0, &suffix)
@@ -72,7 +72,7 @@ pub fn file_name(offset: Offset, kind: FileKind) -> String {
     format!("{:020}.{}", offset.0, kind.suffix())
 }
 
-/// What a name says, or nothing where it is not one of ours.
+/// Parses a file name. Returns `None` for a foreign file.
 pub fn parse_file_name(name: &str) -> Option<(Offset, FileKind)> {
     let (digits, suffix) = name.split_once('.')?;
     if digits.len() != 20 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -90,7 +90,7 @@ pub fn parse_file_name(name: &str) -> Option<(Offset, FileKind)> {
     Some((Offset(digits.parse().ok()?), kind))
 }
 
-/// The empty file that says which offsets are in a missing segment.
+/// Returns the name of the empty file that records a missing segment's offsets.
 pub(crate) fn gap_name(gap: &Range<Offset>) -> String {
     format!("{:020}-{:020}.missing", gap.start.0, gap.end.0)
 }

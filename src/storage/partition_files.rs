@@ -9,19 +9,19 @@ use ringmain_io::disk::Disk;
 pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 
-/// Ours alone; Kafka has one file for all partitions.
+/// Specific to Ringmain. Kafka has one file for all partitions.
 pub const COMPACTION_CHECKPOINT: &str = "compaction-checkpoint";
 
 /// How far a log was compacted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CompactionMark {
-    /// Records may be missing below it. All that is below is flushed in whole segments.
+    /// Records may be missing below this offset. Everything below it is flushed in complete segments.
     pub gaps_below: Offset,
-    /// From here on no record was looked at yet.
+    /// The first offset that compaction has not processed yet.
     pub dirty_from: Offset,
 }
 
-/// A text file that is not what Kafka writes.
+/// A text file is not in Kafka's format.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionFileError {
     #[error(
@@ -32,7 +32,7 @@ pub enum PartitionFileError {
     Malformed { name: &'static str, reason: String },
 }
 
-/// `version: 0` and `topic_id: …`, a line each.
+/// Encodes `version: 0` and `topic_id: …`, one per line.
 pub fn encode_partition_metadata(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}")
 }
@@ -64,7 +64,7 @@ pub fn decode_partition_metadata(text: &str) -> Result<TopicId, PartitionFileErr
         })
 }
 
-/// The version, the number of entries, and `epoch start-offset` a line.
+/// Encodes the version, the number of entries, and one `epoch start-offset` line per entry.
 pub fn encode_leader_epochs(epochs: &[(LeaderEpoch, Offset)]) -> String {
     let mut text = format!("0\n{}\n", epochs.len());
     for (epoch, start) in epochs {
@@ -74,7 +74,7 @@ pub fn encode_leader_epochs(epochs: &[(LeaderEpoch, Offset)]) -> String {
 }
 
 /// # Errors
-/// The file has another version, or its lines are not what its count promises.
+/// The file has another version, or its lines do not match its count.
 pub fn decode_leader_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, PartitionFileError> {
     let name = LEADER_EPOCH_CHECKPOINT;
     let malformed = |reason: String| PartitionFileError::Malformed { name, reason };
@@ -110,7 +110,7 @@ pub fn decode_leader_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, Pa
     Ok(epochs)
 }
 
-/// The version and both offsets, a line each.
+/// Encodes the version and both offsets, one per line.
 pub fn encode_compaction_mark(mark: CompactionMark) -> String {
     format!("0\n{}\n{}\n", mark.gaps_below, mark.dirty_from)
 }
@@ -145,7 +145,8 @@ pub fn decode_compaction_mark(text: &str) -> Result<CompactionMark, PartitionFil
     }
 }
 
-/// Writes `partition.metadata` into a new folder, whose own entry becomes durable with the log's first append.
+/// Writes `partition.metadata` into a new folder, whose own directory entry becomes durable with the log's first
+/// append.
 pub async fn place_partition_metadata<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -155,8 +156,8 @@ pub async fn place_partition_metadata<D: Disk>(
     place_file(disk, dir, PARTITION_METADATA, text.as_bytes()).await
 }
 
-/// Replaces `name` in `dir` whole: written beside it, flushed, renamed, and the folder flushed.
-/// When it resolves, the new contents are on stable media.
+/// Replaces `name` in `dir` atomically: writes a temporary file, flushes it, renames it, and flushes the folder.
+/// Durable when it resolves.
 pub async fn replace_file<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -167,8 +168,8 @@ pub async fn replace_file<D: Disk>(
     disk.sync_dir(dir).await
 }
 
-/// The same without a flush of the folder: after a crash the file is there whole, or not at all. Enough
-/// where the first segment is yet to come, which flushes the folder and its entry.
+/// Like [`replace_file`], without flushing the folder, so after a crash the file is either complete or absent. That
+/// suffices before the first segment is created, which flushes the folder and its directory entry.
 pub async fn place_file<D: Disk>(
     disk: &D,
     dir: &Path,

@@ -3,10 +3,11 @@
 //! Reading order: [`evidence`] (what the node's shared files say), [`batches`] and [`groups`] (what is readable of a
 //! damaged file), [`survey`] and [`examine`] (one replica), [`merge`] and [`transactions`] (its new contents), [`rewrite`].
 //!
-//! Lost offsets become empty batches, so later records keep theirs, and none is used again: where no file tells
-//! how far a log went, empty batches skip all offsets that it may have reached. Each replica changes by one
-//! [truncation](crate::truncation), which is atomic and fences its checkpoint and commit log entries. The shared files go last,
-//! so a startup is refused for as long as it was before. What is replaced is renamed, not removed.
+//! Lost offsets become empty batches, so later records keep their offsets, and no offset is reused. If no file shows
+//! how far a log went, empty batches skip all offsets that it may have reached. Each replica is changed by one
+//! [truncation](crate::truncation), which is atomic and fences its checkpoint and commit log entries. The shared files
+//! are changed last, so a node that refused to start keeps refusing until the salvage is complete. Replaced files are
+//! renamed, not removed.
 
 mod batches;
 mod evidence;
@@ -34,11 +35,12 @@ use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_io::disk::Disk;
 pub use transactions::{ReadSnapshot, SnapshotTransactions};
 
-/// A file that was replaced gets this, a number and a dot before its name.
+/// A replaced file's name is prefixed with this, a number and a dot.
 pub const ASIDE_PREFIX: &str = "before-salvage-";
-/// The offsets of a segment, and so of an empty batch.
+/// The most offsets in a segment, and therefore in an empty batch.
 pub const SEGMENT_OFFSETS_MAX: i64 = i32::MAX as i64;
-/// The base sequence of an empty batch whose offsets were given up. A replica that has records there is of another history.
+/// The base sequence of an empty batch whose offsets were given up. A replica that has records at those offsets has a
+/// divergent history.
 pub const GIVEN_UP_SEQUENCE: i32 = -3;
 
 /// A replica of the data directory.
@@ -47,13 +49,14 @@ pub struct Replica {
     pub key: PartitionKey,
     pub folder: String,
     pub peers: Peers,
-    /// If its last records may be lost without a trace, the next one comes so many offsets behind the last known one.
+    /// If the last records may be lost without a trace, the next record's offset is this far after the last known
+    /// offset.
     pub skipped_offsets: i64,
-    /// As in the metadata.
+    /// The leader epoch according to the metadata.
     pub leader_epoch: LeaderEpoch,
-    /// A group has read up to here.
+    /// A consumer group has read up to this offset.
     pub consumed_below: Offset,
-    /// The object store has the records below it.
+    /// The object store has the records below this offset.
     pub uploaded_below: Offset,
     /// Other folders of the partition, from which lost records are taken.
     pub copies: Vec<PathBuf>,
@@ -63,13 +66,13 @@ pub struct Replica {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peers {
     None,
-    /// One may have what this replica has lost, so it must not look whole.
+    /// A peer may have what this replica has lost, so this replica must not look complete.
     MayBeWhole,
     /// The operator has named this replica the last copy.
     GivenUp,
 }
 
-/// A file that all replicas share, and with which the node does not start or cannot trust them.
+/// A damaged file that all replicas share. It keeps the node from starting, or from trusting the replicas.
 #[derive(Debug, Clone)]
 pub struct BadFile {
     pub path: PathBuf,
@@ -78,10 +81,10 @@ pub struct BadFile {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Its files stay as they are.
+    /// The replica's files are left unchanged.
     Keep,
     Rewrite,
-    /// It is left to be rebuilt from another replica.
+    /// The replica is left to be rebuilt from a peer.
     Defer,
     /// The folder is another topic's.
     Refuse,
@@ -95,15 +98,15 @@ pub struct Finding {
     pub causes: Vec<String>,
     /// Ascending.
     pub lost: Vec<Range<Offset>>,
-    /// Later records may have been acknowledged, of which no file tells.
+    /// Later records may have been acknowledged without a trace in any file.
     pub is_end_uncertain: bool,
-    /// Those that may have ended in the lost records, with an unknown result.
+    /// The number of transactions that may have ended in the lost records, with an unknown result.
     pub aborted_transactions: usize,
     /// The offset of the next record.
     pub end: Offset,
     /// A truncation or compaction was interrupted. Once it is finished, the replica is examined again.
     is_interrupted: bool,
-    /// It may need a [`BadFile`].
+    /// The replica may depend on a [`BadFile`].
     has_bad_file: bool,
     layout: Layout,
 }
@@ -135,8 +138,8 @@ impl<D: Disk> Salvage<D> {
         &self.evidence.bad_files
     }
 
-    /// Carries out the findings of all `replicas`, and returns them as they turned out. Durable when it resolves. After
-    /// an error or a crash, a new salvage does the rest.
+    /// Applies the findings of all `replicas`, and returns their final form. Durable when it resolves. After an error
+    /// or a crash, another salvage does the rest.
     pub async fn apply(
         &self,
         replicas: &[Replica],
@@ -200,7 +203,7 @@ impl<D: Disk> Salvage<D> {
         self.put_aside(&pending).await
     }
 
-    /// Writes back the segments that have runs in a backlog file which is about to go.
+    /// Writes back the segments that have runs in a backlog file that is about to be set aside.
     async fn leave_bad_backlog(&self, dir: &Path) -> io::Result<()> {
         let (core, node) = (&self.evidence.backlog, &self.evidence.node);
         let files = unless_absent(self.disk.list_files(dir).await)?.unwrap_or_default();
@@ -229,7 +232,7 @@ impl<D: Disk> Salvage<D> {
     }
 }
 
-/// The first prefix with which none of `replaced` takes one of `names`.
+/// Returns the first prefix with which no name in `replaced` collides with `names`.
 fn aside_prefix(names: &[String], replaced: &[String]) -> String {
     let mut number = 1;
     loop {

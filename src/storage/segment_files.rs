@@ -1,16 +1,16 @@
-//! What the names in a partition's folder say of missing and superseded segments, for recovery and `log verify`.
+//! Infers missing and superseded segments from the file names in a partition's folder, for recovery and `log verify`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::PartitionCheckpoint;
 use ringmain_base::Offset;
 
-/// By base offset, with an interrupted compaction finished.
+/// A folder's files by base offset, as they are after finishing an interrupted compaction.
 pub struct SegmentFiles<'a, T> {
     pub logs: &'a BTreeMap<Offset, T>,
     pub offset_indexes: &'a BTreeSet<Offset>,
     pub time_indexes: &'a BTreeSet<Offset>,
-    /// Compaction may have merged the segments below it.
+    /// Compaction may have merged the segments below this offset.
     pub gaps_below: Offset,
 }
 
@@ -25,8 +25,9 @@ impl<T> SegmentFiles<'_, T> {
         bases.filter(|it| !self.logs.contains_key(it)).collect()
     }
 
-    /// For a log without a checkpoint, which starts with its first file. Segments are deleted only after a checkpoint, so
-    /// an earlier one with recent writes is missing. Where a checkpoint may have been lost, its index has to confirm that.
+    /// Finds a missing first segment of a log without a checkpoint, which starts at its first file. Segments are
+    /// deleted only after a checkpoint, so an earlier segment with recent writes must be missing. If a checkpoint may
+    /// have been lost, the segment's index must confirm that.
     pub fn missing_first(
         &self,
         found_all_checkpoints: bool,
@@ -45,7 +46,7 @@ impl<T> SegmentFiles<'_, T> {
             .find(is_missing)
     }
 
-    /// A segment that follows all others may have acknowledged writes of which only its index file tells.
+    /// Finds a missing last segment. It may have acknowledged writes whose only trace is its index file.
     pub fn missing_last(&self, checkpoint: Option<&PartitionCheckpoint>) -> Option<Offset> {
         let from = checkpoint.map_or(Offset::ZERO, |it| {
             it.segment_base.max(it.log_start).max(self.gaps_below)

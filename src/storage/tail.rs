@@ -1,15 +1,14 @@
-//! The newest batches in memory: one budget for all logs of a core.
+//! The tail cache: the newest batches in memory, with one budget for all logs of a core.
 //!
 //! ```text
 //!   chunk        [..|batch|batch      |batch|     free     ]
 //!   segment  ... | block | block | block | block | block |
 //! ```
-//! Each batch is copied here from the frame that it came in, once, behind the log's last one. A *chunk*
-//! has batches of one segment, laid out in blocks as they are there, so that they can be written from
-//! where they lie.
+//! Each batch is copied here once from its request frame, after the log's previous batch. A *chunk* holds batches of
+//! one segment with the same block layout as the file, so that they can be written without another copy.
 //!
-//! Once the device has all batches of a chunk, it may be evicted, the oldest of the core first; until
-//! then it stays whatever the budget says (logs bound their unwritten bytes themselves).
+//! A chunk may be evicted, oldest first across the core, once all its batches are written to the device. Until then it
+//! stays regardless of the budget; the logs bound their unwritten bytes themselves.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,14 +26,14 @@ mod tests;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
-/// What a chunk and an entry for each of its batches cost beside their bytes, in bytes.
+/// The memory overhead of a chunk, and of each batch's entry.
 const CHUNK_OVERHEAD_BYTES: usize = 192;
 const BATCH_OVERHEAD_BYTES: usize = size_of::<TailBatch>();
 
-/// How many chunks that cannot be evicted yet one eviction passes over.
+/// The most unevictable chunks that one eviction skips.
 const PASSED_OVER_MAX: usize = 16;
 
-/// A smaller part of a chunk than this is copied for who wants to keep it: it would keep all of the chunk.
+/// A range smaller than 1/N of its chunk is copied instead of shared, because sharing would keep the whole chunk alive.
 const SHARED_PART: usize = 2;
 
 /// Where a batch is.
@@ -43,21 +42,21 @@ pub struct TailBatch {
     pub base_offset: Offset,
     pub last_offset: Offset,
     pub chunk: Rc<Chunk>,
-    /// In the segment's file.
+    /// The position in the segment file.
     pub position: u64,
     pub len: u32,
     pub leader_epoch: LeaderEpoch,
-    /// The number of the commit file that has it; 0 is none.
+    /// The number of the commit file that has the batch; 0 if none.
     pub logged_in: u64,
 }
 
 impl TailBatch {
-    /// In the segment's file.
+    /// The batch's range in the segment file.
     pub fn range(&self) -> Range<u64> {
         self.position..self.position + u64::from(self.len)
     }
 
-    /// Looks at the batch where it lies; nothing where it was evicted.
+    /// Calls `look` with the batch's bytes, without a copy. Returns `None` if the batch was evicted.
     pub fn look<T>(&self, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
         self.chunk.look(self.range(), look)
     }
@@ -69,13 +68,13 @@ pub struct Chunk {
     pub segment_base: Offset,
     /// Where its first block is in the segment's file.
     first_block: u64,
-    /// Nothing once it was evicted.
+    /// `None` once the chunk is evicted.
     memory: RefCell<Option<BlockBuffer>>,
-    /// What it costs, in bytes.
+    /// The bytes charged to the budget.
     charge: Cell<usize>,
     /// Where its last batch ends in the segment's file.
     end: Cell<u64>,
-    /// Where the last one ends that the device has.
+    /// The end of the last batch that is written to the device.
     written_end: Cell<u64>,
 }
 
@@ -89,8 +88,8 @@ impl Chunk {
         memory.as_ref().map_or(0, BlockBuffer::capacity)
     }
 
-    /// The device has the batches up to this place in the segment's file. The chunk may be evicted when
-    /// these are all.
+    /// Records that the batches up to position `end` in the segment file are written. The chunk may be evicted once all
+    /// its batches are.
     pub fn mark_written(&self, end: u64) {
         self.written_end.set(end);
     }
@@ -100,13 +99,13 @@ impl Chunk {
         at(range.start)..at(range.end)
     }
 
-    /// Looks at a stretch of the segment, where all of it is here.
+    /// Calls `look` with a range of the segment, if the chunk has all of it.
     pub fn look<T>(&self, range: Range<u64>, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
         let memory = self.memory.borrow();
         memory.as_ref()?.get(self.in_memory(&range)).map(look)
     }
 
-    /// The same, to be kept.
+    /// Returns a range of the segment as owned bytes. A small range is copied, and a large range shared.
     pub fn bytes(&self, range: Range<u64>) -> Option<Bytes> {
         let range = self.in_memory(&range);
         let memory = self.memory.borrow();
@@ -117,13 +116,14 @@ impl Chunk {
         memory.share(range)
     }
 
-    /// The same without a copy. It keeps the whole chunk in memory, also after its eviction.
+    /// Like [`bytes`](Self::bytes), but never copies. The result keeps the whole chunk in memory, even after its
+    /// eviction.
     pub fn share(&self, range: Range<u64>) -> Option<Bytes> {
         let memory = self.memory.borrow();
         memory.as_ref()?.share(self.in_memory(&range))
     }
 
-    /// Puts a batch behind the others, where it follows them in the segment and there is room.
+    /// Appends a batch, if it directly follows the others in the segment and fits.
     fn push(&self, segment_base: Offset, position: u64, batch: &[u8]) -> bool {
         let is_next = self.segment_base == segment_base && self.end.get() == position;
         let is_pushed = is_next
@@ -159,7 +159,7 @@ impl TailCache {
         }
     }
 
-    /// Evicts what no longer fits. Batches that are in no segment yet follow when they are written.
+    /// Evicts what no longer fits. Unwritten batches are evicted once they are written.
     pub fn resize(&self, budget_bytes: usize) {
         self.budget_bytes.set(budget_bytes);
         self.pool.resize(budget_bytes);
@@ -175,13 +175,14 @@ impl TailCache {
         &self.pool
     }
 
-    /// What the chunks hold, in bytes. One whose memory was given back costs a little until its turn comes.
+    /// The bytes charged for all chunks. A released chunk still counts a little until it reaches the front of the
+    /// queue.
     pub fn used_bytes(&self) -> usize {
         self.used_bytes.get()
     }
 
-    /// Copies a batch behind the last one of its log, which is in `last`, or into a new chunk. That has room for
-    /// twice of what is in the last one, up to `chunk_bytes_max`; a batch of half of that has one of its own.
+    /// Copies a batch into `last`, the log's newest chunk, or into a new chunk. A new chunk has capacity for twice the
+    /// contents of `last`, up to `chunk_bytes_max`. A batch of at least half that limit gets its own chunk.
     pub fn insert(
         &self,
         last: Option<&Rc<Chunk>>,
@@ -199,7 +200,7 @@ impl TailCache {
         }
         let used = last.map_or(0, |last| last.end.get() - last.first_block);
         let doubled = (2 * used as usize).min(chunk_bytes_max);
-        // Where more stays than there is room for, none is kept free.
+        // If unevictable chunks exceed the budget, allocate no spare capacity.
         let budget_bytes = self.budget_bytes.get();
         let is_crowded = self.used_bytes.get() > budget_bytes + budget_bytes / 8;
         let len = match is_large || is_crowded {
@@ -214,7 +215,7 @@ impl TailCache {
         chunk
     }
 
-    /// An empty chunk with room for `len` bytes from `position` on.
+    /// Creates an empty chunk with capacity for `len` bytes from `position` on.
     fn begin(&self, segment_base: Offset, position: u64, len: usize) -> Rc<Chunk> {
         let skip = position % BLOCK;
         let memory = self.pool.buffer(skip as usize, len);
@@ -242,8 +243,8 @@ impl TailCache {
         is_pushed
     }
 
-    /// Puts the last `count` batches of an idle log into a chunk of their size, where they take little of the one
-    /// that stays for their sake. Nobody writes them at the moment.
+    /// Moves the last `count` batches of an idle log into a right-sized chunk, if they use little of the chunk that
+    /// they pin. No write of them may be in flight.
     pub fn pack(&self, tail: &mut VecDeque<TailBatch>, count: usize) {
         let from = tail.len().saturating_sub(count);
         let (Some(first), Some(last)) = (tail.get(from), tail.back()) else {
@@ -276,14 +277,14 @@ impl TailCache {
                 .as_ref()
                 .is_none_or(|before| !Rc::ptr_eq(before, &former))
             {
-                // No batch is there any more.
+                // The old chunk no longer has any batches.
                 self.release_chunk(&former);
             }
         }
         self.evict();
     }
 
-    /// Gives the memory of batches back, for a log that is cut or deleted. All of a chunk's go together.
+    /// Frees the batches of a log that is truncated or deleted. All batches of a chunk are freed together.
     pub fn release(&self, batches: impl IntoIterator<Item = TailBatch>) {
         for batch in batches {
             self.release_chunk(&batch.chunk);
@@ -325,9 +326,9 @@ impl TailCache {
         }
     }
 
-    /// A stretch of a segment, whose batches are in `chunks`, as whole blocks to be written, and what is in
-    /// the last one where that is not full. Only blocks that no chunk has whole are copied. `head` is what is
-    /// before the stretch in its first block.
+    /// Returns a range of a segment, whose batches are in `chunks`, as whole blocks to write, plus the contents of the
+    /// last block if it is partial. Only blocks that no single chunk has in full are copied. `head` is the data before
+    /// the range in its first block.
     pub fn blocks(
         &self,
         chunks: &[Rc<Chunk>],

@@ -1,5 +1,5 @@
-//! The log engine alone under load: appends of one size to the partitions of one core, each waited for
-//! until it is flushed. For the bench `appends`.
+//! A load test of the storage engine alone, for the `appends` benchmark. It makes fixed-size appends to the partitions
+//! of one core, and waits until each is flushed.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -28,37 +28,37 @@ const TAIL_BYTES: usize = 256 << 20;
 const INDEX_BYTES: usize = 64 << 20;
 const OPEN_FILES_MAX: usize = 12_000;
 
-/// What is tried.
+/// The parameters of a trial.
 #[derive(Debug, Clone)]
 pub struct Trial {
-    /// An existing directory without anything of the storage in it.
+    /// An existing directory without any storage files in it.
     pub dir: PathBuf,
-    /// One record an append.
+    /// The record size. Each append has one record.
     pub record_bytes: usize,
     pub partitions: usize,
-    /// Appends that wait at the same time.
+    /// The number of concurrent appends.
     pub in_flight: usize,
-    /// Measured, after as long a warm-up.
+    /// The measurement period, which follows a warm-up of the same length.
     pub period: Duration,
-    /// Without one, each log flushes its own segments.
+    /// Without a commit log, each log flushes its own segments.
     pub commit_log_bytes: Option<u64>,
     pub config: LogConfig,
 }
 
-/// What happened while it was measured.
+/// The results of the measurement period.
 #[derive(Debug)]
 pub struct TrialFigures {
     pub appends: u64,
     pub took: Duration,
-    /// Of the whole process, the kernel's workers for its rings included.
+    /// The CPU time of the whole process, including the kernel's io_uring workers.
     pub processor_time: Duration,
-    /// What the process had written to the device; the file system's own journal is not in it.
+    /// The bytes that the process wrote to the device, excluding the file system's journal.
     pub written_bytes: u64,
     /// Nanoseconds from an append to its flush.
     pub latency: Histogram<u64>,
 }
 
-/// To be run on an executor of its own.
+/// Must run on its own executor.
 ///
 /// # Errors
 /// The device failed or is full.
@@ -110,7 +110,7 @@ pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
     for appender in appenders {
         appender.await?;
     }
-    // Nothing may be under way when the executor ends: who answers it then would panic.
+    // No operation may be in flight when the executor ends, because its completion would panic.
     if let Some(commit_log) = core.commit_log() {
         commit_log.stop().await;
     }
@@ -152,7 +152,7 @@ struct Load<D: Disk> {
     ends: Cell<bool>,
 }
 
-/// Appends to one partition after the other, in an order that looks random.
+/// Appends to the partitions in a pseudo-random order.
 async fn append_until_end<D: Disk>(load: Rc<Load<D>>, number: u64) -> io::Result<()> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(number);
     while !load.ends.get() {

@@ -1,6 +1,6 @@
 //! The files that make a truncation or a reset of a log atomic, and that fence what was written before it.
 //!
-//! | step | what a start does after it |
+//! | step | what startup does after a crash at this step |
 //! |---|---|
 //! | each new file is written as `NAME.staged` | removes them |
 //! | `truncation.pending` is written | does the rest |
@@ -8,8 +8,8 @@
 //! | old files are removed or cut, staged ones renamed, and an empty segment is made at the cut | repeats that |
 //! | `truncation.pending` is renamed to `truncation` | ignores older commit log entries and checkpoints |
 //!
-//! Entries and checkpoints carry the number of truncations that their log had seen. That number belongs to the
-//! partition's folder, so it does not depend on cores or runs.
+//! Entries and checkpoints carry their log's truncation count. That count belongs to the partition's folder, so it does
+//! not depend on cores or generations.
 //!
 //! ```text
 //! "RMTR"  u32 version  u32 CRC-32C of all that follows
@@ -34,7 +34,8 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 pub const TRUNCATION: &str = "truncation";
 pub const PENDING_TRUNCATION: &str = "truncation.pending";
 pub const STAGED_SUFFIX: &str = ".staged";
-/// Staged only. Its first line is a prefix, and the others name the files that get it.
+/// Exists only as a staged file. Its first line is a prefix, and the other lines name the files to rename with that
+/// prefix.
 pub(crate) const SET_ASIDE: &str = "set-aside";
 const MAGIC: &[u8; 4] = b"RMTR";
 /// In the ownership of a commit log entry, the count lies above the generation and the moves.
@@ -44,7 +45,7 @@ pub(super) const COUNT_MAX: u32 = (1 << (u64::BITS - COUNT_SHIFT)) - 1;
 /// The last truncation or reset of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Truncation {
-    /// How many the log has had, with this one.
+    /// The log's truncation count, including this truncation.
     pub count: u32,
     pub log_start: Offset,
     /// A new segment begins here.
@@ -53,7 +54,7 @@ pub struct Truncation {
     pub kept_from: Offset,
     /// Snapshots at a lower offset are removed.
     pub snapshots_from: Offset,
-    /// Of the last segment that is kept; -1 without one.
+    /// The base offset of the last retained segment, or -1 if there is none.
     pub last_base: Offset,
     pub last_size_bytes: u64,
 }
@@ -96,7 +97,7 @@ impl Truncation {
     }
 
     pub async fn read<D: Disk>(disk: &D, dir: &Path, name: &str) -> io::Result<Self> {
-        // A killed process may have left a name that is not durable, and it is acted upon now.
+        // A killed process may have left a rename that is not durable, and the caller is about to act on it.
         disk.sync_dir(dir).await?;
         Self::decode(&disk.read_file(&dir.join(name)).await?).map_err(|reason| {
             let text = format!("the file `{name}` is damaged: {reason}. Unless another replica can lead, stop the node and {SALVAGE_ADVICE}");
@@ -109,7 +110,8 @@ impl Truncation {
         count_of(ownership) >= self.count
     }
 
-    /// Where recovery begins: at the core's checkpoint if that was made after this truncation, else at the cut.
+    /// Returns where recovery begins: at the core's checkpoint if that was made after this truncation, otherwise at the
+    /// truncation point.
     pub fn checkpoint(
         &self,
         saved: Option<PartitionCheckpoint>,
@@ -143,8 +145,8 @@ impl Truncation {
     }
 }
 
-/// How a log's checkpoint and commit log entries apply to its folder. They know of more truncations than the folder if
-/// its file `truncation` is missing, or if it was put back after an empty one had [replaced](super::lost) it.
+/// How a log's checkpoint and commit log entries apply to its folder. Their truncation count exceeds the folder's if
+/// its file `truncation` is missing, or if the folder was restored after an empty one had [replaced](super::lost) it.
 #[derive(Clone, Copy)]
 pub(super) struct Fencing {
     /// Entries with a lower count are ignored.
@@ -189,7 +191,7 @@ impl Fencing {
     }
 }
 
-/// Carries out the pending truncation. Durable when it resolves; may be repeated until then.
+/// Carries out the pending truncation. Durable when it resolves, and may be repeated until then.
 pub async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     let truncation = Truncation::read(disk, dir, PENDING_TRUNCATION).await?;
     let mut names = disk.list_dir(dir).await?;
@@ -231,7 +233,7 @@ async fn set_aside<D: Disk>(disk: &D, dir: &Path, list: &str, names: &[String]) 
         let aside = dir.join(format!("{prefix}{name}"));
         disk.rename(&dir.join(name), &aside).await?;
     }
-    // Before a staged file takes one of the names, the list must be gone for good.
+    // The list must be durably removed before a staged file takes one of its names.
     disk.sync_dir(dir).await?;
     disk.remove_file(&dir.join(list)).await?;
     disk.sync_dir(dir).await
@@ -242,7 +244,7 @@ pub(super) fn tag_ownership(count: u32, ownership: u64) -> u64 {
     (u64::from(count) << COUNT_SHIFT) | ownership
 }
 
-/// The most truncations that a log's checkpoint or entries know of.
+/// Returns the highest truncation count in a log's checkpoint or entries.
 pub(super) fn known_count(checkpoint: Option<&PartitionCheckpoint>, logged: &[Entry]) -> u32 {
     let counts = logged.iter().map(|entry| count_of(entry.place.ownership));
     counts.fold(

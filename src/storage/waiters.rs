@@ -1,11 +1,11 @@
-//! Tasks that wait for a log to come to a place.
+//! Tasks that wait for a log to reach an offset.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Tasks in the order of what they wait for.
+/// Waiting tasks, sorted by the key that they wait for.
 #[derive(Debug, Default)]
 pub struct Waiters {
     state: RefCell<WaitersState>,
@@ -14,8 +14,8 @@ pub struct Waiters {
 #[derive(Debug, Default)]
 struct WaitersState {
     next_ticket: u64,
-    /// By place and ticket. Most tasks wait for the furthest place: they come at the end, and a queue
-    /// that is not emptied keeps its memory.
+    /// Sorted by key and ticket. Most tasks wait for the highest key, so they are appended at the end, and a queue that
+    /// is not emptied keeps its memory.
     wakers: VecDeque<((i64, u64), Waker)>,
 }
 
@@ -35,8 +35,7 @@ impl WaitersState {
 }
 
 impl Waiters {
-    /// Resolves with the first answer of `check`, which is asked at once and again whenever the
-    /// place `key` was reached.
+    /// Resolves with the first `Some` from `check`, which is called immediately and again whenever `key` is reached.
     pub async fn wait<T>(&self, key: i64, mut check: impl FnMut() -> Option<T>) -> T {
         let ticket = {
             let mut state = self.state.borrow_mut();
@@ -58,7 +57,7 @@ impl Waiters {
         .await
     }
 
-    /// Wakes whoever waits for `key` or less.
+    /// Wakes the tasks that wait for `key` or less.
     pub fn wake_through(&self, key: i64) {
         loop {
             let waker = {

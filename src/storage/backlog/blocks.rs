@@ -1,6 +1,6 @@
-//! Blocks of backlog files in memory, so that small runs do not take a read each.
+//! Caches blocks of backlog files in memory, so that small runs do not need one read each.
 //!
-//! Write-back and recovery load them. A block stays as long as one of those holds it, and meanwhile serves all cores.
+//! Write-back and recovery load the blocks. A block stays cached while either holds it, and meanwhile serves all cores.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,28 +22,28 @@ use ringmain_io::scheduler::{Account, PIECE_BYTES};
 
 pub(crate) const BLOCK_BYTES: u64 = PIECE_BYTES as u64;
 
-/// A block is worth its bytes if it saves so many reads.
+/// Reading a whole block pays off if it saves at least this many reads.
 const RUNS_PER_BLOCK_MIN: usize = (BLOCK_BYTES / VOLUME_OPERATION_BYTES) as usize;
 
 #[derive(Debug, Default)]
 pub(crate) struct Block {
-    /// They end early at the end of the groups that the file had.
+    /// Shorter than a block if the file's commit groups ended within the block when it was read.
     bytes: OnceCell<Bytes>,
     is_kept_for_recovery: AtomicBool,
 }
 
-/// By their index in the file.
+/// Keyed by the block's index in the file.
 pub(super) type Blocks = BTreeMap<u64, Weak<Block>>;
 
-/// Where the part of a run is in its file, and its length.
+/// The position in the backlog file, and the length, of part of a run.
 pub(crate) type Place = (u64, u64);
 
 fn indexes((position, len): Place) -> Range<u64> {
     position / BLOCK_BYTES..(position + len).div_ceil(BLOCK_BYTES)
 }
 
-/// The blocks that are cheaper to read than the places in them, in order, if so many cores have such places. For readers to
-/// share, also those that the places mostly fill.
+/// Returns, in order, the blocks that are cheaper to read whole than range by range, assuming that `core_count` cores
+/// have similar ranges. If `are_shared` with readers, also returns the blocks that the ranges mostly fill.
 pub(crate) fn dense_blocks(places: &[Place], core_count: usize, are_shared: bool) -> Vec<u64> {
     let mut blocks = BTreeMap::<u64, (usize, u64)>::new();
     for &place in places {
@@ -59,14 +59,14 @@ pub(crate) fn dense_blocks(places: &[Place], core_count: usize, are_shared: bool
     blocks.into_keys().collect()
 }
 
-/// What a block has of a place, by the positions in the block.
+/// Returns the part of a file range that lies in block `index`, relative to the block's start.
 fn part_in(index: u64, (position, len): Place) -> Range<usize> {
     let at = |it: u64| it.saturating_sub(index * BLOCK_BYTES).min(BLOCK_BYTES) as usize;
     at(position)..at(position + len)
 }
 
 impl BacklogFile {
-    /// Visits the bytes of a place, as far as they are in memory. Returns whether all are.
+    /// Visits the bytes of a file range, as far as they are in memory. Returns whether all of them are.
     fn visit_loaded(&self, place: Place, mut visit: impl FnMut(&[u8])) -> bool {
         indexes(place).all(|index| {
             let block = lock(&self.blocks).get(&index).and_then(Weak::upgrade);
@@ -80,7 +80,7 @@ impl BacklogFile {
         self.visit_loaded(place, |_| {})
     }
 
-    /// Appends the bytes of a place, if all are in memory.
+    /// Appends the bytes of a file range to `into`, if all of them are in memory.
     pub(super) fn copy_loaded(&self, place: Place, into: &mut Vec<u8>) -> bool {
         let len = into.len();
         let is_loaded = self.visit_loaded(place, |bytes| into.extend_from_slice(bytes));
@@ -114,7 +114,7 @@ impl BacklogFile {
                 })
         };
         let read = async || {
-            // Only what is flushed before the read never changes.
+            // Only bytes that were flushed before the read are immutable.
             let groups_end = match &*self.table() {
                 Table::Memory(table) => table.groups_end,
                 Table::Disk { position, .. } => *position,
@@ -132,16 +132,16 @@ impl BacklogFile {
     }
 }
 
-/// The blocks that recovery has read. Each log scans its newest runs, and those of all logs are in the same few files.
+/// The blocks that recovery has read. Each log scans its newest runs, which for all logs are in the same few files.
 #[derive(Debug, Default)]
 pub(super) struct RecoveryBlocks {
     held: Vec<Arc<Block>>,
-    /// How many more may be loaded; 0 after startup.
+    /// How many more blocks may be loaded; 0 after startup.
     room: u64,
 }
 
 impl Backlog {
-    /// Until [`end_recovery`](Self::end_recovery), scans of small runs load up to so many more bytes of blocks.
+    /// Until [`end_recovery`](Self::end_recovery), allows scans of small runs to load `bytes` more bytes of blocks.
     pub(crate) fn allow_recovery_bytes(&self, bytes: u64) {
         lock(&self.recovery_blocks).room += bytes / BLOCK_BYTES;
     }
@@ -150,7 +150,8 @@ impl Backlog {
         *lock(&self.recovery_blocks) = RecoveryBlocks::default();
     }
 
-    /// During startup, loads and keeps the blocks of a read that has several small runs. A failure is left to that read.
+    /// During startup, loads and retains the blocks of a read that covers several small runs. Errors are left for the
+    /// read itself to report.
     pub(super) async fn load_for_recovery<F: DiskFile>(
         &self,
         file: &BacklogFile,

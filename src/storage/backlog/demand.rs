@@ -1,8 +1,9 @@
-//! Readers of small runs have their file written back first, and meanwhile share the [blocks](super::blocks) that write-back reads.
+//! Prioritises the write-back of files whose small runs are being fetched. Meanwhile the readers share the
+//! [blocks](super::blocks) that write-back reads.
 //!
-//! A run takes an operation to read, and a volume allows few of them. A reader of a few partitions is still best off with
-//! that, so a file is asked for only when its small runs have cost half as much as reading all of it. However many readers
-//! there are, and in whatever order, the file is then read once.
+//! Each run costs one I/O operation to read, and a cloud volume has few IOPS. That is still cheapest for a reader of a
+//! few partitions, so write-back is requested only once a file's small runs have cost half as much as reading the whole
+//! file. The file is then read once, regardless of the number and order of readers.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -18,17 +19,17 @@ use super::{BacklogFile, CoreBacklog};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Notify;
 
-/// What an operation is worth on a volume, and on a disk without a limit. Shorter runs are small.
+/// The cost of one I/O operation in bytes, on a volume and on a disk without a limit. A shorter run counts as small.
 pub(crate) const VOLUME_OPERATION_BYTES: u64 = 32 << 10;
 const DISK_OPERATION_BYTES: u64 = 4 << 10;
 
-/// A read with no more small runs than this never waits. It may be only a little behind the tail cache.
+/// A read with at most this many small runs never waits, since it may be only slightly behind the tail cache.
 const FREE_RUNS_MAX: u64 = 4;
 
-/// Readers that get this part of a file a second from memory want most of the next file too.
+/// Readers that fetch 1/N of a file per second from memory will need most of the next file too.
 const DENSE_PART: u64 = 32;
 
-/// A log whose readers wait.
+/// A log whose readers wait for write-back.
 pub(crate) trait Waiter {
     fn wake_readers(&self);
 }
@@ -41,10 +42,10 @@ struct Wanted {
 /// A core's files that readers wait for.
 #[derive(Default)]
 pub(super) struct Demand {
-    /// By number.
+    /// Keyed by file number.
     files: RefCell<BTreeMap<u64, Wanted>>,
     start_write_back: OnceCell<Box<dyn Fn()>>,
-    /// Recently fetched from memory. It is halved at each tick.
+    /// Bytes recently fetched from memory. Halved at each tick.
     loaded_bytes: Cell<u64>,
     /// How many of the node's [invitations](super::sharing) the core has seen.
     invitation_count: Cell<u64>,
@@ -55,14 +56,14 @@ pub(super) struct Demand {
 /// How much of a range can be read now.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Readable {
-    /// The range's end, or the beginning of a run.
+    /// The end of the range, or the start of a run.
     pub end: u64,
-    /// Some of it is in memory.
+    /// Part of the readable range is in memory.
     pub has_loaded: bool,
 }
 
 impl<D: Disk> CoreBacklog<D> {
-    /// Readers wait from now on. The function is called whenever they ask for another file.
+    /// Lets readers wait for write-back from now on. `start_write_back` is called whenever they request another file.
     pub(crate) fn on_demand(&self, start_write_back: Box<dyn Fn()>) {
         let _ = self.demand.start_write_back.set(start_write_back);
     }
@@ -90,7 +91,7 @@ impl<D: Disk> CoreBacklog<D> {
                 true => VOLUME_OPERATION_BYTES,
                 false => DISK_OPERATION_BYTES,
             };
-            // Such readers follow write-back, which is about to read all runs of a file that is wanted.
+            // Dense readers follow write-back, which is about to read all runs of a requested file.
             let is_dense = self.demand.loaded_bytes.get() > self.file_bytes() / DENSE_PART;
             let follows = is_dense && self.is_wanted(file);
             let (mut first_cold, mut cold_count) = (None, 0);
@@ -106,7 +107,7 @@ impl<D: Disk> CoreBacklog<D> {
             let Some((start, place)) = first_cold else {
                 continue;
             };
-            // Otherwise the first few partitions of such readers would run ahead, and delay all their fetches.
+            // Otherwise the first few partitions of a dense reader would run ahead, and delay all of its fetches.
             let runs_max = match is_dense {
                 true => 0,
                 false => file.size_bytes() / (2 * operation_bytes),
@@ -126,7 +127,7 @@ impl<D: Disk> CoreBacklog<D> {
                         wanted.waiters.insert(place, waiter);
                     }
                     Some(_) => {}
-                    // Write-back has given up at once.
+                    // Write-back gave up immediately.
                     None => readable.end = range.end,
                 }
                 break;
@@ -135,12 +136,12 @@ impl<D: Disk> CoreBacklog<D> {
         Ok(readable)
     }
 
-    /// After a restart, a volume has not shown its limit yet.
+    /// Files from before a restart count as on a volume, because the volume's limit has not been detected again yet.
     pub(crate) fn may_be_on_volume(&self, file: &BacklogFile) -> bool {
         file.is_from_earlier_run || self.disk.scheduler().advice().is_limited
     }
 
-    /// A fetch has got so much from the blocks in memory.
+    /// Records that a fetch was served `bytes` from the blocks in memory.
     pub(crate) fn note_loaded_fetch(&self, bytes: u64) {
         self.demand.loaded_bytes.update(|it| it + bytes);
     }
@@ -150,7 +151,7 @@ impl<D: Disk> CoreBacklog<D> {
         self.follow_invitations();
     }
 
-    /// Wants the files that the readers of other cores wait for.
+    /// Requests write-back of the files that readers on other cores wait for.
     pub(crate) fn follow_invitations(&self) {
         let Some(node) = self.node() else { return };
         let (count, files) = node.invitations_after(self.demand.invitation_count.get());
@@ -160,7 +161,7 @@ impl<D: Disk> CoreBacklog<D> {
         }
     }
 
-    /// False if write-back will not take the file.
+    /// Requests write-back of the file. Returns false if the file will not be written back.
     fn want(&self, file: &Arc<BacklogFile>) -> bool {
         let Some(start_write_back) = self.demand.start_write_back.get() else {
             return false;
@@ -203,7 +204,7 @@ impl<D: Disk> CoreBacklog<D> {
         self.demand.woken.notified()
     }
 
-    /// Wakes those whose runs are in memory now.
+    /// Wakes the readers whose runs are now in memory.
     pub(crate) fn note_loaded(&self, file: &BacklogFile, positions: Range<u64>) {
         let mut files = self.demand.files.borrow_mut();
         let Some(wanted) = files.get_mut(&file.number) else {
@@ -217,7 +218,8 @@ impl<D: Disk> CoreBacklog<D> {
         self.wake(served);
     }
 
-    /// Write-back is done with the file. Its readers look again, and pay anew for runs that are left.
+    /// Called when write-back is done with the file. Wakes its readers, and resets the count of small reads for any
+    /// remaining runs.
     pub(crate) fn end_demand(&self, file: &BacklogFile) {
         let wanted = self.demand.files.borrow_mut().remove(&file.number);
         if let Some(wanted) = wanted {

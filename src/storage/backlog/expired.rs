@@ -1,12 +1,12 @@
-//! Bounds the space of expired records, which stay in a backlog file as long as it has any others.
+//! Bounds the disk space of expired records, which stay in a backlog file as long as it has any live records.
 
-/// The other records of a file often expire in the same pass of retention, which spares their write-back.
+/// A file's other records often expire in the same retention pass, which saves their write-back.
 pub(super) const GRACE_MS: i64 = 2_000;
 
-/// Files are written back while more than one part in so many of the backlog has expired.
+/// Files are written back while more than 1/N of the backlog has expired.
 const TOLERATED_PART: u64 = 4;
 
-/// Fewer expired bytes than so many files have never stop the backlog.
+/// Expired records never block new files while they total less than this many files.
 const STOPPING_FILES_MIN: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
@@ -16,7 +16,7 @@ pub(super) struct PartlyExpired {
     pub expired_bytes: u64,
 }
 
-/// The number of the last file to write back whatever the load, if any. `files` are in ascending order.
+/// Returns the number of the last file to write back regardless of load, if any. `files` are in ascending order.
 pub(super) fn due_through(files: &[PartlyExpired], mut backlog_bytes: u64) -> Option<u64> {
     let mut expired_bytes: u64 = files.iter().map(|it| it.expired_bytes).sum();
     let mut due = None;
@@ -31,7 +31,7 @@ pub(super) fn due_through(files: &[PartlyExpired], mut backlog_bytes: u64) -> Op
     due
 }
 
-/// Whether that write-back is so far behind that no file is to be begun.
+/// Whether write-back of partly expired files is so far behind that no new file may be created.
 pub(super) fn stops_new_files(expired_bytes: u64, backlog_bytes: u64, file_bytes: u64) -> bool {
     expired_bytes > (backlog_bytes / 2).max(STOPPING_FILES_MIN * file_bytes)
 }

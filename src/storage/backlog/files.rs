@@ -1,4 +1,5 @@
-//! A core's side of the backlog: it creates, seals and removes files, and knows when the disk has time for write-back.
+//! The per-core part of the backlog: creates, seals and removes files, and decides when the disk has time for
+//! write-back.
 
 use std::cell::{Cell, OnceCell};
 use std::io;
@@ -17,16 +18,17 @@ use ringmain_base::compact::SortCompact;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::Semaphore;
 
-/// A file is begun only where so many reserves stay free. At two, the whole backlog is written back.
+/// A file is created only if this many times the disk reserve stays free. At two, the whole backlog is written back.
 pub(super) const FREE_RESERVES_MIN: u64 = 3;
 
-/// Once the core stops, an upkeep removes no more files than this. The next startup finds the others unused.
+/// Once the core is stopping, a maintenance pass removes at most this many files. The next startup finds the rest
+/// unused.
 const REMOVED_AT_STOP_MAX: usize = 4;
 
 const CALM_TICKS_MIN: u32 = 3;
-/// In one tick.
+/// The disk counts as busy above this many bytes per tick.
 const BUSY_BYTES_MIN: u64 = 64 << 20;
-/// The same for reads on a volume, where a reader and write-back together may get less.
+/// The threshold for reads on a volume, where a reader and write-back together may not reach `BUSY_BYTES_MIN`.
 const BUSY_VOLUME_BYTES_MIN: u64 = 16 << 20;
 
 pub struct CoreBacklog<D: Disk> {
@@ -34,7 +36,7 @@ pub struct CoreBacklog<D: Disk> {
     node: OnceCell<Arc<Backlog>>,
     /// `None` until the commit log runs.
     setup: Cell<Option<(BacklogSetup, u64)>>,
-    /// Of this run.
+    /// The generation of the current process.
     pub generation: Cell<u64>,
     has_folder: Cell<bool>,
     upkeep: Semaphore,
@@ -42,14 +44,14 @@ pub struct CoreBacklog<D: Disk> {
     pub is_stopping: Cell<bool>,
     pub(super) open_files: OpenFiles<D::File>,
     pub(super) demand: Demand,
-    /// Whether a log of this core may have a marker.
+    /// Whether a log of this core may have a backlog marker.
     pub has_markers: Cell<bool>,
-    /// Since the last overload.
+    /// Ticks since the last overload.
     calm_ticks: Cell<u32>,
-    /// At the last tick: the bytes of the core's writers and of its runs, and those that the node's fetches have read.
+    /// Byte totals at the last tick: this core's segment writes, this core's runs, and the reads of the node's fetches.
     at_tick: Cell<[u64; 3]>,
     is_busy: Cell<bool>,
-    /// Since startup: bytes of runs, those that fetches found there, and those that were written back.
+    /// Byte totals since startup: written as runs, fetched from runs, and written back.
     pub deferred_bytes: Cell<u64>,
     pub fetched_bytes: Cell<u64>,
     pub written_back_bytes: Cell<u64>,
@@ -78,7 +80,7 @@ impl<D: Disk> CoreBacklog<D> {
         })
     }
 
-    /// Due before the first log is opened.
+    /// Must be called before the first log is opened.
     pub fn attach(&self, node: Arc<Backlog>) {
         self.node.get_or_init(|| node);
     }
@@ -87,7 +89,7 @@ impl<D: Disk> CoreBacklog<D> {
         self.node.get().map(|node| &**node)
     }
 
-    /// Allows new files, which keep clear of the disk's reserve.
+    /// Allows new files, which never use the disk's reserve.
     pub fn start(&self, setup: BacklogSetup, reserve_bytes: u64) {
         self.setup.set(Some((setup, reserve_bytes)));
     }
@@ -96,7 +98,8 @@ impl<D: Disk> CoreBacklog<D> {
         self.setup.get().map_or(0, |(setup, _)| setup.file_bytes)
     }
 
-    /// A durable, preallocated file, which the caller [finishes](Backlog::finish_file). `None` at a limit.
+    /// Creates a durable, preallocated file, which the caller must [finish](Backlog::finish_file). Returns `None` if a
+    /// limit is reached.
     pub async fn create_file(&self) -> io::Result<Option<(Arc<BacklogFile>, D::File)>> {
         let (Some(node), Some((setup, reserve_bytes))) = (self.node(), self.setup.get()) else {
             return Ok(None);
@@ -120,7 +123,7 @@ impl<D: Disk> CoreBacklog<D> {
             }
             let handle = self.disk.open(&node.path(&file), OpenMode::Create).await?;
             match handle.preallocate(setup.file_bytes).await {
-                // By its full size, a startup tells it from a file that was cut short.
+                // The full size lets startup distinguish this file from a truncated one.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                     handle.truncate(setup.file_bytes).await?;
                 }
@@ -160,19 +163,19 @@ impl<D: Disk> CoreBacklog<D> {
             .set(written + read > BUSY_BYTES_MIN || (is_limited && read > BUSY_VOLUME_BYTES_MIN));
     }
 
-    /// A fetch reads so much of a segment with runs from the disk, whether from those or from the segment's file.
+    /// Records that a fetch reads `bytes` from disk for a segment with runs, from either the runs or the segment file.
     pub fn note_read(&self, bytes: u64) {
         if let Some(node) = self.node() {
             node.read_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    /// Whether write-back is worthwhile. During an overload, the backlog would only take other records for these.
+    /// Whether write-back is worthwhile. During an overload, it would only push other records into the backlog.
     pub fn has_time(&self) -> bool {
         self.calm_ticks.get() >= CALM_TICKS_MIN
     }
 
-    /// Whether large appends or fetches keep the disk busy, which its scheduler does not see.
+    /// Whether large appends or fetches keep the disk busy. The I/O scheduler does not see that load.
     pub fn is_busy(&self) -> bool {
         self.is_busy.get()
     }
@@ -189,7 +192,7 @@ impl<D: Disk> CoreBacklog<D> {
         }) && self.upkeep.free() > 0
     }
 
-    /// Seals the node's full files and removes its unused ones. What fails is left for the next call.
+    /// Seals the node's full files and removes its unused files. Failed steps are retried by the next call.
     pub async fn keep_up(&self) {
         let Some(node) = self.node() else { return };
         let _turn = self.upkeep.acquire(1).await;
@@ -212,7 +215,7 @@ impl<D: Disk> CoreBacklog<D> {
                 continue;
             }
             self.open_files.close(file.number);
-            // Not flushed: a file that comes back has the right bytes or no marker.
+            // The removal is not fsynced: a file that reappears has either the right bytes or no backlog marker.
             let removed = match self.delist(node, std::slice::from_ref(&file)).await {
                 Ok(()) => self.disk.remove_files(vec![node.path(&file)]).await,
                 failed => failed,
@@ -231,7 +234,7 @@ impl<D: Disk> CoreBacklog<D> {
         }
     }
 
-    /// Appends the run table and frees the rest of the file, unless nothing uses it.
+    /// Appends the run table and frees the rest of the file. Does nothing if the file is unused.
     async fn seal(&self, node: &Backlog, file: &BacklogFile) -> io::Result<()> {
         let (position, (blocks, sealed)) = match &*file.table() {
             Table::Memory(table) if file.users.load(Ordering::Acquire) > 1 => {

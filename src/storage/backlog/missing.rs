@@ -1,4 +1,4 @@
-//! Notices backlog files and backlog markers that are missing at startup, and the holes that they leave in segments.
+//! Detects backlog files and backlog markers that are missing at startup, and the holes that they leave in segments.
 
 use std::io;
 use std::ops::Range;
@@ -15,15 +15,15 @@ use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-/// How the backlog files differ from the [inventory]. Both stay as they are while a log may need them.
+/// How the backlog files differ from the [inventory]. Neither is corrected while a log may need the files.
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
     /// See [`inventory::crashed_generation`].
     pub crashed_generation: Option<u64>,
     pub absent: Vec<Arc<BacklogFile>>,
-    /// The list is a user of each. Sealing one would make it look whole.
+    /// The list counts as a user of each file. Sealing a shortened file would make it look complete.
     pub shortened: Vec<Arc<BacklogFile>>,
-    /// Files with runs and no entry. Others of their kind may be absent.
+    /// Files with runs but no inventory entry. Other unlisted files may be missing undetected.
     pub unlisted: Vec<Arc<BacklogFile>>,
 }
 
@@ -45,11 +45,11 @@ impl Mismatches {
 #[derive(Debug)]
 pub struct MissingFile {
     pub path: PathBuf,
-    /// It may account for records beyond the checkpoint, whose absence no scan can notice.
+    /// The file may hold records beyond the checkpoint, whose absence no scan can detect.
     pub is_of_crashed_run: bool,
 }
 
-/// What tells the runs that a log needs from void ones.
+/// The facts about a log that distinguish the runs it needs from invalidated runs.
 pub struct LogOutline<'a> {
     pub key: PartitionKey,
     pub dir: &'a Path,
@@ -65,7 +65,7 @@ impl Backlog {
         self.state().mismatches.is_empty()
     }
 
-    /// Whether the last run did not stop cleanly. Known until the inventory is corrected.
+    /// Whether the previous process did not stop cleanly. Valid until the inventory is corrected.
     pub fn follows_crash(&self) -> bool {
         self.state().mismatches.crashed_generation.is_some()
     }
@@ -80,7 +80,7 @@ impl Backlog {
         missing.collect()
     }
 
-    /// Whether startup found the backlog file of this name whole.
+    /// Whether startup found the named backlog file intact.
     pub fn has_whole_file(&self, name: &str) -> bool {
         let state = self.state();
         BacklogFile::parse_name(name).is_some_and(|(number, _)| {
@@ -88,8 +88,8 @@ impl Backlog {
         })
     }
 
-    /// The segments that have runs, no marker for them, and not their bytes either, or no file. A truncation or a
-    /// compaction may have replaced those bytes; otherwise the marker is missing.
+    /// Returns the segments that have runs without a backlog marker, and whose file is missing or lacks the runs'
+    /// bytes. Unless a truncation or compaction has replaced those bytes, the backlog marker is missing.
     pub async fn missing_markers<D: Disk>(
         &self,
         disk: &D,
@@ -118,7 +118,7 @@ impl Backlog {
 }
 
 impl<D: Disk> CoreBacklog<D> {
-    /// Makes the inventory list the files as they are. Due when every log has been verified, or is gone.
+    /// Updates the inventory to match the files. Call this once every log has been verified or removed.
     pub(super) async fn correct_inventory(&self, node: &Backlog) -> io::Result<()> {
         let Mismatches {
             absent,
@@ -128,7 +128,7 @@ impl<D: Disk> CoreBacklog<D> {
         } = std::mem::take(&mut node.state().mismatches);
         shortened.into_iter().for_each(|it| node.finish_file(it));
         unlisted.retain(|it| it.users.load(Ordering::Relaxed) > 0);
-        // No run has generation 0, and the checkpoints cover these files by now.
+        // No process has generation 0, and the checkpoints cover these files by now.
         let list = |it: &Arc<BacklogFile>| it.list(0, it.size_bytes.load(Ordering::Relaxed));
         let added: Vec<InventoryEntry> = unlisted.iter().map(list).collect();
         inventory::add(&self.disk, &node.data_dir, &added).await?;
@@ -172,8 +172,8 @@ pub(crate) fn gaps(spans: &[Span], end: u64) -> impl Iterator<Item = Range<u64>>
     starts.zip(ends).map(|(from, to)| from..to)
 }
 
-/// Whether a segment's own file lacks something below `end` that no span has. If the backlog `is_trusted`, this costs one
-/// read: it looks only where a folder from before the last write-back would have a hole.
+/// Whether the segment file lacks bytes below `end` that no span covers. If the backlog `is_trusted`, this costs one
+/// read: it checks only where a folder from before the last write-back would have a hole.
 pub(crate) async fn has_hole<F: DiskFile>(
     file: &F,
     spans: &[Span],

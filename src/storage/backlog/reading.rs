@@ -22,7 +22,7 @@ pub(super) const OPEN_FILES_MAX: usize = 16;
 struct OpenBacklogFile<F: DiskFile> {
     number: u64,
     file: Rc<F>,
-    /// Of a sealed file, once it was needed.
+    /// The table of a sealed file, loaded on first use.
     table: RefCell<Option<RunTable>>,
     is_used: Cell<bool>,
 }
@@ -31,7 +31,7 @@ struct OpenBacklogFile<F: DiskFile> {
 type Load<F> = LocalBoxFuture<'static, Option<Rc<OpenBacklogFile<F>>>>;
 
 pub(super) struct OpenFiles<F: DiskFile> {
-    /// In progress, by file number.
+    /// Loads in progress, by file number.
     loads: RefCell<BTreeMap<u64, WeakShared<Load<F>>>>,
     /// The least recently used first.
     files: RefCell<VecDeque<Rc<OpenBacklogFile<F>>>>,
@@ -71,7 +71,7 @@ impl<F: DiskFile> OpenFiles<F> {
         open
     }
 
-    /// Closes those that were not used since the last call: another core may have removed them.
+    /// Closes the files that were not used since the last call, because another core may have removed them.
     pub fn close_idle(&self) {
         self.files.borrow_mut().retain(|it| it.is_used.take());
     }
@@ -86,7 +86,7 @@ impl<F: DiskFile> OpenFiles<F> {
 }
 
 impl<F: DiskFile> OpenBacklogFile<F> {
-    /// Asks the run table; `None` if it has to be loaded first.
+    /// Calls `ask` with the run table. Returns `None` if the table must be loaded first.
     fn with_table<T>(&self, file: &BacklogFile, ask: impl FnOnce(&RunTable) -> T) -> Option<T> {
         if let Some(table) = &*self.table.borrow() {
             return Some(ask(table));
@@ -98,7 +98,7 @@ impl<F: DiskFile> OpenBacklogFile<F> {
     }
 }
 
-/// Keeps the files of spans that may be written back while they are read.
+/// Keeps backlog files from being removed during a read, since their spans may be written back meanwhile.
 pub(crate) struct Reading<D: Disk> {
     core: Rc<CoreBacklog<D>>,
     pub(super) spans: Vec<Span>,
@@ -150,14 +150,14 @@ impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
 type Located<F> = (Rc<F>, Vec<Place>);
 
 impl<D: Disk> CoreBacklog<D> {
-    /// The spans are a segment's at the time of the call.
+    /// The spans must belong to a segment at the time of the call.
     pub(crate) fn keep_files_of(self: &Rc<Self>, spans: Vec<Span>) -> Reading<D> {
         spans.iter().for_each(|it| it.file.add_user());
         let core = Rc::clone(self);
         Reading { core, spans }
     }
 
-    /// Where a range of a span is in its file, run by run.
+    /// Returns the file ranges that hold a range of a span, one per run.
     pub(crate) async fn locate(
         self: &Rc<Self>,
         id: MarkerId,
@@ -187,8 +187,8 @@ impl<D: Disk> CoreBacklog<D> {
         }
     }
 
-    /// The partitions of a fetch need the same table at the same time. Any of them drives its load: a lock would not
-    /// do, because a reader may not be polled while its peer reads nothing.
+    /// The partitions of a fetch need the same table at the same time, so any of them can drive the shared load. A lock
+    /// would not work, because a reader may not be polled while its peer reads nothing.
     fn shared_load(self: &Rc<Self>, file: &Arc<BacklogFile>) -> Shared<Load<D::File>> {
         let mut loads = self.open_files.loads.borrow_mut();
         loads.retain(|_, it| it.upgrade().is_some_and(|it| it.peek().is_none()));

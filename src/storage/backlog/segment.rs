@@ -1,4 +1,4 @@
-//! A segment with runs in the backlog: its marker, its spans, and its file as readers see it.
+//! A segment with runs in the backlog: its backlog marker, its spans, and its file as readers see it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,10 +15,11 @@ use ringmain_base::Offset;
 use ringmain_io::disk::{DiskFile, Extent};
 use ringmain_io::local::begin;
 
-/// Small reads need so many in flight to come near a disk's sequential rate.
+/// Small reads need this queue depth to approach a disk's sequential throughput.
 const READS_AT_A_TIME: usize = 48;
 
-/// A fetch holds each file open until it is sent. With more than a core caches, every partition would open them again.
+/// A fetch holds each file open until its response is sent. With more files than a core caches, every partition would
+/// reopen them.
 const FILES_PER_FETCH_MAX: usize = super::reading::OPEN_FILES_MAX / 2;
 
 pub(crate) fn marker_name(base: Offset, id: MarkerId) -> String {
@@ -36,11 +37,11 @@ pub fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
 pub enum Marker {
     #[default]
     Absent,
-    /// It is being created.
+    /// The file is being created.
     Coming(MarkerId),
-    /// It is durable, so runs may be logged.
+    /// The file is durable, so runs may be logged.
     Present(MarkerId),
-    /// It may still exist. No run is logged, and no other marker is created.
+    /// The file may still exist. No run is logged, and no other backlog marker is created.
     Leaving(MarkerId),
 }
 
@@ -53,7 +54,7 @@ impl Marker {
     }
 }
 
-/// What the backlog has of one segment.
+/// The backlog state of one segment.
 #[derive(Debug, Default)]
 pub struct SegmentBacklog {
     pub marker: Cell<Marker>,
@@ -65,8 +66,8 @@ pub struct SegmentBacklog {
 }
 
 impl SegmentBacklog {
-    /// Of a segment's file, as startup finds it. Only the last one of a log may be shorter than its runs; in the others,
-    /// runs beyond `size_bytes` were truncated.
+    /// Builds the state of a segment found at startup. Only a log's last segment file may be shorter than its runs; in
+    /// the others, runs beyond `size_bytes` were truncated.
     pub fn found(id: MarkerId, mut spans: Vec<Span>, size_bytes: u64, is_last: bool) -> Self {
         if !is_last {
             let size_bytes = u32::try_from(size_bytes).unwrap_or(u32::MAX);
@@ -91,7 +92,7 @@ impl SegmentBacklog {
         self.spans.borrow().last().map_or(0, |last| last.end)
     }
 
-    /// Of all spans.
+    /// The total length of all spans.
     pub fn bytes(&self) -> u64 {
         let spans = self.spans.borrow();
         spans.iter().map(|it| u64::from(it.end - it.start)).sum()
@@ -135,7 +136,7 @@ impl SegmentBacklog {
 
 /// Consecutive bytes of a segment in one file.
 pub struct Piece<F: DiskFile> {
-    /// `None` is the segment's own.
+    /// `None` means the segment file itself.
     pub backlog_file: Option<(Rc<F>, Arc<BacklogFile>)>,
     pub position: u64,
     pub len: u64,
@@ -166,7 +167,7 @@ impl<F: DiskFile> Piece<F> {
 
 /// A core's backlog, without the type of its disk.
 pub trait FindRuns<F: DiskFile> {
-    /// The pieces of a range, of which `spans` have a part. The spans may be released as soon as the call returns.
+    /// Returns the pieces of a range that `spans` partly cover. The spans may be released as soon as the call returns.
     fn pieces(
         self: Rc<Self>,
         id: MarkerId,
@@ -233,12 +234,12 @@ impl<F: DiskFile> OpenFile<F> {
         &self.backlog
     }
 
-    /// Without one, no byte that is written by now will ever be in a run.
+    /// Without a backlog marker, no byte written so far will ever be in a run.
     pub fn has_marker(&self) -> bool {
         self.backlog.has_marker()
     }
 
-    /// `None` if the backlog has nothing of the range.
+    /// Returns `None` if no part of the range is in the backlog.
     async fn pieces(&self, range: Range<u64>) -> io::Result<Option<Vec<Piece<F>>>> {
         let spans = self.backlog.spans_in(&range);
         match self.backlog.marker.get().id() {
@@ -250,7 +251,8 @@ impl<F: DiskFile> OpenFile<F> {
         }
     }
 
-    /// As [`DiskFile::read_at`]. With a marker, the future must be polled until it ends: others wait for what it holds.
+    /// Like [`DiskFile::read_at`]. If the segment has a backlog marker, the future must be polled to completion,
+    /// because other tasks wait for resources that it holds.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBytes<F>> {
         let range = position..position.saturating_add(len as u64);
         let Some(pieces) = self.pieces(range).await? else {
@@ -275,7 +277,8 @@ impl<F: DiskFile> OpenFile<F> {
             let bytes = match reads.pop_front().flatten() {
                 Some(begun) => begun.await?,
                 None if piece.copy_loaded(&mut joined) => continue,
-                // Its block has left the memory meanwhile. The reads behind it hold the ring's permits until they are polled.
+                // The piece's block was evicted meanwhile. Drop the later reads, which hold ring permits until they are
+                // polled.
                 None => {
                     reads.iter_mut().for_each(|it| *it = None);
                     read(piece).await?
@@ -289,8 +292,8 @@ impl<F: DiskFile> OpenFile<F> {
         Ok(ReadBytes::Joined(joined))
     }
 
-    /// Where a range lies. While responses hold as many files open as they may, the bytes of further files are read
-    /// into memory.
+    /// Returns the extents of a range. While responses are at their limit of open files, the bytes of further files are
+    /// read into memory.
     pub async fn extents(&self, range: Range<u64>) -> io::Result<Vec<Extent<F::Shared>>> {
         let pieces = self.pieces(range.clone()).await?;
         let pieces = pieces.unwrap_or_else(|| Piece::in_segment(range).into_iter().collect());

@@ -1,8 +1,9 @@
-//! Cores write a file back together if its partitions are on several, as after a restart of a packed node. Each would
-//! otherwise read all its [blocks](super::blocks) at another time.
+//! Cores write a file back together if its partitions are spread over several cores, as after a restart of a packed
+//! node. Otherwise each core would read all of the file's [blocks](super::blocks) at a different time.
 //!
-//! The first core waits a moment for the others. If readers wait for it, it invites them, since they may have no reason of
-//! their own. Then none reads further ahead than the blocks that the slowest has yet to take. All waits are bounded.
+//! The first core waits briefly for the others. If readers are waiting, it invites the other cores, which may have no
+//! reason of their own to start. After that, no core reads ahead of the blocks that the slowest core still needs. All
+//! waits are bounded.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,7 +17,7 @@ use ringmain_base::sync::lock;
 use ringmain_io::scheduler::Scheduler;
 
 const POLL_TIME: Duration = Duration::from_millis(2);
-/// The others look once a second.
+/// The other cores check once a second.
 const JOIN_POLLS_MAX: usize = 600;
 const STEP_POLLS_MAX: usize = 200;
 
@@ -25,7 +26,7 @@ const INVITATIONS_KEPT: usize = 64;
 #[derive(Debug)]
 pub(super) struct Progress {
     span_count: usize,
-    /// It has the blocks that it needs below this position, or is done with them.
+    /// The core has loaded, or is done with, all blocks that it needs below this position.
     loaded_until: AtomicU64,
 }
 
@@ -37,7 +38,7 @@ pub(crate) struct Participant {
 }
 
 impl Participant {
-    /// With the number of spans that the core has in the file, at least one.
+    /// `span_count` is the number of spans that the core has in the file, at least one.
     pub fn join(file: &Arc<BacklogFile>, span_count: usize) -> Self {
         let own = Arc::new(Progress {
             span_count,
@@ -62,28 +63,28 @@ impl Participant {
         self.all().iter().map(|it| it.span_count).sum()
     }
 
-    /// Whether the file has spans that no participant has.
+    /// Whether the file has spans of cores that have not joined.
     pub fn lacks_others(&self) -> bool {
         self.joined_spans() < self.file.span_count()
     }
 
-    /// How many times this core's spans all participants have.
+    /// Estimates the number of participating cores, as the ratio of all participants' spans to this core's.
     pub fn core_count(&self) -> usize {
         self.joined_spans() / self.own.span_count
     }
 
-    /// The same if all had joined.
+    /// Returns what [`core_count`](Self::core_count) would be if all cores had joined.
     pub fn core_count_max(&self) -> usize {
         self.file.span_count().div_ceil(self.own.span_count)
     }
 
-    /// Due before the first window is loaded.
+    /// Must be called before the first window is loaded.
     pub async fn wait_for_others(&self, scheduler: &Scheduler, is_urgent: impl Fn() -> bool) {
         let is_ready = || !self.lacks_others() || is_urgent();
         poll_until(scheduler, JOIN_POLLS_MAX, is_ready).await;
     }
 
-    /// Resolves when all have loaded the blocks below `position`, which this core is about to drop.
+    /// Resolves when all participants have loaded the blocks below `position`, which this core is about to drop.
     pub async fn wait_until_loaded(
         &self,
         position: u64,
@@ -100,7 +101,7 @@ impl Participant {
     }
 }
 
-/// It reads no clock, so that a simulation repeats itself.
+/// Counts polls instead of reading a clock, so that simulations are deterministic.
 async fn poll_until(scheduler: &Scheduler, polls_max: usize, is_ready: impl Fn() -> bool) {
     for _ in (0..polls_max).take_while(|_| !is_ready()) {
         scheduler.pause(POLL_TIME).await;
@@ -124,7 +125,7 @@ impl Backlog {
         invitations.files.push_front(Arc::downgrade(file));
     }
 
-    /// The number of all invitations, and the files of those after the first `seen`.
+    /// Returns the total number of invitations, and the files of the invitations after the first `seen`.
     pub(super) fn invitations_after(&self, seen: u64) -> (u64, Vec<Arc<BacklogFile>>) {
         let Invitations { count, files } = &self.state().invitations;
         let new = files.iter().take((count - seen) as usize);

@@ -1,4 +1,4 @@
-//! Reads the spans of all backlog files, once for all shards. Each shard begins with a share of the files.
+//! Reads the spans of all backlog files, once for all shards. Each shard starts with its own subset of the files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use ringmain_io::local::join_all;
 
 const READ_AT_A_TIME: usize = 16;
 
-/// Its futures are woken by other threads. It changes no file.
+/// Its futures are woken from other threads. It modifies no file.
 pub struct BacklogReader {
     backlog: Arc<Backlog>,
     files: OnceCell<Result<Vec<Listed>, Arc<ReplayError>>>,
@@ -28,7 +28,7 @@ pub struct BacklogReader {
 
 struct Listed {
     file: Arc<BacklogFile>,
-    /// By the inventory, unless it is sealed.
+    /// The size according to the inventory. Does not apply to a sealed file.
     size_bytes_min: u64,
 }
 
@@ -49,7 +49,7 @@ impl BacklogReader {
     /// `generation` is the greatest of any checkpoint.
     ///
     /// # Errors
-    /// A file cannot be read. After [`ReplayError::Damaged`] the backlog has all that is whole.
+    /// Fails if a file cannot be read. After [`ReplayError::Damaged`], the backlog holds everything that is intact.
     pub async fn read<D: Disk>(
         &self,
         disk: &D,
@@ -67,7 +67,7 @@ impl BacklogReader {
         result
     }
 
-    /// In the order of their numbers. Notes those of the inventory that are absent.
+    /// Lists the files in order of number, and records which files of the inventory are missing.
     async fn list<D: Disk>(
         &self,
         disk: &D,
@@ -146,7 +146,7 @@ impl BacklogReader {
                 self.identify_markers(&handle, file.id, &summary).await?;
                 return Ok((summary, None, true));
             }
-            // A killed process may have left groups that are not fsynced, and they count from now on.
+            // A killed process may have left commit groups that are not fsynced, and they count as durable from now on.
             handle.sync_data().await?;
             let (table, damage) = RunTable::scan(&handle, file.id).await?;
             if damage.is_none() && table.is_torn(&handle).await? {
@@ -174,7 +174,8 @@ impl BacklogReader {
         })
     }
 
-    /// Finds the partition of each marker that no other file has named, since its folder may be missing.
+    /// Finds the partition of each backlog marker that no other file has identified, since the partition's folder may
+    /// be missing.
     async fn identify_markers<F: DiskFile>(
         &self,
         file: &F,
@@ -198,7 +199,7 @@ impl BacklogReader {
             let places = join_all(some.iter().map(|id| table.place_of(file, *id))).await;
             let unclaimed = &mut self.backlog.state().unclaimed;
             for (id, place) in some.iter().zip(places) {
-                // An unreadable run is damage to its own log only.
+                // An unreadable run affects only its own log.
                 let Ok(Some(place)) = place else {
                     unclaimed.identified.remove(id);
                     continue;
@@ -218,7 +219,7 @@ impl BacklogReader {
     }
 }
 
-/// A startup may go on after damage, but not after any other error.
+/// Returns the more severe result. Startup may continue after damage, but not after any other error.
 fn worse(
     first: Result<(), Arc<ReplayError>>,
     second: Result<(), Arc<ReplayError>>,
@@ -246,7 +247,7 @@ impl Backlog {
             spans.insert(at, self.new_span(&file, range.start, range.end));
         }
         match is_whole {
-            // The first upkeep seals it if need be, and removes it if it has no spans.
+            // The first maintenance pass seals the file if needed, and removes it if it has no spans.
             true => state.unsealed.push(file),
             false => state.mismatches.shortened.push(file),
         }

@@ -1,4 +1,4 @@
-//! The bytes of a backlog file.
+//! The on-disk format of a backlog file.
 //!
 //! ```text
 //! file    groups from byte 0 on; once it is sealed: runs, zeros, spans, u32 length of spans
@@ -8,8 +8,8 @@
 //! spans   "RMBS"  u32 version  u32 CRC-32C  u64 id of the file  u32 position of runs  u32 length of runs;
 //!         for each span: u64 marker id  u32 start  u32 end
 //! ```
-//! Big-endian. Startup reads the spans, and one entry of each marker. Both parts repeat what the groups say, so a scan
-//! replaces them where they are missing or damaged.
+//! Big-endian. Startup reads the spans, and one entry for each backlog marker. Both parts of the table duplicate what
+//! the commit groups contain, so a scan rebuilds a missing or damaged table.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,18 +28,19 @@ use ringmain_protocol::wire::Reader;
 const RUNS_MAGIC: &[u8; 4] = b"RMBR";
 const SPANS_MAGIC: &[u8; 4] = b"RMBS";
 
-/// A file with so many runs is full, which bounds its table.
+/// A file with this many runs is full, which bounds its table.
 pub(crate) const RUNS_MAX: usize = 32 << 10;
 
-/// Neither part of a table is larger: a group that begins below [`RUNS_MAX`] adds fewer than as many runs.
+/// The size limit of either part of a table. A commit group that starts below [`RUNS_MAX`] adds fewer than `RUNS_MAX`
+/// runs.
 const PART_BYTES_MAX: u32 = 4 << 20;
 
-/// The first read of a file's end takes so much: the spans of 500 partitions.
+/// The size of the first read at a file's end, enough for the spans of 500 partitions.
 const END_BYTES: u64 = 8 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
-    /// In the segment.
+    /// The position in the segment.
     pub position: u32,
     pub len: u32,
     pub file_position: u32,
@@ -70,7 +71,7 @@ impl Table {
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct RunTable {
-    /// Each in the order of position.
+    /// Each list is sorted by position.
     runs: BTreeMap<MarkerId, Vec<Run>>,
     /// Where the last group ends.
     pub groups_end: u32,
@@ -87,7 +88,7 @@ impl RunTable {
         self.runs.entry(id).or_default().push(run);
     }
 
-    /// The positions and lengths in the file of a range of a segment. `None` unless its runs are all here.
+    /// Returns the file positions and lengths of a range of a segment, or `None` unless all its runs are in this table.
     pub(super) fn locate(&self, id: MarkerId, range: Range<u32>) -> Option<Vec<(u64, u64)>> {
         let runs = self.runs.get(&id)?;
         let mut runs = runs[runs.partition_point(|run| run.end() <= range.start)..].iter();
@@ -117,7 +118,8 @@ impl RunTable {
         spans
     }
 
-    /// The partition and segment of a marker, from the entry of its first run. `None` if that is damaged.
+    /// Returns the partition and segment of a backlog marker, from the entry of its first run. Returns `None` if that
+    /// entry is damaged.
     pub(super) async fn place_of<F: DiskFile>(
         &self,
         file: &F,
@@ -133,7 +135,7 @@ impl RunTable {
         Ok(place.filter(|it| it.ownership == id.0))
     }
 
-    /// Whether a table begins where the scanned groups end, so that none of them was cut off.
+    /// Whether a table begins where the scanned commit groups end, which proves that none was cut off.
     pub(super) async fn was_sealed<F: DiskFile>(&self, file: &F) -> io::Result<bool> {
         let bytes = file
             .read_at(self.groups_end.into(), RUNS_MAGIC.len())
@@ -148,7 +150,7 @@ impl RunTable {
         Ok(!block.starts_with(RUNS_MAGIC) && block.iter().any(|byte| *byte != 0))
     }
 
-    /// The blocks that follow the groups in a sealed file, and where the table is then.
+    /// Returns the blocks that follow the commit groups in a sealed file, and the table's location on disk.
     pub(super) fn encode(&self, file_id: u64) -> (Vec<u8>, Table) {
         let mut body = Vec::new();
         for (id, runs) in &self.runs {
@@ -207,8 +209,8 @@ impl RunTable {
         Some(Self { runs, groups_end })
     }
 
-    /// Builds the table from the groups. Those behind a gap were never acknowledged, unless a later group says that they
-    /// were fsynced: then the second result is the position of the damage.
+    /// Builds the table from the commit groups. Groups after a gap were never acknowledged, unless a later group says
+    /// that they were fsynced. In that case the second result is the position of the damage.
     pub(super) async fn scan<F: DiskFile>(
         file: &F,
         file_id: u64,

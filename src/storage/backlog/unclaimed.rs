@@ -6,7 +6,7 @@
 //! | have a marker in a folder that was put aside | written back at a startup with space to spare, else kept |
 //! | have no marker | released |
 //!
-//! A file with runs that are kept is *pinned*. Other logs do not write it back, since that would free no space.
+//! A file with retained runs is *pinned*. Other logs do not write it back, since that would free no space.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
@@ -25,11 +25,11 @@ use ringmain_io::disk::Disk;
 pub(super) struct Unclaimed {
     /// In the order of position.
     pub spans: HashMap<MarkerId, Vec<Span>>,
-    /// The markers that the runs name, each with its segment's base.
+    /// The backlog markers that the runs reference, each with its segment's base offset.
     pub markers: HashMap<PartitionKey, BTreeSet<(Offset, MarkerId)>>,
-    /// The markers that are in `markers`, or are being looked up.
+    /// The backlog markers that are in `markers`, or are being looked up.
     pub identified: HashSet<MarkerId>,
-    /// By number.
+    /// Keyed by file number.
     pub pinned: BTreeMap<u64, Arc<BacklogFile>>,
     awaited: BTreeSet<PartitionKey>,
     /// The folders of the logs that were opened while spans were unclaimed.
@@ -42,7 +42,7 @@ impl Unclaimed {
         markers.flatten().map(|(_, id)| *id).collect()
     }
 
-    /// Returns the spans of all other markers.
+    /// Keeps the spans of the `needed` backlog markers, and returns all other spans.
     fn keep_only(&mut self, needed: &HashSet<MarkerId>) -> Vec<Span> {
         let others = self.spans.extract_if(|id, _| !needed.contains(id));
         let others = others.flat_map(|(_, spans)| spans).collect();
@@ -65,7 +65,7 @@ impl Unclaimed {
 }
 
 impl Backlog {
-    /// The spans that startup found for a marker. They stay the backlog's until they are claimed.
+    /// Returns the spans that startup found for a backlog marker. The backlog owns them until they are claimed.
     pub fn found(&self, id: MarkerId) -> Vec<Span> {
         let spans = &self.state().unclaimed.spans;
         spans.get(&id).cloned().unwrap_or_default()
@@ -75,13 +75,14 @@ impl Backlog {
         self.state().unclaimed.spans.remove(&id).unwrap_or_default()
     }
 
-    /// The markers that a partition's runs name, whether or not they exist, each with its segment's base.
+    /// Returns the backlog markers that a partition's runs reference, whether or not they exist, each with its
+    /// segment's base offset.
     pub fn markers_of(&self, key: PartitionKey) -> Vec<(Offset, MarkerId)> {
         let markers = &self.state().unclaimed.markers;
         markers.get(&key).into_iter().flatten().copied().collect()
     }
 
-    /// The log in this folder has claimed what it needs.
+    /// Records that the log in this folder has claimed the spans that it needs.
     pub fn note_opened(&self, dir: &Path) {
         let unclaimed = &mut self.state().unclaimed;
         if !unclaimed.spans.is_empty() {
@@ -89,7 +90,7 @@ impl Backlog {
         }
     }
 
-    /// True if that is a change.
+    /// Returns whether the value changed.
     pub fn set_awaited(&self, key: PartitionKey, is_awaited: bool) -> bool {
         let awaited = &mut self.state().unclaimed.awaited;
         match is_awaited {
@@ -113,7 +114,7 @@ impl Backlog {
 type Listing = (PathBuf, Vec<(String, u64)>);
 
 impl<D: Disk> CoreBacklog<D> {
-    /// Due when all cores have opened their logs, and again while anything is kept.
+    /// Call this when all cores have opened their logs, and again while any runs remain unclaimed.
     pub async fn release_unclaimed(&self) -> io::Result<()> {
         let Some(node) = self.node() else {
             return Ok(());
@@ -131,7 +132,7 @@ impl<D: Disk> CoreBacklog<D> {
         Ok(())
     }
 
-    /// The folders that may have markers of unclaimed runs. Fails if one was renamed meanwhile.
+    /// Lists the folders that may have backlog markers of unclaimed runs. Fails if a folder was renamed meanwhile.
     pub(super) async fn unopened_folders(&self, node: &Backlog) -> io::Result<Vec<Listing>> {
         let mut folders = Vec::new();
         if node.state().unclaimed.spans.is_empty() {

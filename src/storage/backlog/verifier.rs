@@ -10,16 +10,16 @@ use ringmain_base::limits::BATCH_HEADER_BYTES;
 pub(crate) struct Verifier {
     /// The positions of the batches that are not verified yet.
     rest: Range<u64>,
-    /// The beginning of the first one.
+    /// The bytes of the first unverified batch seen so far.
     partial: Vec<u8>,
     /// The CRC does not cover a base offset, so each batch must continue the one before.
     next_offset: Option<Offset>,
-    /// Compaction may have left gaps below it.
+    /// Compaction may have left offset gaps below this offset.
     gaps_below: Offset,
 }
 
 impl Verifier {
-    /// `batches` begins and ends between two batches.
+    /// `batches` must begin and end on batch boundaries.
     pub fn new(batches: Range<u64>, gaps_below: Offset) -> Self {
         Self {
             rest: batches,
@@ -34,7 +34,7 @@ impl Verifier {
         self.rest.start
     }
 
-    /// At least so much of the next batch is still to come.
+    /// A lower bound on the bytes still needed to complete the next batch.
     pub fn missing_bytes(&self) -> u64 {
         let len = BatchView::header(&self.partial).map_or(BATCH_HEADER_BYTES, |it| it.len());
         len.saturating_sub(self.partial.len()) as u64
@@ -44,7 +44,7 @@ impl Verifier {
         self.rest.start + self.partial.len() as u64
     }
 
-    /// Ignores what it has seen already, and what is outside its batches.
+    /// Ignores bytes that were already fed, or that lie outside the verified range.
     pub fn feed(&mut self, position: u64, piece: &[u8]) -> Result<(), BatchFault> {
         let index = |at: u64| (at.saturating_sub(position) as usize).min(piece.len());
         let mut piece = &piece[index(self.seen_end())..index(self.rest.end)];
@@ -106,7 +106,7 @@ mod tests {
         };
         for piece_len in [1, 7, 61, len, len + 5, 1000] {
             assert_eq!(verify(&intact, piece_len), (true, 3 * len));
-            // Nothing covers the leader epoch.
+            // No checksum covers the leader epoch.
             for at in (0..12).chain(16..len) {
                 let mut bytes = intact.clone();
                 bytes[5 + len + at] ^= 1;

@@ -1,4 +1,4 @@
-//! Copies runs into their segment's file. It repeats the same bytes at the same positions, so it may be interrupted anywhere.
+//! Copies runs into their segment file. The copy is idempotent, so it may be interrupted at any point.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,7 @@ use ringmain_io::scheduler::Account;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
-/// What one read and one write take, unless the scheduler wants less.
+/// The size of one read and one write, unless the I/O scheduler asks for less.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// A segment to be written back.
@@ -28,17 +28,18 @@ pub struct Target<'a, D: Disk> {
     pub disk: &'a D,
     pub path: &'a Path,
     pub open: &'a OpenFile<D::File>,
-    /// The segment's bytes below it are final. Appends may rewrite the block that it falls into.
+    /// The segment's bytes below this position are final. Appends may rewrite the block that contains the position.
     pub written_bytes: u64,
-    /// Held by whoever writes that block.
+    /// Held while writing the block that contains `written_bytes`.
     pub last_block: &'a Semaphore,
     pub pool: &'a BlockPool,
     pub account: Account<'a>,
-    /// The runs are in memory, so reading them takes no turn.
+    /// The runs are in memory, so reading them needs no I/O scheduler permit.
     pub is_loaded: bool,
 }
 
-/// The rest of the block in which a copy has ended. It was written too, so the next copy need not read or write that block.
+/// The remainder of the block in which a copy ended. It was written too, so the next copy need not read or write that
+/// block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastBlock {
     start: u64,
@@ -47,9 +48,9 @@ pub struct LastBlock {
 }
 
 impl<D: Disk> Target<'_, D> {
-    /// Writes the blocks that a range touches, without an fsync, and returns where that ends. The file never grows beyond
-    /// `written_bytes`: the size of a rolled segment's file says where it ends. `check` sees each piece, with its position,
-    /// before it is written.
+    /// Writes the blocks that a range touches, without an fsync, and returns the end position. The file never grows
+    /// beyond `written_bytes`, because the file size defines the end of a rolled segment. `check` is called with each
+    /// piece and its position before the write.
     pub async fn copy(
         &self,
         range: Range<u64>,
@@ -134,21 +135,22 @@ pub fn segments_with_runs(
     segments.collect()
 }
 
-/// Who completes the segments of logs that are not open.
+/// On whose behalf the segments of unopened logs are completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Completion {
-    /// A command that has verified them and the free space.
+    /// A command that has verified the segments and the free space.
     Verified,
-    /// Only with ample space. They lose their offset indexes, so that they are verified if they are ever opened.
+    /// Startup, and only with ample space. The segments lose their offset indexes, so that they are verified if they
+    /// are ever opened.
     Startup { reserve_bytes: u64 },
 }
 
 impl<D: Disk> CoreBacklog<D> {
-    /// Completes the segments of all folders whose logs are neither open nor [awaited](super::unclaimed). Due when all
-    /// cores have opened their logs, and before any folder is renamed.
+    /// Completes the segments of all folders whose logs are neither open nor [awaited](super::unclaimed). Call this
+    /// after all cores have opened their logs, and before any folder is renamed.
     ///
     /// # Errors
-    /// The first failure. The runs concerned stay in the backlog.
+    /// Returns the first failure. The affected runs stay in the backlog.
     pub async fn complete_unopened(self: &Rc<Self>, completion: Completion) -> io::Result<()> {
         let Some(node) = self.node() else {
             return Ok(());
@@ -179,7 +181,7 @@ impl<D: Disk> CoreBacklog<D> {
                 self.disk.remove_files(vec![index]).await?;
                 self.disk.sync_dir(&dir).await?;
             }
-            // The runs are not released yet: a copy of the folder has the same marker.
+            // The runs are not released yet, because a copy of the folder would have the same backlog marker.
             result = result.and(self.complete(&dir, base, size_bytes, id, backlog).await);
         }
         result
@@ -211,7 +213,7 @@ impl<D: Disk> CoreBacklog<D> {
         };
         let mut result = Ok(());
         for span in spans {
-            // One unreadable run does not keep the others out.
+            // An unreadable run does not prevent the write-back of the others.
             result = result.and(
                 target
                     .copy(span.start.into()..span.end.into(), &mut |_, _| Ok(()))

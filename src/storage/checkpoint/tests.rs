@@ -142,7 +142,7 @@ fn the_entry_with_the_most_moves_counts_whichever_core_wrote_last() {
         for (shard, written) in [
             (0, checkpoint(2, 90, &[moved(0, 10)])),
             (1, checkpoint(2, 3, &[moved(1, 20)])),
-            // A new run counts anew.
+            // A new generation restarts the move count.
             (2, checkpoint(1, 99, &[moved(7, 5)])),
         ] {
             write(disk, dir, ShardId(shard), &written).await.unwrap();

@@ -1,4 +1,4 @@
-//! Corrects a single flipped bit in a group.
+//! Corrects a single flipped bit in a commit group.
 
 use bytes::Bytes;
 
@@ -6,12 +6,13 @@ use super::format::{Entry, EntryKind, GroupHeader, decode_entries};
 use crate::BatchView;
 use ringmain_base::crc::crc32c;
 
-/// Where a group has its checksum, which covers all that follows.
+/// The position of a commit group's checksum, which covers everything after it.
 const CHECKSUM: std::ops::Range<usize> = 4..8;
-/// Of CRC-32C, reflected.
+/// The reflected CRC-32C polynomial.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// For a group whose checksum is wrong. Other damage can look like one bit, so its batches must confirm the result.
+/// Tries to correct a commit group whose checksum is wrong. Other damage can look like one flipped bit, so the batches'
+/// own CRCs must confirm the result.
 pub(crate) fn corrected(group: &[u8]) -> Option<(GroupHeader, Bytes)> {
     let bytes = correct_one_bit(group)?;
     let header = GroupHeader::decode_whole(&bytes)?;

@@ -1,5 +1,5 @@
-//! The files of a commit log: a fixed number, of a fixed size, written once from end to end so that
-//! later writes change neither a size nor an extent.
+//! The files of a commit log. Their number and size are fixed, and each is fully written once at creation, so that
+//! later writes change neither its size nor its extents.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,23 +9,22 @@ use super::format::FileHeader;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-/// Files of one commit log: two are emptied while the others are written.
+/// The number of files in a commit log. Two are released while the others are written.
 pub const FILE_COUNT: usize = 4;
 
-/// What one write takes while a file is made.
+/// The write size while a file is created.
 const PREWRITE_BYTES: usize = 1 << 20;
 
 pub fn file_path(core_dir: &Path, number: usize) -> PathBuf {
     core_dir.join(format!("commit-{number}.log"))
 }
 
-/// Where all files of a commit log are.
 pub fn file_paths(core_dir: &Path) -> impl Iterator<Item = PathBuf> {
     (0..FILE_COUNT).map(|number| file_path(core_dir, number))
 }
 
-/// Makes the files where they are missing or of another size, and gives each the header of this
-/// run: whatever groups they hold count no longer. Durable when it resolves.
+/// Creates the files that are missing or have another size, and writes this generation's header to each, which
+/// invalidates the commit groups that they hold. Durable when it resolves.
 ///
 /// # Errors
 /// The device failed or is full.
@@ -42,7 +41,7 @@ pub async fn prepare<D: Disk>(
         if file.size().await? != file_bytes {
             made.push(Rc::clone(&file));
             if let Err(error) = write_zeros(&*file, file_bytes).await {
-                // The next startup needs the space, also with a smaller commit log.
+                // Free the space: the next startup needs it, even with a smaller commit log.
                 for file in made {
                     let _ = file.truncate(0).await;
                 }

@@ -1,4 +1,4 @@
-//! The bytes of a commit log.
+//! The on-disk format of a commit log.
 //!
 //! ```text
 //! file     block 0: header; from block 1 on: groups, each on a fresh block, one behind the other
@@ -14,11 +14,10 @@
 //!   3 truncation i64 end offset: the log ends there, and its segment at the position
 //!   4 deletion   the partition's log is gone, whatever came before
 //! ```
-//! Big-endian. A generation is one run of the process. A log's id is random: it tells its groups from
-//! those of former runs, and from records whose producer made them look like groups. `length` counts the
-//! group's header. Of one
-//! partition the entries count by ownership first, which is greater with each run and each move,
-//! and by their order in the log then.
+//! Big-endian. A generation is one run of the process. A log's id is random, which distinguishes its commit groups from
+//! those of earlier generations, and from records that a producer crafted to look like groups. `length` includes the
+//! group's header. A partition's entries are ordered first by ownership, which increases with each generation and each
+//! core move, and then by their position in the log.
 
 use bytes::Bytes;
 
@@ -31,31 +30,31 @@ use ringmain_protocol::wire::{Reader, WireError};
 mod tests;
 
 pub const VERSION: u32 = 2;
-/// A log's id was its generation, and not in the header; readable still.
+/// The format in which the header had no log id, and the generation served as the id. Still readable.
 const VERSION_WITHOUT_ID: u32 = 1;
 const FILE_MAGIC: &[u8; 4] = b"RMCL";
 pub(crate) const GROUP_MAGIC: &[u8; 4] = b"RMCG";
 const FILE_HEADER_BYTES: usize = 32;
 const FILE_HEADER_BYTES_WITHOUT_ID: usize = 24;
 pub const GROUP_HEADER_BYTES: usize = 40;
-/// Where what the checksum of a group covers begins.
+/// The first byte that a commit group's checksum covers.
 const GROUP_BODY_START: usize = 8;
 
-/// What every entry begins with, in bytes.
+/// The size of the fields that all entries begin with.
 pub const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
-/// Whose file it is.
+/// Identifies the commit log that a file belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileHeader {
     pub generation: u64,
     pub log_id: u64,
     pub shard: ShardId,
-    /// How many shards the node had: whether another log may hold entries of the same partitions.
+    /// The node's shard count, which determines whether another commit log may hold entries of the same partitions.
     pub shard_count: u16,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderFault {
-    /// Nothing was ever written there, or not to its end.
+    /// The header was never written, or only partly.
     #[error("it has no header")]
     Missing,
     #[error("its header is damaged")]
@@ -67,7 +66,7 @@ pub enum HeaderFault {
 }
 
 impl FileHeader {
-    /// That of a new log.
+    /// Returns the header of a new commit log.
     pub fn new(generation: u64, shard: ShardId, shard_count: u16) -> Self {
         Self {
             generation,
@@ -77,7 +76,7 @@ impl FileHeader {
         }
     }
 
-    /// A whole block.
+    /// Returns a whole block.
     pub fn encode(self) -> Vec<u8> {
         let mut block = Vec::with_capacity(DISK_BLOCK_BYTES);
         block.extend_from_slice(FILE_MAGIC);
@@ -94,7 +93,7 @@ impl FileHeader {
     }
 
     /// # Errors
-    /// The file is not one of ours, not yet, or not of this version.
+    /// Fails if the header is missing, damaged or of an unknown version.
     pub fn decode(block: &[u8]) -> Result<Self, HeaderFault> {
         let header = block.get(..FILE_HEADER_BYTES).ok_or(HeaderFault::Missing)?;
         let mut reader = Reader::new(header);
@@ -139,21 +138,20 @@ impl FileHeader {
     }
 }
 
-/// What a group's header says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupHeader {
     pub log_id: u64,
-    /// Ascending by one within a log, from 1 on.
+    /// Starts at 1, and increases by one within a commit log.
     pub sequence: u64,
-    /// All groups up to this one were flushed when this one was written.
+    /// The sequence up to which all groups were flushed when this group was written.
     pub flushed: u64,
-    /// Bytes of the group, this header included, without the zeros behind.
+    /// The group's size in bytes, including this header but not the padding.
     pub len: usize,
     pub entry_count: u32,
 }
 
 impl GroupHeader {
-    /// The header at the front of `bytes`, whatever its group's checksum.
+    /// Decodes the header at the start of `bytes`, without verifying the checksum.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let header = bytes.get(..GROUP_HEADER_BYTES)?;
         let mut reader = Reader::new(header);
@@ -171,7 +169,7 @@ impl GroupHeader {
         (header.len >= GROUP_HEADER_BYTES).then_some(header)
     }
 
-    /// The group at the front of `bytes`, where it is whole.
+    /// Decodes the header at the start of `bytes`, if the whole group is present and intact.
     pub fn decode_whole(bytes: &[u8]) -> Option<Self> {
         let header = Self::decode(bytes)?;
         let group = bytes.get(..header.len)?;
@@ -180,13 +178,13 @@ impl GroupHeader {
         (stored == computed.to_be_bytes()).then_some(header)
     }
 
-    /// Whether `bytes` begin with what is left of a group that would have this log id and sequence.
+    /// Whether `bytes` starts with the remains of a group with this log id and sequence.
     pub(crate) fn resembles(bytes: &[u8], log_id: u64, sequence: u64) -> bool {
         let has = |at: usize, value: u64| bytes.get(at..at + 8) == Some(&value.to_be_bytes()[..]);
         has(8, log_id) || (bytes.starts_with(GROUP_MAGIC) && has(16, sequence))
     }
 
-    /// Bytes of the group in its file.
+    /// The group's size in its file, padding included.
     pub fn padded_len(&self) -> usize {
         self.len.next_multiple_of(DISK_BLOCK_BYTES)
     }
@@ -197,17 +195,17 @@ impl GroupHeader {
 pub struct EntryPlace {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// Greater with each run of the process and each move of the partition.
+    /// Increases with each process restart and each core move of the partition.
     pub ownership: u64,
     pub leader_epoch: LeaderEpoch,
     pub segment_base: Offset,
-    /// In the segment's file, which is below 2 GiB.
+    /// The position in the segment file, which is smaller than 2 GiB.
     pub position: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryKind {
-    /// Whole batches, one behind the other.
+    /// Complete, consecutive batches.
     Inline(Bytes),
     Reference(Reference),
     Truncation {
@@ -222,7 +220,7 @@ pub struct Reference {
     pub from: Offset,
     pub end: Offset,
     pub len: u32,
-    /// Over the batches' headers, each of which has a checksum of the batch's records.
+    /// Covers the batches' headers, each of which has the checksum of its records.
     pub headers_checksum: u32,
 }
 
@@ -238,7 +236,6 @@ const TRUNCATION: u8 = 3;
 const DELETION: u8 = 4;
 
 impl Entry {
-    /// Bytes in a group.
     fn encoded_len(&self) -> usize {
         ENTRY_PREFIX_BYTES
             + match &self.kind {
@@ -249,7 +246,7 @@ impl Entry {
             }
     }
 
-    /// The entry at the front of the reader, which stands in `group`.
+    /// Decodes the next entry from `reader`, which must be positioned within `group`.
     fn decode(group: &Bytes, reader: &mut Reader<'_>) -> Result<Self, EntryFault> {
         let kind = reader.read_u8()?;
         let place = EntryPlace::decode(reader)?;
@@ -276,7 +273,7 @@ impl Entry {
     }
 }
 
-/// A group whose checksum is right and whose entries make no sense: written by another version.
+/// A commit group has a valid checksum but undecodable entries, so another version wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryFault {
     #[error("an entry of kind {0}, which this broker does not know")]
@@ -285,16 +282,16 @@ pub enum EntryFault {
     Wire(#[from] WireError),
 }
 
-/// The entries of a whole group.
+/// Decodes the entries of an intact commit group.
 ///
 /// # Errors
-/// They are not what this version writes.
+/// Fails if an entry is not in this version's format.
 pub fn decode_entries(group: &Bytes, header: &GroupHeader) -> Result<Vec<Entry>, EntryFault> {
     let (entries, fault) = decode_some_entries(group, header);
     fault.map_or(Ok(entries), Err)
 }
 
-/// The entries of a group up to its first fault.
+/// Decodes the entries of a commit group up to the first invalid one.
 pub(crate) fn decode_some_entries(
     group: &Bytes,
     header: &GroupHeader,
@@ -313,7 +310,8 @@ pub(crate) fn decode_some_entries(
 }
 
 impl EntryPlace {
-    /// How far before the batches of an inline entry its place begins: it follows the kind, and precedes their length.
+    /// The distance from an inline entry's encoded place to its batches. The place follows the kind, and precedes the
+    /// batches' length.
     pub(crate) const BEFORE_BATCHES_BYTES: usize = ENTRY_PREFIX_BYTES - 1 + size_of::<u32>();
 
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, WireError> {
@@ -341,7 +339,7 @@ pub struct GroupWriter<'a> {
 }
 
 impl<'a> GroupWriter<'a> {
-    /// The buffer has a whole number of blocks.
+    /// The buffer's length must be a multiple of the block size.
     pub fn new(buffer: &'a mut [u8]) -> Self {
         Self {
             buffer,
@@ -355,7 +353,7 @@ impl<'a> GroupWriter<'a> {
         self.entry_count
     }
 
-    /// False, and nothing done, where there is no room.
+    /// Returns false, and writes nothing, if the entry does not fit.
     pub fn push(&mut self, entry: &Entry) -> bool {
         let place = &entry.place;
         match &entry.kind {
@@ -373,13 +371,14 @@ impl<'a> GroupWriter<'a> {
         }
     }
 
-    /// The same of an [inline](EntryKind::Inline) entry, whose batches are copied from where they lie.
+    /// Like [`push`](Self::push) for an [inline](EntryKind::Inline) entry, but copies the batches directly from
+    /// `batches`.
     pub fn push_inline(&mut self, place: &EntryPlace, batches: &[u8]) -> bool {
         let len = (batches.len() as u32).to_be_bytes();
         self.put(INLINE, place, &len, batches)
     }
 
-    /// Appends batches to the last entry, which is inline. False, and nothing done, where there is no room.
+    /// Appends batches to the last entry, which must be inline. Returns false, and writes nothing, if they do not fit.
     pub(crate) fn extend_inline(&mut self, batches: &[u8]) -> bool {
         let Some(room) = self.buffer.get_mut(self.at..self.at + batches.len()) else {
             return false;
@@ -391,7 +390,7 @@ impl<'a> GroupWriter<'a> {
         true
     }
 
-    /// Of the header and the entries so far.
+    /// The size of the header and the entries so far.
     pub fn len(&self) -> usize {
         self.at
     }
@@ -423,7 +422,7 @@ impl<'a> GroupWriter<'a> {
         true
     }
 
-    /// Writes the header, and zeros up to the end of the last block; returns where that is.
+    /// Writes the header, pads the last block with zeros, and returns the padded length.
     pub fn finish(self, log_id: u64, sequence: u64, flushed: u64) -> usize {
         let Self {
             buffer,
@@ -445,7 +444,7 @@ impl<'a> GroupWriter<'a> {
     }
 }
 
-/// A group in memory of its own, in whole blocks.
+/// Encodes a commit group into a new buffer, padded to whole blocks.
 pub fn encode_group(log_id: u64, sequence: u64, flushed: u64, entries: &[Entry]) -> Vec<u8> {
     let len = entries.iter().map(Entry::encoded_len).sum::<usize>() + GROUP_HEADER_BYTES;
     let mut bytes = vec![0; len.next_multiple_of(DISK_BLOCK_BYTES)];
@@ -462,7 +461,7 @@ pub fn encode_group(log_id: u64, sequence: u64, flushed: u64, entries: &[Entry])
 pub struct HeadersChecksum(u32);
 
 impl HeadersChecksum {
-    /// `batch` is whole, or at least its header.
+    /// `batch` must contain at least the batch header.
     pub fn add(&mut self, batch: &[u8]) {
         let header = batch.get(..BATCH_HEADER_BYTES).unwrap_or(batch);
         self.0 = crc::crc32c_append(self.0, header);

@@ -10,7 +10,7 @@ use ringmain_io::disk::Disk;
 
 pub use crate::backlog::table::check_backlog_table;
 
-/// What can be salvaged from before and after the damage in the commit logs.
+/// Reads what can be salvaged from before and after the damage in the commit logs.
 pub async fn salvage<D: Disk>(
     disk: &D,
     data_dir: &Path,

@@ -1,11 +1,10 @@
-//! Entries of commit logs in a file of their own, as one group: what must outlast the commit logs that had
-//! them.
+//! Spill files: commit log entries that must outlive their commit log, stored as one commit group in a separate file.
 //!
-//! - In a partition's folder: what they held of a partition that cannot be opened. It stays until a start
-//!   opens the partition; an unreadable sector may be readable by then.
-//! - In a [spill folder](crate::lost): the same, in case the partition's folder is missing or gets replaced.
-//! - In a core's folder: what its logs [carried over](crate::Log::carried_over). It stays until the
-//!   commit log of this run has it, and is read only where a start was interrupted before.
+//! - In a partition's folder: the entries of a partition that cannot be opened. The file stays until a startup opens
+//!   the partition, since an unreadable sector may be readable by then.
+//! - In a [spill folder](crate::lost): likewise, in case the partition's folder is missing or gets replaced.
+//! - In a core's folder: the [WAL-only batches](crate::Log::carried_over) of the core's logs. The file stays until this
+//!   generation's commit log has them, and is read only after an interrupted startup.
 
 use std::collections::HashSet;
 use std::io;
@@ -19,17 +18,16 @@ use crate::partition_files::replace_file;
 use ringmain_base::{PartitionIndex, TopicId};
 use ringmain_io::disk::Disk;
 
-/// The name of their file.
+/// The name of a spill file.
 pub const KEPT_ENTRIES: &str = "commit-log-entries";
 
-/// Keeps the entries in the partition's folder, behind those that are kept there. Durable when it
-/// resolves.
+/// Appends the entries to the spill file in the partition's folder. Durable when it resolves.
 ///
 /// # Errors
-/// The device failed or is full, or what is kept is damaged.
+/// The device failed or is full, or the existing spill file is damaged.
 pub async fn keep_logged<D: Disk>(disk: &D, dir: &Path, logged: &[Entry]) -> io::Result<()> {
     let mut entries = read_entries(disk, dir).await?;
-    // A start that was interrupted here is repeated.
+    // An interrupted startup may already have appended these entries.
     if !entries.ends_with(logged) {
         entries.extend_from_slice(logged);
         write_entries(disk, dir, &entries).await?;
@@ -37,8 +35,8 @@ pub async fn keep_logged<D: Disk>(disk: &D, dir: &Path, logged: &[Entry]) -> io:
     sync_parent(disk, dir).await
 }
 
-/// Makes the entries those of a spill folder, whose former ones are among them. Returns them without the repetitions that an
-/// interrupted startup causes. Durable when it resolves.
+/// Replaces the contents of a spill folder with `logged`, which must include the folder's previous entries. Returns the
+/// entries without the duplicates that an interrupted startup causes. Durable when it resolves.
 pub(crate) async fn spill<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -65,8 +63,9 @@ pub(crate) async fn spill<D: Disk>(
     Ok(entries)
 }
 
-/// Keeps in a core's folder what its logs carried over, until [`forget_carried`]. Durable when it resolves. What
-/// an interrupted start kept there stays, but for the partitions that `is_own` names: their logs know it.
+/// Saves the WAL-only batches of a core's logs in its folder, until [`forget_carried`]. Durable when it resolves.
+/// Entries saved by an interrupted startup are retained, except for partitions that match `is_own`, whose logs have
+/// already recovered them.
 ///
 /// # Errors
 /// As [`keep_logged`].
@@ -86,7 +85,8 @@ pub async fn keep_carried<D: Disk>(
     sync_parent(disk, core_dir).await
 }
 
-/// To be called when the commit log of this run has what the core's logs carried over.
+/// Removes the core's spill file. Call this once this generation's commit log has the WAL-only batches of the core's
+/// logs.
 ///
 /// # Errors
 /// The device failed.
@@ -98,10 +98,10 @@ pub async fn forget_carried<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()
     }
 }
 
-/// The entries that are kept in a folder; none where there is no file of them.
+/// Reads the spill file in a folder. Returns no entries if the file does not exist.
 ///
 /// # Errors
-/// They cannot be read, or are damaged.
+/// The file cannot be read, or is damaged.
 pub async fn read_entries<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<Entry>> {
     let path = dir.join(KEPT_ENTRIES);
     match disk.read_file(&path).await {
@@ -133,10 +133,10 @@ async fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The entries in a file of the name [`KEPT_ENTRIES`].
+/// Decodes the contents of a [`KEPT_ENTRIES`] file.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Returns a description of the damage.
 pub fn read_kept(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
     let header = GroupHeader::decode_whole(&bytes).ok_or("its checksum does not match")?;
     decode_entries(&Bytes::from(bytes), &header).map_err(|fault| format!("it has {fault}"))

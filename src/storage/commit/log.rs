@@ -1,5 +1,6 @@
-//! The running commit log: members submit themselves to a lane, and are told when what they put into a group is flushed.
-//! [`writing`] writes the groups, [`recycling`] frees the commit files, [`pacing`] spreads the writes to segments, and [`backlog_files`] provides those of the backlog.
+//! The running commit log. Participating logs ([`CommitMember`]) submit themselves to a lane, and are notified when the
+//! commit group with their entries is flushed. [`writing`] writes the groups, [`recycling`] frees the commit files,
+//! [`pacing`] spreads out the writes to segments, and [`backlog_files`] provides the backlog lane's files.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -32,8 +33,8 @@ mod writing;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
-/// What a group takes at most, in bytes: what arrives during one flush seldom is more, and a large
-/// group would make small appends wait for its write.
+/// The size limit of a commit group. More than this rarely arrives during one flush, and a larger group would delay
+/// small appends.
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
 /// Work that runs on the log's executor.
@@ -41,35 +42,35 @@ pub type LocalResult<T> = Pin<Box<dyn Future<Output = io::Result<T>>>>;
 
 /// A partition's log, as its core's commit log sees it.
 pub trait CommitMember {
-    /// Moves what waits into the group, in order. True where there is more than fits.
+    /// Adds the pending entries to the commit group, in order. Returns true if some did not fit.
     fn fill(self: Rc<Self>, group: &mut Group<'_>) -> bool;
-    /// What it put into a group is flushed.
+    /// Called when the log's entries in a commit group are flushed.
     fn committed(self: Rc<Self>, ack: Ack);
-    /// The commit log failed: nothing is acknowledged any more.
+    /// Called when the commit log has failed. Nothing is acknowledged afterwards.
     fn commit_failed(&self, error: &io::Error);
-    /// What it wants to log waits for space on the device, and may do so for long.
+    /// Called when the log's pending entries are waiting for disk space, possibly for a long time.
     fn out_of_space(&self);
-    /// What it wants to log once more finds no room: its segment has to take it.
+    /// Called when the commit log is full. Batches that the log wanted to re-log must go to its segment instead.
     fn no_room(self: Rc<Self>);
-    /// Resolves when no entry of the file `number`, or of one before it, is needed any more.
+    /// Resolves when the log no longer needs any entry in commit file `number` or earlier files.
     fn release(self: Rc<Self>, number: u64) -> LocalResult<()>;
     fn key(&self) -> PartitionKey;
-    /// It is its turn to write what it has logged to its segment. Returns how many bytes that is.
+    /// Called when the log may write its logged batches to its segment. Returns their size in bytes.
     fn stage(self: Rc<Self>) -> usize;
-    /// A run that it put into a group of the backlog lane is flushed.
+    /// Called when one of the log's runs in the backlog lane is flushed.
     fn run_committed(self: Rc<Self>, _file: &Arc<BacklogFile>, _run: LoggedRun) {}
 }
 
-/// A sequence of groups with files of its own. The lanes do not wait for each other.
+/// A sequence of commit groups with its own files. The lanes do not wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// To the commit files, which are reused once their entries are in segments.
+    /// Writes to the commit files, which are reused once their entries are in segments.
     Commit,
-    /// To [backlog](crate::backlog) files, which stay.
+    /// Writes to [backlog](crate::backlog) files, which are never reused.
     Backlog,
 }
 
-/// A run in a group, and what its member needs to know once that is flushed.
+/// A run in a commit group, and what its log needs to know once the group is flushed.
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedRun {
     pub marker: MarkerId,
@@ -80,28 +81,28 @@ pub struct LoggedRun {
     pub truncations: u32,
 }
 
-/// What a member hears when its group is flushed.
+/// The acknowledgement that a participating log receives when its commit group is flushed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ack {
-    /// All its batches below the offset are durable.
+    /// All of the log's batches below this offset are durable.
     Durable(Offset),
-    /// Its pending batches below the offset were logged once more, the last ones in that file.
+    /// The log's pending batches below `end` were re-logged, the last of them in file `file_number`.
     LoggedAgain { end: Offset, file_number: u64 },
 }
 
-/// What is written and flushed together, while it is gathered.
+/// A commit group that is being formed. Its entries are written and flushed together.
 pub struct Group<'a> {
     entries: GroupWriter<'a>,
     lane: Lane,
     file_number: u64,
-    /// In its file.
+    /// The group's position in its file.
     position: u64,
     answers: Answers,
     newcomers: Vec<Rc<dyn CommitMember>>,
     has_batches: bool,
 }
 
-/// Who hears that a group is flushed.
+/// The notifications to deliver once a commit group is flushed.
 #[derive(Default)]
 struct Answers {
     acks: Vec<(Rc<dyn CommitMember>, Ack)>,
@@ -122,12 +123,12 @@ impl Group<'_> {
         self.file_number
     }
 
-    /// Takes an entry. False where there is no room: the group is full.
+    /// Adds an entry. Returns false if the group is full.
     pub fn push(&mut self, entry: &Entry) -> bool {
         self.entries.push(entry)
     }
 
-    /// The same of an entry with batches, which are copied from where they lie.
+    /// Like [`push`](Self::push) for an inline entry, but copies the batches directly from `batches`.
     pub fn push_inline(&mut self, place: &EntryPlace, batches: &[u8]) -> bool {
         self.has_batches = true;
         self.entries.push_inline(place, batches)
@@ -137,7 +138,7 @@ impl Group<'_> {
         self.answers.acks.push((member, ack));
     }
 
-    /// The member has batches in this file, and had none before: it is asked to release them.
+    /// Registers a log that has its first batches in this file, so that it is later asked to release them.
     pub fn join_file(&mut self, member: Rc<dyn CommitMember>) {
         self.newcomers.push(member);
     }
@@ -146,7 +147,7 @@ impl Group<'_> {
         self.lane
     }
 
-    /// Appends batches to the entry that was pushed last, which is inline. False where there is no room.
+    /// Appends batches to the last entry, which must be inline. Returns false if the group is full.
     pub(crate) fn extend_inline(&mut self, batches: &[u8]) -> bool {
         self.entries.extend_inline(batches)
     }
@@ -161,10 +162,10 @@ impl Group<'_> {
     }
 }
 
-/// A file in use, and who has entries in it.
+/// A commit file in use, and the logs that have entries in it.
 struct FileInUse {
     number: u64,
-    /// Of its last group; 0 while there is none.
+    /// The sequence of the file's last commit group, or 0 if it has none.
     last_sequence: u64,
     members: Vec<Rc<dyn CommitMember>>,
 }
@@ -172,26 +173,27 @@ struct FileInUse {
 struct State<D: Disk> {
     lanes: [LaneState; 2],
     controls: VecDeque<(Entry, OneshotSender<()>)>,
-    /// Of the commit lane, oldest first; the last one is written.
+    /// The commit lane's files, oldest first. The last one is being written.
     files: VecDeque<FileInUse>,
     backlog: BacklogFiles<D>,
-    /// Of the disk's scheduler, as of the last group or tick.
+    /// The I/O scheduler's advice, as of the last commit group or tick.
     advice: Advice,
     pace: Pace,
-    /// Since the commit lane has changed its file.
+    /// Ticks since the commit lane last switched files.
     ticks_in_file: u32,
-    /// Tasks that form or write a group.
+    /// The number of tasks that are forming or writing a commit group.
     writers: usize,
-    /// In which groups have waited for a free file.
+    /// The total time that commit groups have waited for a free file.
     full_time: Duration,
-    /// Of the commit lane, without padding.
+    /// Bytes written by the commit lane, without padding.
     entry_bytes: u64,
     widths: u64,
     is_releasing: bool,
     release: recycling::Release,
     /// The last attempt to free a file failed.
     release_failed: bool,
-    /// Groups that found no space, as an overwrite can on a file system that shares or copies blocks.
+    /// The number of commit groups whose write found no space. That can happen to an overwrite on a file system that
+    /// shares or copies blocks.
     stuck_writes: usize,
     /// False during startup, when nothing would end a wait for space.
     is_retried: bool,
@@ -217,8 +219,8 @@ impl<D: Disk> State<D> {
     }
 }
 
-/// What a core does before a file is used again: a checkpoint that says that groups up to the given
-/// one are not needed.
+/// Called before a commit file is reused. Writes a checkpoint that marks the commit groups up to the given sequence as
+/// released.
 pub type BeforeReuse = Box<dyn Fn(u64) -> LocalResult<()>>;
 
 type Buffer<D> = <<D as Disk>::File as DiskFile>::Buffer;
@@ -233,25 +235,25 @@ pub struct CommitLog<D: Disk> {
     spawn: Spawn,
     before_reuse: BeforeReuse,
     state: RefCell<State<D>>,
-    /// Memory of groups that is not being written.
+    /// Free buffers for commit groups.
     buffers: RefCell<Vec<Rc<Buffer<D>>>>,
-    /// Rings when a file became free, or a write that found no space is to be tried again.
+    /// Notified when a file becomes free, or when a write that found no space should be retried.
     freed: Notify,
-    /// Rings after each group and tick, and when a release must not wait for those.
+    /// Notified after each commit group and tick, and when a release must stop waiting for either.
     advanced: Notify,
     /// Open while there is nothing to write.
     idle: Gate,
     counters: Counters,
 }
 
-/// Since the start.
+/// Totals since startup.
 #[derive(Debug, Default)]
 pub struct Counters {
     pub groups: Cell<u64>,
     pub entries: Cell<u64>,
     /// Bytes of groups, padding included.
     pub bytes: Cell<u64>,
-    /// Time that writes of groups took, from submission until they were on stable media.
+    /// The total write time of commit groups, from submission until durable.
     pub write_time: Cell<Duration>,
 }
 
@@ -260,8 +262,8 @@ fn add<T: Copy + std::ops::Add<Output = T>>(cell: &Cell<T>, more: T) {
 }
 
 impl<D: Disk> CommitLog<D> {
-    /// Prepares the files in the core's folder, which must exist. All that their former entries
-    /// say must be in flushed segments, or kept elsewhere, and in a checkpoint.
+    /// Prepares the files in the core's folder, which must exist. Their previous entries must all be in flushed
+    /// segments or spill files, and covered by a checkpoint.
     ///
     /// # Errors
     /// The device failed or is full.
@@ -320,7 +322,7 @@ impl<D: Disk> CommitLog<D> {
         }))
     }
 
-    /// The largest batch that an inline entry takes, in bytes.
+    /// The size of the largest batch that fits an inline entry.
     pub fn inline_bytes_max(&self) -> usize {
         self.group_bytes_max / 2
     }
@@ -329,7 +331,7 @@ impl<D: Disk> CommitLog<D> {
         &self.counters
     }
 
-    /// For how long appends have waited because all files were full.
+    /// The total time that appends have waited because all files were full.
     pub fn full_time(&self) -> Duration {
         self.state.borrow().full_time
     }
@@ -340,17 +342,18 @@ impl<D: Disk> CommitLog<D> {
         (state.files.len() as u64 - 1) * self.file_bytes + state.lane(Lane::Commit).position
     }
 
-    /// A member got a batch that it is to log, and whose producer waits.
+    /// Records that a participating log has a new batch to log, for which a producer is waiting.
     pub fn note_arrival(&self) {
         self.state.borrow_mut().lane_mut(Lane::Commit).has_arrivals = true;
     }
 
-    /// The member has something to log. It calls again only after its `fill`.
+    /// Queues a log that has entries to write. The log must not call this again until its `fill` has been called.
     pub fn submit(self: &Rc<Self>, member: Rc<dyn CommitMember>) {
         self.submit_to(Lane::Commit, Some(member), 0);
     }
 
-    /// So many more bytes wait for a lane. `member` is `None` if it has submitted itself since its last `fill`.
+    /// Adds `bytes` to the data waiting for a lane. `member` is `None` if the log has already submitted itself since
+    /// its last `fill`.
     pub(crate) fn submit_to(
         self: &Rc<Self>,
         lane: Lane,
@@ -370,8 +373,8 @@ impl<D: Disk> CommitLog<D> {
         own.arrived_bytes += bytes;
         own.has_arrivals |= bytes > 0;
         drop(state);
-        // The task that waits for a free file has told only earlier members. A checkpoint may wait for this one since
-        // it was in the other lane, and no file becomes free before that checkpoint.
+        // The task that waits for a free file has notified only the logs queued earlier. A checkpoint may have been
+        // waiting for this log since it was in the other lane, and no file becomes free before that checkpoint.
         if let Some(member) = member
             && lane == Lane::Commit
             && self.is_short_of_room()
@@ -381,10 +384,10 @@ impl<D: Disk> CommitLog<D> {
         self.wake(lane);
     }
 
-    /// Logs an entry of no batch. Resolves when it is flushed.
+    /// Logs an entry that holds no batches. Resolves when it is flushed.
     ///
     /// # Errors
-    /// The commit log failed before, or waits for space on the device.
+    /// The commit log has failed, or is waiting for disk space.
     pub async fn log_control(self: &Rc<Self>, entry: Entry) -> io::Result<()> {
         let (sender, receiver) = oneshot();
         self.state.borrow_mut().controls.push_back((entry, sender));
@@ -399,21 +402,21 @@ impl<D: Disk> CommitLog<D> {
         state.stuck_writes > 0 || (are_all_used && !self.has_room(&state, Lane::Commit))
     }
 
-    /// Whether they wait for what cannot come until the device has space.
+    /// Whether commit groups are blocked until the disk has free space.
     pub fn is_out_of_space(&self) -> bool {
         self.is_write_stuck() || (self.state.borrow().release_failed && self.is_short_of_room())
     }
 
-    /// Whether that holds for groups in flight, too.
+    /// Whether a commit group that is already in flight waits for disk space.
     pub(crate) fn is_write_stuck(&self) -> bool {
         self.state.borrow().stuck_writes > 0
     }
 
-    /// Lets no file become free any more. When it resolves, no checkpoint is asked for either. The
-    /// members are to be closed then.
+    /// Stops releasing files. Once this resolves, no more checkpoints are requested, and the caller must close the
+    /// participating logs.
     pub async fn stop(&self) {
         if self.is_write_stuck() {
-            // Its last attempt: a release may be waiting for it.
+            // Retry the stuck write one last time, since a release may be waiting for it.
             self.freed.notify_all();
         }
         loop {
@@ -429,22 +432,22 @@ impl<D: Disk> CommitLog<D> {
             self.advanced.notify_all();
             ended.await;
         }
-        // A group may wait for room.
+        // A commit group may be waiting for a free file.
         self.freed.notify_all();
     }
 
-    /// Instead of [`close`](Self::close), if the next startup needs the entries. Resolves when they are sealed.
+    /// Use this instead of [`close`](Self::close) if the next startup needs the entries. Resolves when they are sealed.
     pub(crate) async fn close_with_entries(self: &Rc<Self>) {
         self.idle.pass().await;
         self.seal();
         self.idle.pass().await;
     }
 
-    /// Waits until nothing is written, and makes the files say that they hold nothing. To be called
-    /// when all members are closed and their last checkpoint is durable.
+    /// Waits until no write is in flight, and marks the files as empty. Call this only when all participating logs are
+    /// closed and their last checkpoint is durable.
     ///
     /// # Errors
-    /// The device failed; the next start reads the entries and finds them in the segments.
+    /// The device failed. The next startup then reads the entries, and finds them already in the segments.
     pub async fn close(&self, core_dir: &Path, header: FileHeader) -> io::Result<()> {
         self.idle.pass().await;
         self.tick_backlog(u64::MAX);

@@ -1,23 +1,22 @@
-//! A core's commit log: one sequential stream of direct writes for the small appends of all its
-//! partitions. One flush makes a group of appends durable, whatever number of partitions it is for;
-//! the batches go to their segments later, in large writes.
+//! A core's commit log, a write-ahead log (WAL): one sequential stream of direct writes for the small appends of all
+//! its partitions. One flush makes a commit group of appends durable, for any number of partitions. The batches go to
+//! their segments later, in large writes.
 //!
-//! Reading order: the bytes ([`format`]), the files ([`files`]), the running log ([`log`]), and what the next start
-//! makes of it ([`replay`]; [`kept`], where it cannot make anything of it yet). Under overload ([`pressure`]), a second
-//! lane writes large runs of batches to the [backlog](super::backlog), where they stay.
+//! Reading order: the on-disk format ([`format`]), the files ([`files`]), the running log ([`log`]), and recovery
+//! ([`replay`], and [`kept`] for entries that cannot be applied yet). Under overload ([`pressure`]), a second lane
+//! writes large runs of batches to the [backlog](super::backlog), where they stay.
 //!
 //! ```text
 //!   append -> pending in memory -> group -> write -> flush -> acknowledged
 //!                              \-> segment, in whole blocks, when enough is there
 //! ```
-//! The promises that hold it together:
-//! - An append is acknowledged when its group is flushed. A lane's groups are acknowledged in order, and a
-//!   partition's entries stand in the order of its offsets.
-//! - A flush is asked for when the writes that it covers are complete.
-//! - A group begins on a fresh block and is never written again. Two writes of a block are never in
-//!   flight together.
-//! - A file is used again when all its entries are in flushed segments, or logged once more, and a
-//!   checkpoint says so. Until then appends wait: they neither fail nor make the log grow.
+//! Invariants:
+//! - An append is acknowledged when its group is flushed. A lane's groups are acknowledged in order, and a partition's
+//!   entries are in offset order.
+//! - A flush is issued only after the writes that it covers have completed.
+//! - A group begins on a fresh block and is never rewritten. Two writes of a block are never in flight together.
+//! - A file is reused only when all its entries are in flushed segments or re-logged, and a checkpoint records that.
+//!   Until then appends wait: they neither fail nor make the log grow.
 
 pub(crate) mod correction;
 pub mod files;

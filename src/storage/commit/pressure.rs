@@ -1,34 +1,35 @@
 //! Decides from a core's commit groups whether the disk is its bottleneck.
 //!
-//! Group commit keeps a log busy at any steady load, so the time alone says little. The size of a group is the rate times
-//! the disk's latency: it grows when the disk falls behind. On a slow disk, or one that many cores share, the latency shows
-//! that before the size does.
+//! Group commit keeps a log busy at any steady load, so utilisation alone says little. The size of a group is the rate
+//! times the disk's latency, so it grows when the disk falls behind. On a slow disk, or a disk that many cores share,
+//! the latency shows an overload before the size does.
 
 use std::time::{Duration, Instant};
 
-/// An overload begins after a window of at least so long and so many bytes.
+/// The minimum duration and volume of a window that can begin an overload.
 const WINDOW_MIN: Duration = Duration::from_millis(50);
 const WINDOW_BYTES_MIN: u64 = 2 << 20;
 
-/// No window is longer. During an overload all are so long, so that neither a pause ends it nor a burst prolongs it.
+/// The maximum window. During an overload every window is this long, so that neither a pause ends it nor a burst
+/// prolongs it.
 const WINDOW_MAX: Duration = Duration::from_secs(1);
 
-/// The mean size of groups that begins an overload. Half of it keeps one up: the disk has less to do then.
+/// The mean group size that begins an overload. Half of it sustains an overload, since the disk has less to do then.
 const LARGE_GROUP_BYTES: u64 = 128 << 10;
 
-/// So does this size, with this mean time.
+/// This mean size also indicates an overload, if the mean write time reaches `SLOW_GROUP_TIME`.
 const SLOW_GROUP_BYTES: u64 = 32 << 10;
 const SLOW_GROUP_TIME: Duration = Duration::from_millis(4);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pressure {
     window_start: Instant,
-    /// Summed over the groups, with their waits for a free file.
+    /// The total write time of the groups, including waits for a free file.
     busy: Duration,
     groups: u32,
     bytes: u64,
     is_overloaded: bool,
-    /// During a stall: up to when it is counted in `busy`.
+    /// During a stall, the time up to which the stall is counted in `busy`.
     stalled_until: Option<Instant>,
 }
 
@@ -91,7 +92,7 @@ impl Pressure {
 mod tests {
     use super::*;
 
-    /// Whether it is overloaded after three seconds of such groups.
+    /// Returns whether the disk counts as overloaded after three seconds of such groups.
     fn after(pressure: &mut Pressure, kibibytes: usize, took_us: u64, every_us: u64) -> bool {
         let start = pressure.window_start;
         for nth in 1..=3_000_000 / every_us {

@@ -1,12 +1,13 @@
-//! What the next start finds in the commit logs.
+//! Replays the commit logs at startup.
 //!
-//! A file counts from its front as far as its groups are whole and follow each other. Behind that
-//! lie the remains of its former use, or a torn tail. Groups that the core's checkpoint calls
-//! released do not count: their file may be in use again, and half overwritten. Neither does a log of
-//! a former run than the core's checkpoint: a run writes none before all partitions are open. All
-//! files of a log together must be without a gap; where a group is missing that a later one calls
-//! flushed, acknowledged appends are gone, and only other replicas or a backup can bring them back.
-//! A flipped bit is corrected in the last groups, which at most a seal calls flushed.
+//! A file is valid from its start as far as its commit groups are intact and consecutive. Beyond that lie stale groups
+//! from its previous use, or a torn tail. Groups that the core's checkpoint marks as released are ignored, because
+//! their file may be in reuse and half overwritten. A commit log of an older generation than the core's checkpoint is
+//! ignored too, because a process writes no checkpoint until all partitions are open.
+//!
+//! Together, the files of a commit log must have no gap. If a group is missing that a later group reports as flushed,
+//! acknowledged appends are lost, and only other replicas or a backup can restore them. A flipped bit is corrected in
+//! the last groups, which at most a seal reports as flushed.
 
 use std::collections::HashMap;
 use std::io;
@@ -31,7 +32,7 @@ pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
-/// Read at a time, in bytes: more than the largest group.
+/// The read size, which exceeds the largest commit group.
 const WINDOW_BYTES: usize = 4 << 20;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
@@ -53,14 +54,14 @@ pub enum ReplayError {
     Io { dir: PathBuf, source: io::Error },
 }
 
-/// The entries of the partitions that were asked for, each partition's in the order in which they
-/// count, from behind its last deletion on.
+/// The entries of the requested partitions. Each partition's entries are in replay order, and start after its last
+/// deletion.
 #[derive(Debug, Default)]
 pub struct LoggedEntries {
     pub partitions: HashMap<(TopicId, PartitionIndex), Vec<Entry>>,
     /// The greatest generation of any file.
     pub generation: u64,
-    /// Whole groups behind a missing one that no group calls flushed.
+    /// The number of intact groups after a missing group that was never reported as flushed.
     pub torn_groups: usize,
 }
 
@@ -93,7 +94,7 @@ impl LoggedEntries {
     }
 }
 
-/// The entry with a copy of its batches. They are a part of a window, and would keep all of it in memory.
+/// Copies the entry's batches. They are a slice of a read window, and would keep the whole window in memory.
 fn detached(mut entry: Entry) -> Entry {
     if let EntryKind::Inline(batches) = &mut entry.kind {
         *batches = Bytes::copy_from_slice(batches);
@@ -101,12 +102,12 @@ fn detached(mut entry: Entry) -> Entry {
     entry
 }
 
-/// Reads what all commit logs of a data directory hold of the partitions that `is_wanted` names.
-/// While the number of shards stays the same, a partition's entries are in the log of the shard where it
-/// starts, and in those whose checkpoint says that it was a guest there. This is what a startup reads for one shard.
+/// Reads the entries of the partitions that match `is_wanted` from a data directory's commit logs, as startup does for
+/// one shard. While the shard count is unchanged, a partition's entries are in the commit log of its initial owner, and
+/// in the commit logs whose checkpoint lists that shard in `guests_from`.
 ///
 /// # Errors
-/// A log is damaged where it was acknowledged, or cannot be read.
+/// A commit log is damaged in its acknowledged part, or cannot be read.
 pub async fn read_all<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -138,7 +139,7 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
         let block = file.read_at(0, DISK_BLOCK_BYTES).await.map_err(failed)?;
         match FileHeader::decode(&block) {
             Ok(header) => headers.push((path, header)),
-            // It was being made: nothing was ever logged there.
+            // The file was still being created, so nothing was ever logged in it.
             Err(HeaderFault::Missing) => {}
             Err(fault @ HeaderFault::Damaged) => {
                 return Err(ReplayError::Damaged {
@@ -158,36 +159,36 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
     Ok(headers)
 }
 
-/// The groups of one log.
+/// The replayed contents of one commit log.
 #[derive(Default)]
 pub struct OneLog {
     pub entries: Vec<Entry>,
     pub torn_groups: usize,
     /// The file and position where a torn tail begins.
     pub torn_at: Option<(PathBuf, u64)>,
-    /// The sequence after which a torn tail would begin; `None` for a log that does not count.
+    /// The sequence after which a torn tail would begin; `None` if the commit log is ignored.
     pub(crate) last: Option<u64>,
-    /// All files were made before the first group was written.
+    /// If set, all files must exist, because they are created before the first group is written.
     has_groups: bool,
 }
 
-/// What one file holds.
+/// The consecutive commit groups of one file.
 #[derive(Default)]
 struct Chain {
     file: PathBuf,
-    /// Of the first and the last group that follow each other from the front on; none is 0.
+    /// The first and last sequence of the consecutive groups from the file's start; 0 if there are none.
     first: u64,
     last: u64,
     /// Where the last group ends.
     end: u64,
     entries: Vec<Entry>,
-    /// The greatest flushed sequence that the chain's groups know.
+    /// The greatest flushed sequence that the chain's groups report.
     flushed: u64,
-    /// The same without its seals.
+    /// Like `flushed`, but ignoring seals.
     flushed_by_entries: u64,
     /// A part of a group follows the chain.
     is_torn: bool,
-    /// The sequences and flushed sequences of whole groups of this run behind the chain.
+    /// The sequences and flushed sequences of this generation's intact groups after the chain.
     beyond: Vec<(u64, u64)>,
     /// The sequences and positions of the chain's groups that had a flipped bit.
     corrected: Vec<(u64, u64)>,
@@ -207,19 +208,19 @@ async fn read_log<D: Disk>(
         chains.push(chain);
     }
     let has_groups = chains.iter().any(|chain| chain.first > 0);
-    // Without a checkpoint, the oldest files that are whole tell what was not released.
+    // Without a checkpoint, the oldest intact files show what was not released.
     let released = released.unwrap_or_else(|| {
         let firsts = chains.iter().map(|chain| chain.first);
         firsts.filter(|first| *first > 0).min().unwrap_or(1) - 1
     });
     for chain in &mut chains {
         if chain.last <= released {
-            // The remains of a file that is in use again, or about to be.
+            // These are stale groups of a file that is being reused, or is about to be.
             chain.first = 0;
         }
     }
     chains.sort_by_key(|chain| chain.first);
-    // A file that has only later groups lacks its first one.
+    // A file that has only later groups is missing its first group.
     let has_later = |chain: &&Chain| chain.beyond.iter().any(|it| it.0 > released);
     let damaged_front = chains.iter().filter(|it| it.first == 0).find(has_later);
     let damaged_front = damaged_front.map(|it| (it.file.clone(), BLOCK));
@@ -350,8 +351,8 @@ impl<'a, F: DiskFile> Window<'a, F> {
         Self { file, start, bytes }
     }
 
-    /// The bytes of the group whose header is at `position`, as far as the file has them; nothing
-    /// where no header is there.
+    /// Returns the bytes of the commit group at `position`, as far as the file has them, or `None` if there is no group
+    /// header.
     pub async fn group_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
         self.load(position, DISK_BLOCK_BYTES).await?;
         let Some(header) = GroupHeader::decode(self.from(position)) else {

@@ -1,4 +1,4 @@
-//! What memory keeps of a segment's indexes: how many entries the files have, and the entries that follow those.
+//! The in-memory part of a segment's indexes: the number of entries in the files, and the newer entries.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -26,23 +26,23 @@ pub enum Ends {
     Sound,
     /// The time index may have lost its last entries.
     Unconfirmed,
-    /// Nothing can be asked until the index is rebuilt.
+    /// The index cannot be used until it is rebuilt.
     Damaged,
 }
 
 #[derive(Debug, Clone)]
 pub struct PagedIndex {
-    /// The entries behind the stored ones. Its first and greatest timestamps are the whole segment's.
+    /// The entries after the stored ones. Its first and max timestamps are those of the whole segment.
     pub recent: SegmentIndex,
-    /// Entries at the front of the files. They never change under one `id`.
+    /// The number of entries at the start of the files. These entries never change under one `id`.
     pub stored: Counts,
-    /// Unique in the process; names the cached pages.
+    /// Unique in the process. Identifies the cached pages.
     pub id: u64,
     pub ends: Ends,
 }
 
 impl PagedIndex {
-    /// With all entries in memory.
+    /// Creates an index with all entries in memory.
     pub fn new(whole: SegmentIndex) -> Self {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Self {
@@ -60,10 +60,10 @@ impl PagedIndex {
         }
     }
 
-    /// Of a rolled segment that ends before `end`. `last` has at least the last entry of its time index.
+    /// Creates the index of a rolled segment that ends before `end`. `last` must have at least the last time entry.
     pub fn in_files(last: SegmentIndex, stored: Counts, end: Offset) -> Self {
         let ends = match last.max_timestamp {
-            // Zeros would pass for the entry of a segment with one record.
+            // Zeros would look like the entry of a segment with one record.
             Some((time, offset)) if time.0 > 0 && offset.next() == end => Ends::Sound,
             _ => Ends::Unconfirmed,
         };
@@ -76,7 +76,7 @@ impl PagedIndex {
         }
     }
 
-    /// Drops the first recent entries, which the files have now.
+    /// Drops the oldest recent entries, which are now in the files.
     pub fn mark_stored(&mut self, added: Counts) {
         let recent = &mut self.recent;
         if let Some(last) = recent.times[..added.times].last() {
@@ -109,8 +109,8 @@ impl PagedIndex {
         }
     }
 
-    /// The index that replaces this one. `scanned` covers the first `scanned_bytes` of a segment of `size_bytes`, and with
-    /// them all stored entries.
+    /// Returns the replacement for this index. `scanned` covers the first `scanned_bytes` of a segment of `size_bytes`,
+    /// which includes all stored entries.
     pub fn rebuilt(&self, mut scanned: SegmentIndex, scanned_bytes: u64, size_bytes: u64) -> Self {
         if scanned_bytes < size_bytes {
             let recent = &self.recent;

@@ -7,7 +7,7 @@ use super::SegmentIndex;
 use super::paged::PagedIndex;
 use ringmain_base::{Offset, TimestampMs};
 
-/// After so many pages, every second one is chosen by bisection.
+/// After this many pages, every second page is chosen by bisection.
 const INTERPOLATIONS: usize = 4;
 
 /// A search finds the last entry whose key is at most this.
@@ -32,7 +32,7 @@ impl Target {
     }
 }
 
-/// The batch that an entry names.
+/// The batch that an entry points to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hit {
     pub last_offset: Offset,
@@ -44,7 +44,7 @@ pub(crate) struct Hit {
 pub(crate) struct Search {
     /// The best entry so far.
     pub hit: Option<Hit>,
-    /// No entry is known behind it.
+    /// No later entry is known.
     pub is_last: bool,
     target: Target,
     /// The stored entries that may be better, and the keys around them.
@@ -55,7 +55,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    /// Looks at the entries in memory. The segment has `size_bytes` and ends before `end`.
+    /// Starts with the entries in memory. The segment has `size_bytes` and ends before `end`.
     pub fn begin(index: &PagedIndex, target: Target, size_bytes: u64, end: Offset) -> Self {
         let PagedIndex { recent, stored, .. } = index;
         let (count, low_key, high_key) = match target {
@@ -95,7 +95,7 @@ impl Search {
         Some(self.open.start + ahead)
     }
 
-    /// Looks at a page, which begins with entry number `first`.
+    /// Narrows the search with a page that begins at entry number `first`.
     pub fn narrow(&mut self, first: usize, page: &SegmentIndex) {
         self.pages += 1;
         let hit = |relative: i32, position: i32| Hit {

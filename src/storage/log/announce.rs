@@ -1,5 +1,5 @@
-//! The commit log learns of a direct write only after its acknowledgement. Until then, two empty files tell a startup that
-//! something is missing: an index file for the segment, and an [inventory] entry for the partition's folder.
+//! The commit log records a direct write only after its acknowledgement. Until then, two empty files let startup detect
+//! missing data: an index file for the segment, and an [inventory] entry for the partition's folder.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ pub(super) struct Announced {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Due before each write, once the segment's directory entry is durable.
+    /// Must be called before each write, once the segment's directory entry is durable.
     pub(super) async fn announce_direct_write(&self, segment: &Segment<D::File>) -> io::Result<()> {
         let is_due = {
             let state = self.state.borrow();
@@ -38,7 +38,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(());
         }
         match Box::pin(self.announce(segment)).await {
-            // The write may be what lets a deletion make space.
+            // Ignore a full disk: this write may be what lets a deletion free space.
             Err(error) if is_full(&error) => Ok(()),
             result => result,
         }
@@ -74,10 +74,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().announced.has_folder
     }
 
-    /// A durable checkpoint says that the folder has records.
+    /// Called when a durable checkpoint says that the folder has records.
     pub(crate) fn note_checkpointed(&self) {
         let state = &mut *self.inner.state.borrow_mut();
-        // It may have been reset since.
+        // The log may have been reset since.
         state.announced.has_folder |= state.last_checkpoint.has_segments();
     }
 }

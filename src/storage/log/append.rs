@@ -1,4 +1,4 @@
-//! Appending: the batch is in memory and in its place when the call returns.
+//! Appends. When the call returns, the batch is in memory and has its position in the segment.
 
 use std::rc::Rc;
 
@@ -15,11 +15,11 @@ use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, local_task};
 
-/// So many batches are appended between two looks for evicted ones: the oldest batch has left the
-/// processor's cache long ago.
+/// Evicted batches are checked for only once per this many appends, because the oldest batch is long gone from the CPU
+/// cache.
 const EVICTED_LOOK_EVERY: usize = 16;
 
-/// While the writer has not reached a segment with a larger snapshot, `segment.ms` starts no further segment.
+/// `segment.ms` rolls no further segment while the active segment holds an unsaved snapshot larger than this.
 const UNSAVED_SNAPSHOT_BYTES_MAX: usize = 1 << 20;
 
 /// One batch, validated, with its base offset and leader epoch set in its bytes.
@@ -32,28 +32,28 @@ pub struct AppendBatch {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Whether `segment.ms` may start a segment with a batch.
+/// Whether `segment.ms` may roll the segment for this batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgeCheck {
     Apply,
     Skip,
 }
 
-/// A segment with runs in the backlog ends up to this part of `segment.bytes` early.
+/// A segment with runs in the backlog rolls early, by up to 1/N of `segment.bytes`.
 const EARLY_ROLL_PART: u64 = 4;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Places a batch at the log's end, in memory, and has the writer make it durable. To be
-    /// called before the batch is applied to the derived state, of which a roll takes a snapshot.
+    /// Places a batch at the log's end in memory, and starts making it durable. Call this before applying the batch to
+    /// the derived state, because a roll takes a snapshot of that state.
     ///
     /// # Errors
-    /// Nothing changed: the batch does not continue the log or is too large, the device is full
-    /// (retriable), or the log takes nothing more.
+    /// The batch does not continue the log or is too large, the device is full (retriable), or the log has failed or is
+    /// closed. The log is unchanged.
     pub fn append(&self, batch: AppendBatch, now: TimestampMs) -> Result<(), AppendError> {
         self.append_checked(batch, true, AgeCheck::Apply, now)
     }
 
-    /// As [`append`](Self::append), for a batch that a leader has accepted: it may exceed `segment.bytes`.
+    /// Like [`append`](Self::append), for a batch that a leader has accepted, which may exceed `segment.bytes`.
     pub fn append_any_size(
         &self,
         batch: AppendBatch,
@@ -73,7 +73,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         let mut state = inner.state.borrow_mut();
         if state.condition == Condition::Full {
-            // An append that is refused is also the occasion to try again.
+            // A refused append also triggers a retry of the pending writes.
             drop(state);
             inner.wake_writer();
             state = inner.state.borrow_mut();
@@ -132,7 +132,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(())
     }
 
-    /// Whether an append would be refused at present, whatever it holds.
+    /// Whether any append would currently be refused.
     pub fn refuses_appends(&self) -> bool {
         let is_open = self.inner.state.borrow().condition == Condition::Open;
         !is_open || self.inner.core.refuses_appends()
@@ -145,7 +145,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Puts a batch at the log's end: into memory, as pending, and into the active segment's index.
+    /// Adds a batch to the tail cache as pending, and to the active segment's index.
     pub(super) fn place(self: &Rc<Self>, state: &mut LogState<D::File>, batch: &AppendBatch) {
         let len = batch.bytes.len();
         let segment = state.active().clone();
@@ -195,12 +195,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.stir(state);
     }
 
-    /// Has the writer look for work.
+    /// Starts or wakes the writer.
     pub(super) fn wake_writer(self: &Rc<Self>) {
         let waker = {
             let mut state = self.state.borrow_mut();
             if !state.writer_runs && state.condition == Condition::Closed {
-                // Whoever closed the log does the rest; its files may be gone.
+                // The task that closed the log does the rest. The files may be gone.
                 return;
             }
             if !std::mem::replace(&mut state.writer_runs, true) {
@@ -217,7 +217,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 }
 
 impl<F: DiskFile> LogState<F> {
-    /// Kafka's rules for a new segment.
+    /// Kafka's rules for rolling a segment.
     fn must_roll(&self, batch: &AppendBatch, age_check: AgeCheck, now: TimestampMs) -> bool {
         let segment = self.active();
         let size_bytes = segment.size_bytes.get();
@@ -231,7 +231,7 @@ impl<F: DiskFile> LogState<F> {
             None => now.0.saturating_sub(segment.created.0),
         };
         let is_old = age_check == AgeCheck::Apply && age_ms > self.config.segment_ms;
-        // Tiny batches can each ask for a roll by their timestamps, and each roll holds a snapshot until it is saved.
+        // Tiny batches can each trigger a roll by their timestamps, and each roll holds a snapshot until it is saved.
         let has_large_snapshot = || {
             let unsaved = segment.snapshot.borrow();
             unsaved
@@ -258,7 +258,7 @@ impl<F: DiskFile> LogState<F> {
         }
     }
 
-    /// An idle log keeps nothing of the batches that others have pushed out of the cache.
+    /// Drops an idle log's entries for batches that other logs have evicted from the cache.
     pub(super) fn trim_tail(&mut self) {
         self.drop_evicted();
         let used = self.tail.len().max(EVICTED_LOOK_EVERY);

@@ -30,7 +30,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             end: range.end,
             has_loaded: false,
         };
-        // Write-back would not take the log, or not for this reader's sake.
+        // Write-back would not take this log, or not on behalf of this reader.
         if range.is_empty() || self.is_awaited() || self.core.is_short_of_space() {
             return Ok(Some(all));
         }
@@ -40,7 +40,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(Some(readable).filter(|it| it.end > start))
     }
 
-    /// Waits until some of the range is cheap to read, and returns where that ends. A failure is left to the read.
+    /// Waits until part of the range is cheap to read, and returns the end of that part. Errors are left for the read
+    /// to report.
     pub(super) async fn readable_end(
         self: &Rc<Self>,
         segment: &Segment<D::File>,
@@ -56,7 +57,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// The whole batches of a range that end below an offset, verified, and the offset behind them. The first one qualifies.
+    /// Returns the verified, complete batches of a range that end below an offset, and the offset after them. The first
+    /// batch must qualify.
     pub(super) async fn read_loaded(
         &self,
         segment: &Segment<D::File>,

@@ -1,12 +1,12 @@
-//! Batches that a start *carries over*: the commit logs of former runs have them, and no segment has. To write and
-//! flush a few bytes for each of thousands of partitions takes seconds; the commit log of this run takes
-//! all of them with a few flushes.
+//! WAL-only batches: batches that startup recovers from earlier generations' commit logs but does not write to
+//! segments. Writing and flushing a few bytes for each of thousands of partitions takes seconds, whereas the new commit
+//! log takes them all with a few flushes.
 //!
 //! ```text
-//!   former commit logs -> memory, pending -> file of the core -> checkpoint -> commit log of this run
+//!   previous commit logs -> memory, pending -> core's spill file -> checkpoint -> new commit log
 //! ```
-//! The file ([`keep_carried`](crate::commit::kept::keep_carried)) is for a start that is interrupted: from the
-//! first checkpoint on, the former commit logs count no longer.
+//! The spill file ([`keep_carried`](crate::commit::kept::keep_carried)) covers an interrupted startup, because the
+//! previous commit logs are ignored once the first checkpoint is written.
 
 use std::io;
 
@@ -17,17 +17,18 @@ use crate::commit::format::{Entry, EntryKind};
 use crate::derived::DerivedState;
 use ringmain_io::disk::Disk;
 
-/// What a log carries over at most, in bytes. More is written into its segment: that takes one flush whatever it is.
+/// The limit on a log's WAL-only batches. More than this is written to the segment, which takes one flush regardless of
+/// size.
 pub(super) const CARRIED_BYTES_MAX: usize = 64 << 10;
 
-/// The same of all logs of a core, in bytes. They are in memory several times while they are kept.
+/// The limit for all logs of a core. The batches are in memory several times while they are being spilled.
 pub(super) const CARRIED_TOGETHER_BYTES_MAX: usize = 64 << 20;
 
-/// Stands for the commit files of former runs; those of this run begin at 1.
+/// The file number that stands for the commit files of earlier generations. This generation's files start at 1.
 pub(super) const FORMER_FILES: u64 = 0;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Puts batches at the end of a log that was just opened, whose derived state has them.
+    /// Appends WAL-only batches to a log that was just opened. The derived state must already reflect them.
     pub(super) fn carry_over(&self, batches: &[AppendBatch]) {
         if batches.is_empty() {
             return;
@@ -40,11 +41,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         state.commit.files.push_back((FORMER_FILES, state.log_end));
     }
 
-    /// The batches that the log carried over, until the commit log of this run has them. Who opens logs
-    /// keeps them before a checkpoint, and calls [`log_carried_over`](Self::log_carried_over).
+    /// Returns the log's WAL-only batches, until the new commit log has them. The code that opens logs must spill them
+    /// before a checkpoint, and then call [`log_carried_over`](Self::log_carried_over).
     ///
     /// # Errors
-    /// They are not in memory, as all that is pending should be.
+    /// The batches are not in memory, although all pending batches should be.
     pub fn carried_over(&self) -> io::Result<Option<Entry>> {
         let state = self.inner.state.borrow();
         let oldest = state.commit.files.front();
@@ -70,7 +71,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }))
     }
 
-    /// Resolves when the commit log, which must run, has what was carried over, if anything was.
+    /// Resolves when the log's WAL-only batches, if any, are in the commit log, which must be running.
     ///
     /// # Errors
     /// The device failed or is full.

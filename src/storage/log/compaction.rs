@@ -1,4 +1,4 @@
-//! Compaction: of each key only the newest record stays (`cleanup.policy=compact`).
+//! Compaction retains only the newest record of each key (`cleanup.policy=compact`).
 //!
 //! ```text
 //!   log start          dirty from                 end                  log end
@@ -6,20 +6,20 @@
 //!      [= compacted before ][= keys are noted here =][= too new, or active =]
 //!      [======= rewritten without what a later record replaces ]
 //! ```
-//! Neighbouring segments are rewritten into one file beside them, which then takes their place. Whatever
-//! a crash leaves of that, the next start goes back or finishes it:
+//! Adjacent segments are rewritten into one new file, which then replaces them. After a crash, startup rolls the
+//! operation back or finishes it:
 //!
-//! | step | what a start does after it |
+//! | step | what startup does after a crash at this step |
 //! |---|---|
 //! | the folder's `compaction-checkpoint` says below which offset records may be missing | nothing |
 //! | `BASE-END.compacting` is written and flushed | removes it |
 //! | it is renamed to `BASE-END.compacted` | does the rest |
 //! | the old files are removed, and it is renamed to `BASE.log` | makes its indexes |
 //!
-//! The last batch of each file stays, if only its header: the offsets of a log's files follow each other
-//! without a gap, so that a file which lost its end is noticed.
+//! The last batch of each file is retained, at least as an empty header. So the offsets of a log's files are
+//! contiguous, and a file that has lost its end is detected.
 //!
-//! Old segments may be removed meanwhile: what was being made of them is given up.
+//! Old segments may be removed meanwhile. Their partial replacement is then discarded.
 
 mod filter;
 
@@ -55,14 +55,14 @@ use ringmain_io::local::{Begun, begin};
 use ringmain_io::scheduler::{Account, IoClass};
 use ringmain_protocol::compaction::{Markers, Remains};
 
-/// What one write takes, in bytes.
+/// The size of one write.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// After so many bytes the core's other tasks have their turn.
+/// Compaction yields to the core's other tasks after this many bytes.
 const TURN_BYTES: usize = 64 << 10;
 
-/// Told of bytes that compaction has read or written, it resolves after a while: with true when compaction
-/// may go on, else it wants to be asked again.
+/// Compaction's throttle. It is called with the bytes read or written, and resolves after a delay: to true if
+/// compaction may continue, or to false if it must be called again.
 pub type CompactionPace = Rc<dyn Fn(u64) -> Pin<Box<dyn Future<Output = bool>>>>;
 
 /// When and how a log is compacted.
@@ -70,13 +70,13 @@ pub type CompactionPace = Rc<dyn Fn(u64) -> Pin<Box<dyn Future<Output = bool>>>>
 pub struct CompactionRules {
     /// `min.cleanable.dirty.ratio`.
     pub min_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: a segment with a younger record is left alone.
+    /// `min.compaction.lag.ms`: a segment with a younger record is not compacted.
     pub min_lag_ms: i64,
-    /// `max.compaction.lag.ms`: an older record is reason enough.
+    /// `max.compaction.lag.ms`: an older record triggers compaction.
     pub max_lag_ms: i64,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// How many keys are noted at a time: what is beyond them waits for the next time.
+    /// How many keys one pass collects. The rest of the log waits for the next pass.
     pub keys_max: usize,
 }
 
@@ -103,12 +103,12 @@ struct Candidate<F: DiskFile> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Compacts the log where the rules ask for it; nothing where they do not, or where that is under way.
-    /// All transactions that have records below `stable_end` have ended. Of the batches that end at one of
-    /// `kept_ends` the headers stay: they tell the last sequence numbers of producers.
+    /// Compacts the log if the rules require it. Returns `None` if they do not, or if a compaction is already running.
+    /// All transactions with records below `stable_end` must have ended. Batches that end at one of `kept_ends` keep
+    /// their headers, which hold the producers' last sequence numbers.
     ///
     /// # Errors
-    /// A file is damaged, or the device failed or is full. The log is as it was, or as far as it came.
+    /// A file is damaged, or the device failed or is full. The log is unchanged, or partly compacted.
     pub async fn compact(
         &self,
         rules: &CompactionRules,
@@ -120,7 +120,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .await
     }
 
-    /// As [`compact`](Self::compact); tombstones and markers expire only below `removable_below`.
+    /// Like [`compact`](Self::compact), but tombstones and transaction markers expire only below `removable_below`.
     pub async fn compact_below(
         &self,
         rules: &CompactionRules,
@@ -143,7 +143,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .compact_due(rules, stable_end, removable_below, kept_ends, now)
             .await;
         match compacted {
-            // What was to be read is gone: the next time has the rest.
+            // The segments being read were removed. The next pass handles the rest.
             Err(_) if removed_segments() != removed_before || inner.is_truncating() => Ok(None),
             compacted => compacted,
         }
@@ -167,7 +167,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if !self.is_due(rules, clean, dirty, now).await? {
             return Ok(None);
         }
-        // A crash may bring back records below the log start, and the mark will call them clean.
+        // A crash may bring back records below the log start, which the compaction checkpoint would then report as
+        // clean.
         let dirty_from = mark.dirty_from.max(self.lowest_recoverable_start());
         let (_, dirty) = split_at(dirty_from);
         let keys = self.note_keys(dirty, dirty_from, rules.keys_max).await?;
@@ -199,7 +200,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(Some(compacted))
     }
 
-    /// The segments, oldest first, that are flushed whole in their own files, stable whole, and old enough.
+    /// Returns the segments, oldest first, that are fully flushed in their own files, fully stable, and old enough.
     async fn compactable(
         &self,
         rules: &CompactionRules,
@@ -215,7 +216,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 .take_while(|(segment, end)| {
                     *end <= flushed.min(stable_end)
                         && !segment.is_saving()
-                        // Its records may come back, and would outlive the tombstones behind them.
+                        // A missing segment's records may come back, and would outlive the later tombstones.
                         && !segment.is_missing.get()
                         && !segment.backlog.has_marker()
                 })
@@ -310,7 +311,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(keys)
     }
 
-    /// Neighbours that fit one segment together, as they are now.
+    /// Groups adjacent segments that fit one segment at their current sizes.
     fn groups<'a>(&self, candidates: &'a [Candidate<D::File>]) -> Vec<&'a [Candidate<D::File>]> {
         let bytes_max = self.inner.state.borrow().config.segment_bytes;
         let mut groups = Vec::new();
@@ -340,7 +341,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// Gives `visit` each batch of a segment with its last offset, until it breaks off.
+    /// Calls `visit` with each batch of a segment and its last offset, until `visit` breaks.
     async fn visit_batches(
         &self,
         Candidate { segment, end }: &Candidate<D::File>,
@@ -360,7 +361,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 .inspect_err(|_| self.suspect(segment.base))?
             {
                 Found::Batch(batch) => batch,
-                // Compaction would close the gap, and hide the loss for good.
+                // Compaction would close the gap, and hide the loss permanently.
                 Found::End if next < *end => {
                     self.note_short_segment(segment, next).await;
                     let reason = format!(
@@ -386,7 +387,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// Lets others have their turn after so many bytes, and waits where compaction is too fast.
+    /// Yields to other tasks after `bytes` were processed, and waits for the throttle.
     async fn give_way(&self, bytes: usize) -> io::Result<()> {
         self.core.disk.settle().await;
         let pace = self.core.compaction_pace.borrow().clone();
@@ -404,7 +405,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// Puts what is left of neighbouring segments in their place.
+    /// Replaces adjacent segments with their retained records.
     async fn rewrite(
         &self,
         group: &[Candidate<D::File>],
@@ -436,10 +437,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let (written_bytes, index) = match written {
             Ok(written) if is_unchanged => written,
             given_up => {
-                // What cannot be removed now goes at the next start.
+                // If the removal fails, the next startup removes the file.
                 let _ = disk.remove_files(vec![path]).await;
                 given_up?;
-                // Nor do the segments count as compacted that are still there.
+                // Return an error, so that the remaining segments do not count as compacted.
                 return Err(io::Error::other("segments were removed meanwhile"));
             }
         };
@@ -458,8 +459,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             let _ = disk.remove_files(vec![path]).await;
             return Err(error);
         }
-        // Before their markers are gone: until a marker comes, a consumer would go on leaving out what
-        // the producer wrote.
+        // Forget the aborted transactions before their transaction markers are removed. Otherwise a consumer would keep
+        // skipping the producer's records until the next transaction marker.
         let over = std::mem::take(&mut rewriting.over);
         self.derived.borrow_mut().forget_aborted(&over);
         disk.rename(&path, &self.dir.join(replacement.name(COMPLETE)))
@@ -468,7 +469,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .replace(group, replacement, written_bytes, index, dropped_below)
             .await;
         if let Err(error) = &replaced {
-            // The files are half the old ones and half the new: the next start puts them right.
+            // The files are a mix of old and new. The next startup repairs them.
             self.fail(error);
         }
         replaced.map(|()| Compacted {
@@ -486,7 +487,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Err(io::Error::new(io::ErrorKind::StorageFull, reason))
     }
 
-    /// Writes and flushes a file of what is left; returns its size in bytes, and its index.
+    /// Writes and flushes a file of the retained records. Returns its size in bytes and its index.
     async fn write_remains(
         &self,
         group: &[Candidate<D::File>],
@@ -515,7 +516,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 let written_bytes = output.written_bytes - written_before;
                 if written_bytes > 0 {
                     self.give_way(written_bytes as usize).await?;
-                    // Appends may have taken what was free at the beginning.
+                    // Appends may have used up the space that was free at the start.
                     self.check_room(0).await?;
                 }
                 Ok(ControlFlow::Continue(()))
@@ -525,8 +526,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok((output.finish().await?, index))
     }
 
-    /// The file that is [`COMPLETE`] takes the place of a group. Who reads meanwhile finds the segments
-    /// doomed, and [waits](Self::is_replaced).
+    /// Replaces a group of segments with the [`COMPLETE`] file. A concurrent reader finds the segments pending
+    /// deletion, and [waits](Self::is_replaced).
     async fn replace(
         &self,
         group: &[Candidate<D::File>],
@@ -551,7 +552,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         for candidate in group {
             candidate.segment.doom().await;
-            // Who makes the old file's index anew must not do so over the new one's.
+            // A rebuild of the old file's index must not overwrite the new file's index.
             while candidate.segment.is_saving() {
                 yield_now().await;
             }
@@ -576,7 +577,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 state.update_missing_below();
             }
             state.dropped_below = dropped_below.unwrap_or(state.dropped_below);
-            // Memory has the records that are gone.
+            // The tail cache still has the removed records.
             let old = state
                 .tail
                 .partition_point(|batch| batch.last_offset < replacement.end);
@@ -586,8 +587,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// Whether another segment has the records of this one by now; waits for it where compaction is
-    /// about to make it so. Whoever failed to read the segment looks again then.
+    /// Whether another segment now has this segment's records. Waits if compaction is about to replace it. A reader
+    /// that failed on the segment should then retry.
     pub(super) async fn is_replaced(&self, segment: &Rc<Segment<D::File>>) -> bool {
         if !segment.is_doomed.get() {
             return false;
@@ -603,13 +604,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 }
 
-/// A file that is written from its front, while what comes next is made.
+/// A file that is written sequentially, while the next write is being filled.
 pub(crate) struct Output<'a, F: DiskFile> {
     file: &'a F,
-    /// With what is being written.
+    /// Includes the write in flight.
     written_bytes: u64,
     next: F::Buffer,
-    /// Bytes of the next write that are there.
+    /// The bytes of `next` that are filled.
     filled: usize,
     writing: Option<Begun<'a, io::Result<()>>>,
     pub(super) account: Account<'a>,
@@ -647,7 +648,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
         Ok(())
     }
 
-    /// Begins to write whole blocks, when those before them are written.
+    /// Starts to write whole blocks, once the previous write has completed.
     async fn write(&mut self, blocks: F::Buffer) -> io::Result<()> {
         self.end_write().await?;
         let (file, start) = (self.file, self.written_bytes);
@@ -657,7 +658,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
             self.writing = Some(begin(turn.during(file.write_at(Rc::new(blocks), start))).await);
             return Ok(());
         };
-        // Not in the background, where a turn would last until the next write.
+        // Write synchronously. In the background, the scheduler's permit would be held until the next write.
         for (nth, piece) in blocks.chunks(piece_bytes).enumerate() {
             let mut own = file.allocate(piece.len());
             own.copy_from_slice(piece);
@@ -674,7 +675,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
         }
     }
 
-    /// Returns the size, which is on stable media then with all before it.
+    /// Flushes the file and returns its size.
     pub async fn finish(mut self) -> io::Result<u64> {
         let size_bytes = self.position();
         if self.filled > 0 {
@@ -686,7 +687,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
         }
         self.end_write().await?;
         let _turn = self.account.flush().await;
-        // A former attempt may have left a longer file.
+        // An earlier attempt may have left a longer file.
         self.file.truncate(size_bytes).await?;
         self.file.sync_data().await?;
         Ok(size_bytes)
@@ -700,9 +701,9 @@ pub struct Replacement {
     pub end: Offset,
 }
 
-/// How the names of replacements end while they are written.
+/// The suffix of a replacement that is being written.
 pub const IN_WORK: &str = "compacting";
-/// The same when they count.
+/// The suffix of a complete replacement.
 const COMPLETE: &str = "compacted";
 
 impl Replacement {
@@ -710,7 +711,7 @@ impl Replacement {
         format!("{:020}-{:020}.{suffix}", self.base.0, self.end.0)
     }
 
-    /// What the name of a file says that is [`COMPLETE`].
+    /// Parses the name of a [`COMPLETE`] file.
     pub fn complete(name: &str) -> Option<Self> {
         Self::parse(name, COMPLETE)
     }
@@ -724,7 +725,7 @@ impl Replacement {
         (self.base..self.end).contains(&base)
     }
 
-    /// What the name of a file says that ends in `suffix`.
+    /// Parses a file name that ends in `suffix`.
     fn parse(name: &str, suffix: &str) -> Option<Self> {
         let (base, end) = name
             .strip_suffix(suffix)?
@@ -736,8 +737,8 @@ impl Replacement {
         })
     }
 
-    /// Removes the files of the segments at `bases`, and gives the complete replacement the name of the
-    /// first. Durable when it resolves; may be repeated.
+    /// Removes the files of the segments at `bases`, and renames the complete replacement to the first segment's name.
+    /// Durable when it resolves, and idempotent.
     pub async fn put_in_place<D: Disk>(
         self,
         disk: &D,
@@ -746,7 +747,7 @@ impl Replacement {
     ) -> io::Result<()> {
         let mut replaced = Vec::new();
         for base in bases {
-            // An index of the old file would lead astray in the new one.
+            // An index of the old file would point to wrong positions in the new file.
             for kind in [
                 FileKind::OffsetIndex,
                 FileKind::TimeIndex,
@@ -766,7 +767,7 @@ impl Replacement {
     }
 }
 
-/// A log is not closed while one of its tasks runs.
+/// Keeps a log from being closed while one of its tasks runs.
 pub(super) struct BackgroundTask<'a, D: Disk, S: DerivedState>(&'a LogInner<D, S>);
 
 impl<'a, D: Disk, S: DerivedState> BackgroundTask<'a, D, S> {

@@ -4,9 +4,9 @@
 //!   in use    step ... step, flush |                          |
 //!   frozen                         | freeze, seal, the commit | parts -> open on the other disk
 //! ```
-//! A position of a segment never holds two different batches, so the copy only follows the list of segments: it drops
-//! those that retention, compaction or a truncation have removed or replaced, and copies what it lacks. No new compaction
-//! begins meanwhile, or a compacted log might never be caught up with.
+//! A segment position never holds two different batches, so the copy only has to follow the list of segments. It drops
+//! the segments that retention, compaction or a truncation has removed or replaced, and copies what it lacks. No new
+//! compaction starts meanwhile, or the copy of a compacted log might never catch up.
 //!
 //! The sealed copy looks like a log that was truncated at its end. Its truncation count is higher than the original's,
 //! so recovery ignores what checkpoints and commit logs have from an earlier stay on that disk.
@@ -37,7 +37,7 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::{Permit, join_all};
 use ringmain_io::scheduler::IoClass;
 
-/// A step reads and writes pieces of this size, all at the same time.
+/// A step reads and writes pieces of this size concurrently.
 fn piece_bytes() -> u64 {
     ringmain_base::limits::small_in_tests(BLOCK, 1 << 20)
 }
@@ -63,7 +63,7 @@ fn unreadable(error: impl std::error::Error + Send + Sync + 'static) -> CopyErro
     Source(io::Error::other(error))
 }
 
-/// A copy in progress. None of its futures may be dropped unless the copy is given up.
+/// A copy in progress. None of its futures may be dropped unless the copy is abandoned.
 pub struct LogCopy<D: Disk, S: DerivedState> {
     log: Log<D, S>,
     disk: D,
@@ -83,7 +83,7 @@ struct CopiedSegment<F: DiskFile> {
     index: RefCell<Option<PagedIndex>>,
 }
 
-/// A flushed log that takes no appends and whose files do not change. Dropping this opens it again.
+/// A flushed log that accepts no appends and whose files do not change. Dropping this reopens the log.
 pub struct FrozenLog<D: Disk, S: DerivedState> {
     log: Log<D, S>,
     thaws: bool,
@@ -92,19 +92,19 @@ pub struct FrozenLog<D: Disk, S: DerivedState> {
 
 /// The state of a frozen log.
 pub struct Seal<F: DiskFile> {
-    /// With their sizes in bytes and their ends; none is empty.
+    /// The non-empty segments, each with its size in bytes and its end offset.
     segments: Vec<(Rc<Segment<F>>, u64, Offset)>,
     /// The offsets of the missing segments.
     gaps: Vec<Range<Offset>>,
     truncation: Truncation,
     snapshot: Vec<u8>,
     snapshots: Vec<Offset>,
-    /// Those of the sealed copy, by base offset.
+    /// The indexes of the sealed copy, by base offset.
     indexes: RefCell<BTreeMap<Offset, PagedIndex>>,
 }
 
 impl<D: Disk, S: DerivedState> LogCopy<D, S> {
-    /// `dir` is an empty folder on `disk`, whose entry is durable.
+    /// `dir` must be an empty folder on `disk`, with a durable directory entry.
     pub fn new(log: &Log<D, S>, disk: D, dir: PathBuf) -> Self {
         log.inner.copies.update(|count| count + 1);
         Self {
@@ -120,7 +120,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         state.segments.iter().map(|it| self.bytes_of(it)).sum()
     }
 
-    /// What further steps could copy now. Batches that are only in memory and in the commit log do not count.
+    /// The bytes that further steps could copy now. Excludes batches that are only in memory and the commit log.
     pub fn missing_bytes(&self) -> u64 {
         let state = self.log.inner.state.borrow();
         let missing = |it: &Rc<Segment<D::File>>| it.written_bytes.get() - self.bytes_of(it);
@@ -152,7 +152,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         self.copy_of(segment).map_or(0, |copy| copy.bytes)
     }
 
-    /// Copies up to so many bytes of one segment. Returns how many; `None` if there was nothing to do.
+    /// Copies up to `bytes_max` of one segment. Returns the bytes copied, or `None` if there was nothing to do.
     pub async fn step(&mut self, bytes_max: u64) -> Result<Option<u64>, CopyError> {
         self.drop_replaced().await?;
         let next = {
@@ -193,7 +193,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         }
     }
 
-    /// Flushes what is copied, so that the seal has little to wait for.
+    /// Flushes the copied data, so that sealing is fast.
     pub async fn flush(&self) -> Result<(), CopyError> {
         for file in self.segments.values().filter_map(|it| it.file.as_ref()) {
             file.sync_data().await.map_err(Target)?;
@@ -333,7 +333,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         let trimmed = async {
             let file = self.disk.open(&path, OpenMode::Create).await?;
             file.truncate(size_bytes).await?;
-            // Retention goes by it where records have no timestamps.
+            // Retention uses the modification time for records without timestamps.
             self.disk.set_modified(&path, last_append).await?;
             file.sync_data().await
         };
@@ -411,10 +411,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.copies.get() > 0
     }
 
-    /// Flushes the log into its segments and refuses appends. `segments` are from [`keep_segments`](Self::keep_segments).
+    /// Flushes the log into its segments and refuses appends. `segments` are the permits from
+    /// [`keep_segments`](Self::keep_segments).
     ///
     /// # Errors
-    /// The device is full or failed, or somebody appends: the log is as it was. So it is where the future is dropped.
+    /// The device is full or failed, or an append raced with the call. The log is then unchanged, as it is if the
+    /// future is dropped.
     pub async fn freeze(
         &self,
         segments: [Permit; 2],
@@ -467,7 +469,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
-    /// Ends the log for good, and returns its sealed copy. The caller [retires](Log::retire) the original.
+    /// Closes the log permanently, and returns its sealed copy. The caller [retires](Log::retire) the original.
     pub fn into_parts(mut self, seal: Seal<D::File>, now: TimestampMs) -> LogParts {
         self.thaws = false;
         let inner = &self.log.inner;

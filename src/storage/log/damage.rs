@@ -1,11 +1,11 @@
-//! What a [scan](super::verify) has found wrong in a segment, and how reads keep it from their readers.
+//! The damage that a [scan](super::verify) has found in a segment, and how reads avoid serving it.
 //!
 //! | Damage | A read of those offsets |
 //! |---|---|
 //! | CRC, length or base offset; a read error | fails; reads before it end there, and later offsets are served |
 //! | only the leader epoch | gets the batch from memory, with the epoch that the log's history has for it |
 //!
-//! A consumer's small read from a file is checked in the same way, whether or not a scan has been there.
+//! A consumer's small read from a file is checked in the same way, whether or not the range has been scanned.
 
 use std::ops::Range;
 
@@ -19,8 +19,8 @@ use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_protocol::batch::assign;
 
-/// The owner reads and checks a consumer's range up to this size. Larger ones may be spliced, and are read at the pace of
-/// their socket.
+/// The owning core reads and checks a consumer's range up to this size. Larger ranges may be spliced, and are read as
+/// fast as their socket accepts them.
 pub(super) const CHECKED_READ_BYTES_MAX: u64 = 64 << 10;
 
 /// Consecutive batches of a segment.
@@ -38,13 +38,13 @@ pub(super) enum Fault {
 }
 
 impl<F: DiskFile> Segment<F> {
-    /// The damage at `offset`, or the first one after it.
+    /// Returns the damage at `offset`, or the first damage after it.
     pub(super) fn damage_from(&self, offset: Offset) -> Option<Damage> {
         let all = self.damage.borrow();
         all.iter().find(|it| offset < it.offsets.end).cloned()
     }
 
-    /// From this position on, no damaged header is in the way to `offset`.
+    /// Returns a position from which a scan reaches `offset` without crossing a damaged header.
     pub(super) fn position_behind_damage(&self, offset: Offset) -> u64 {
         let all = self.damage.borrow();
         let before = all.iter().rfind(|it| it.offsets.end <= offset);
@@ -60,14 +60,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// `None` unless the batch has another epoch than the history.
+    /// Returns the epoch according to the epoch history, if the batch has a different one.
     pub(super) fn corrected_epoch(&self, batch: &BatchView<'_>) -> Option<LeaderEpoch> {
         let listed = self.derived.borrow().epoch_at(batch.last_offset());
         listed.filter(|it| *it != batch.leader_epoch() && batch.records_count() > 0)
     }
 
-    /// Below this offset, a batch need not begin where the one before it ends. A compacted log may have lost the file that
-    /// says so.
+    /// Below this offset, batches may have offset gaps between them. A compacted log may have lost the compaction
+    /// checkpoint that records this offset.
     pub(super) fn possible_gaps_below(&self) -> Offset {
         let state = self.state.borrow();
         match state.compaction.gaps_below {
@@ -76,11 +76,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// Reads the batches in `range`, which end at `end` or below, and corrects their epochs. Returns those before the
-    /// first damaged one, and the offset behind them.
+    /// Reads the batches in `range`, which end at or below `end`, and corrects their epochs. Returns the batches before
+    /// the first damaged one, and the offset after them.
     ///
     /// # Errors
-    /// The first one is damaged.
+    /// The first batch is damaged.
     pub(super) async fn read_checked(
         &self,
         segment: &Segment<D::File>,
@@ -91,12 +91,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let len = (range.end - range.start) as usize;
         let read = open.read_at(range.start, len).await;
         let mut bytes = self.looked_at(segment, read)?.into_vec();
-        // What a shortened file lacks is damage.
+        // Bytes that are missing from a shortened file count as damage.
         bytes.resize(len, 0);
         self.check_batches(segment, range.start, bytes, end)
     }
 
-    /// The same for bytes that were read at `position`.
+    /// Like [`read_checked`](Self::read_checked), for bytes that were already read at `position`.
     pub(super) fn check_batches(
         &self,
         segment: &Segment<D::File>,

@@ -1,4 +1,4 @@
-//! Flushes of the directory that has the folders of all logs of a core.
+//! Flushes the data directory, which contains the folders of all logs of a core.
 
 use std::cell::Cell;
 use std::io;
@@ -8,11 +8,11 @@ use super::CoreStorage;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Semaphore;
 
-/// Many logs ask at the same time, and one flush that begins after they did answers them all.
+/// Coalesces concurrent requests: one flush that begins after them satisfies them all.
 #[derive(Debug)]
 pub(super) struct DataDirFlushes {
     turn: Semaphore,
-    /// Numbers of the last flush that began, and of the last one that succeeded.
+    /// The sequence numbers of the last flush that began, and of the last that succeeded.
     begun: Cell<u64>,
     succeeded: Cell<u64>,
 }
@@ -28,7 +28,7 @@ impl Default for DataDirFlushes {
 }
 
 impl<D: Disk> CoreStorage<D> {
-    /// Makes the entry of a log's folder durable.
+    /// Makes the directory entry of a log's folder durable.
     ///
     /// # Errors
     /// The device failed.

@@ -1,4 +1,4 @@
-//! Looks into stored batches without stalling the core: a few bytes can decompress to many megabytes.
+//! Decodes stored batches without stalling the core, since a few bytes can decompress to many megabytes.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use ringmain_protocol::contents::{BatchContents, ContentsError};
 const INLINE_BYTES_MAX: usize = 128 << 10;
 
 impl<D: Disk> CoreStorage<D> {
-    /// Calls `work` with a batch, whose CRC must be right, and its decompressed records. A large batch takes a
+    /// Calls `work` with a batch, whose CRC must be valid, and its decompressed records. A large batch is handled on a
     /// worker thread.
     pub(super) async fn with_contents<T: Send + 'static>(
         &self,
@@ -26,7 +26,7 @@ impl<D: Disk> CoreStorage<D> {
         if compression.is_some_and(|codec| is_cheap_to_decode(codec, batch.len())) {
             match BatchContents::of_sound(batch, INLINE_BYTES_MAX as u64) {
                 Ok(contents) => {
-                    // Callers yield by the bytes that they read; this covers the rest.
+                    // Callers yield according to the bytes that they read. This accounts for the expansion beyond that.
                     let expansion = contents.records_bytes().saturating_sub(batch.len());
                     self.expanded_bytes.update(|bytes| bytes + expansion);
                     if self.expanded_bytes.get() >= INLINE_BYTES_MAX {

@@ -1,12 +1,13 @@
-//! A log that defers: its batches become durable as runs in the [backlog](crate::backlog), and count as written
+//! The deferred route: a log's batches become durable as runs in the [backlog](crate::backlog), and count as written
 //! without a write to their segment.
 //!
-//! A run takes all that is pending and in no earlier run, even what the commit lane has. So it depends only on earlier
-//! runs and on durable bytes. In the other direction, the commit lane gets nothing while runs are in flight: after a
-//! crash its entries would follow a gap.
+//! A run includes all pending batches that are in no earlier run, even those already in the commit lane. So it depends
+//! only on earlier runs and on durable bytes. Conversely, the commit lane gets no batches while runs are in flight,
+//! because after a crash its entries would follow a gap.
 //!
-//! At a roll, the runs end with the old segment. The new one's batches wait in memory until it has its file and its marker.
-//! Evenly loaded logs roll together, so they would otherwise fill the commit log, and all be written twice.
+//! At a roll, the runs end with the old segment. The new segment's batches wait in memory until it has its file and its
+//! backlog marker. Evenly loaded logs roll together, so their batches would otherwise fill the commit log, and all be
+//! written twice.
 
 use std::io;
 use std::rc::Rc;
@@ -25,18 +26,18 @@ use crate::tail::TailBatch;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 
-/// Runs are deferred from this part of a segment write on, by default 8 KiB, and until they are half of that. Smaller ones
-/// must be written back before they are cheap to read, which only a volume at its limit is worth.
+/// A log starts to defer when its runs reach 1/N of a segment write, by default 8 KiB, and stops at half of that.
+/// Smaller runs must be written back before they are cheap to read, which pays off only on a volume at its limit.
 const RUN_PART: usize = 16;
 
-/// A log that defers writes directly only from so many times `direct_bytes_min` on: both routes write once, and a run
-/// needs no fsync of its own.
+/// While a log defers, its threshold for direct writes is this multiple of `direct_bytes_min`. Both routes write once,
+/// and a run needs no fsync of its own.
 const DIRECT_FACTOR: usize = 4;
 
-/// A first run repeats at most so many times the largest inline batch. Acknowledgements wait behind it.
+/// A first run re-logs at most this multiple of the largest inline batch, because acknowledgements wait behind it.
 const LOGGED_AGAIN_FACTOR: u64 = 4;
 
-/// What the operations for a marker are worth on a volume.
+/// The cost in bytes, on a volume, of the I/O operations that create a backlog marker.
 const MARKER_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Default)]
@@ -44,21 +45,21 @@ pub(super) struct Deferring {
     /// A moving average of the bytes that wait together.
     run_bytes: u32,
     has_large_runs: bool,
-    /// Whether the backlog lane knows that there is something.
+    /// Whether the log is queued in the backlog lane.
     pub is_waiting: bool,
     pub in_flight: u16,
     /// The offset and the position at which the last run ends.
     logged: (Offset, u64),
-    /// Pending batches below it are in flushed runs.
+    /// Pending batches below this offset are in flushed runs.
     flushed: Offset,
     /// The segment before the active one has runs, and the active one is not ready for them yet.
     pub is_rolling: bool,
-    /// The writer is to create the active segment's file, although it has too little to write.
+    /// The writer must create the active segment's file, although it has too little to write.
     pub needs_file: bool,
 }
 
 impl<F: DiskFile> LogState<F> {
-    /// To be called for each batch that could be logged, when it counts as unlogged.
+    /// Call this for each batch that could be logged, after counting it as unlogged.
     pub(super) fn note_run_bytes(&mut self) {
         let bytes_min = self
             .config
@@ -95,7 +96,7 @@ impl<F: DiskFile> LogState<F> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Whether the log's runs belong in the backlog, and that takes them.
+    /// Whether the log's runs belong in the backlog, and the backlog lane accepts them.
     fn wants_runs(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
         (state.commit.deferring.has_large_runs || commit_log.wants_small_runs())
             && !state.config.is_compacted
@@ -103,7 +104,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             && commit_log.takes_runs()
     }
 
-    /// The marker under which the next batches are deferred, if they are.
+    /// Returns the backlog marker under which the next batches are deferred, or `None` if they are not deferred.
     fn deferred_as(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> Option<MarkerId> {
         if !Self::wants_runs(state, commit_log) {
             return None;
@@ -120,7 +121,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         is_ready.then_some(id)
     }
 
-    /// From so many unlogged bytes on, the log writes directly.
+    /// The number of unlogged bytes at which the log switches to direct writes.
     pub(super) fn direct_bytes_min(&self, state: &LogState<D::File>) -> usize {
         let defers = (state.active().backlog.has_marker() || state.commit.deferring.is_rolling)
             && (self.core.commit_log()).is_some_and(|it| Self::wants_runs(state, &it));
@@ -145,7 +146,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             && Self::wants_runs(state, commit_log)
     }
 
-    /// For the writer, when a new segment has its file. Ends the wait for a roll, at once or when the marker is durable.
+    /// Called by the writer when a new segment has its file. Ends the wait for a roll, immediately or once the backlog
+    /// marker is durable.
     pub(super) fn continue_roll(self: &Rc<Self>) {
         if let Some(commit_log) = self.core.commit_log() {
             self.ask_for_marker(&commit_log);
@@ -156,13 +158,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         state.commit.deferring.is_rolling &= is_coming || has_rolled_again;
     }
 
-    /// Whether the log would defer if its active segment had a marker.
+    /// Whether the log would defer if its active segment had a backlog marker.
     fn lacks_marker(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
         Self::wants_runs(state, commit_log) && !state.drains && !state.active().backlog.has_marker()
     }
 
-    /// After an append. On a volume, the logs that begin to defer take turns with those that stage, since a marker takes
-    /// operations and a first run repeats what is pending.
+    /// Called after an append. On a volume, logs that start to defer share the queue with logs that stage, since a
+    /// backlog marker costs I/O operations and a first run re-logs the pending batches.
     pub(super) fn ask_for_marker_in_turn(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
         let mut state = self.state.borrow_mut();
         if !Self::lacks_marker(&state, commit_log) || state.commit.deferring.needs_file {
@@ -176,7 +178,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// In that turn. Returns what it is charged in bytes, if it asks.
+    /// Called when the log reaches the front of that queue. If it requests a backlog marker, returns the bytes to
+    /// charge.
     pub(super) fn take_marker_turn(self: &Rc<Self>) -> Option<usize> {
         // The log may have been drained since it was queued.
         let commit_log =
@@ -189,7 +192,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Some(bytes)
     }
 
-    /// Has the marker created that the log lacks for deferring. The segment has its file by then, and so have all before it.
+    /// Starts creating the backlog marker that the log needs in order to defer. The segment and all earlier ones must
+    /// have their files first.
     fn ask_for_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
         let mut state = self.state.borrow_mut();
         if !Self::lacks_marker(&state, commit_log) {
@@ -197,7 +201,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let segment = Rc::clone(state.active());
         if !segment.exists.get() {
-            // All new logs together share the commits of the file system's journal, which a volume allows few of.
+            // Create the files of all new logs together, so that they share file system journal commits, of which a
+            // volume allows few.
             let is_due = commit_log.is_limited() && state.written.segment_base == segment.base;
             if is_due && !std::mem::replace(&mut state.commit.deferring.needs_file, true) {
                 drop(state);
@@ -210,13 +215,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.core.backlog.has_markers.set(true);
         state.background_tasks += 1;
         drop(state);
-        // Not the writer's work: under overload that waits its turn behind all other logs.
+        // Use a separate task, because under overload the writer queues behind all other logs.
         let this = Rc::clone(self);
         (self.core.spawn)(local_task(async move {
             let created = this.create_marker(segment.base, id).await;
             segment.backlog.marker.set(match created {
                 Ok(()) => Marker::Present(id),
-                // Write-back removes it at the next tick, and then there is another attempt.
+                // Write-back removes the backlog marker at the next tick, which allows another attempt.
                 Err(_) => Marker::Leaving(id),
             });
             {
@@ -229,7 +234,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }));
     }
 
-    /// For the writer.
+    /// Only the writer calls this.
     pub(super) async fn create_first_file(self: &Rc<Self>) -> io::Result<()> {
         let written = self.state.borrow().written;
         let opened = self.open_active(written).await;
@@ -246,7 +251,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         disk.sync_dir(&self.dir).await
     }
 
-    /// Puts a run into a group of the backlog lane. True where there is more than fits.
+    /// Adds a run to a commit group of the backlog lane. Returns true if some batches did not fit.
     pub(super) fn fill_run(self: &Rc<Self>, group: &mut Group<'_>) -> bool {
         let state = &mut *self.state.borrow_mut();
         state.commit.deferring.is_waiting = false;
@@ -348,7 +353,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.submit_unlogged(None);
     }
 
-    /// Counts the pending batches as written that are in flushed runs. The writer has no write or flush in flight.
+    /// Counts the pending batches that are in flushed runs as written. The writer must have no write or flush in
+    /// flight.
     pub(super) fn skip_deferred(&self, state: &mut LogState<D::File>) {
         let (below, was_flushed) = (
             state.commit.deferring.flushed,

@@ -5,8 +5,8 @@
 //!      [ missing ][== segment ==][ missing ][== active ==]
 //! ```
 //! The log stays open. Each missing segment keeps its place in the list, so the log start does not move, and a startup
-//! that finds the file again serves it. An empty file `FROM-UNTIL.missing` tells that startup which segments to verify.
-//! It is only a hint: the segments' batches decide where a gap is.
+//! that finds the file again serves it. An empty file `FROM-UNTIL.missing` marks the segments that this startup must
+//! verify. It is only a hint: the segments' batches decide where a gap is.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-/// The offsets of each missing segment. The active one is never among them.
+/// Returns the offset range of each missing segment. The active segment is never among them.
 pub(super) fn gaps_in<'a, F: DiskFile>(
     segments: impl Iterator<Item = &'a Rc<Segment<F>>> + Clone,
 ) -> Vec<Range<Offset>> {
@@ -32,7 +32,7 @@ pub(super) fn gaps_in<'a, F: DiskFile>(
     missing.map(|(it, next)| it.base..next.base).collect()
 }
 
-/// Makes the folder's `.missing` files, which are those of `former`, name `gaps`. Durable when it resolves.
+/// Updates the folder's `.missing` files from `former` to `gaps`. Durable when it resolves.
 pub(super) async fn save_gaps<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -65,7 +65,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         state.log_start < state.missing_below
     }
 
-    /// The offsets of those records, ascending. Adjacent segments make one range.
+    /// Returns the missing offsets from the log start on, ascending. Adjacent segments are merged into one range.
     pub fn gaps(&self) -> Vec<Range<Offset>> {
         let mut merged: Vec<Range<Offset>> = Vec::new();
         if !self.has_gaps() {
@@ -89,8 +89,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.gaps().into_iter().find(|it| it.contains(&offset))
     }
 
-    /// Notices segments that were removed with their indexes while the log was closed, by reading where each closed
-    /// segment ends, once. `pace` is awaited after each.
+    /// Detects segments that were removed along with their indexes while the log was closed, by reading the end of each
+    /// closed segment once. `pace` is awaited after each segment.
     pub async fn check_segment_ends(&self, pace: impl AsyncFn()) {
         let inner = &self.inner;
         // Compaction checks the segments that it has rewritten.
@@ -124,12 +124,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
-    /// Notices segments that were removed or emptied while the log is open, and closes them, which frees their space.
-    /// Appends leave a removed active segment.
+    /// Detects segments that were removed or emptied while the log is open, and closes their files, which frees their
+    /// space. If the active segment was removed, the log rolls.
     pub async fn check_files(&self, now: TimestampMs) {
         let inner = &self.inner;
         inner.state.borrow_mut().integrity.are_files_suspect = false;
-        // Most often all is there, and nobody has to wait.
+        // Usually no file is missing, so check without taking the lock first.
         if inner.look_at_files().await.is_none_or(|it| it.is_whole) {
             return;
         }
@@ -153,7 +153,7 @@ struct Files<F: DiskFile> {
     /// Closed segments that are not known to be missing yet.
     absent: Vec<Rc<Segment<F>>>,
     lacks_active: bool,
-    /// What the `.missing` files name.
+    /// The ranges named by the `.missing` files.
     saved: Vec<Range<Offset>>,
     is_whole: bool,
 }
@@ -161,7 +161,7 @@ struct Files<F: DiskFile> {
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// `None` if the log has no files, or they cannot be listed.
     async fn look_at_files(&self) -> Option<Files<D::File>> {
-        // Before the listing, since files are created meanwhile.
+        // Read the state before listing the folder, since files are created meanwhile.
         let (segments, finished_below, written_active) = {
             let state = self.state.borrow();
             let created = state.segments.iter().filter(|it| it.exists.get());
@@ -217,7 +217,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// The caller holds `maintenance`. Returns whether the active segment lacks its file.
     ///
     /// # Errors
-    /// The gaps are known, but not saved.
+    /// The gaps were detected, but could not be saved.
     pub(super) async fn find_missing(&self) -> io::Result<bool> {
         let Some(files) = self.look_at_files().await.filter(|it| !it.is_whole) else {
             return Ok(false);
@@ -232,18 +232,20 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(files.lacks_active)
     }
 
-    /// After a failed read. It does not wait for whoever changes the segments, since the reader tries again.
+    /// Checks for missing segments after a failed read. Does not wait for the `maintenance` lock, since the reader
+    /// retries.
     pub(super) async fn explain_failed_read(&self, segment: &Segment<D::File>) {
         if !segment.damage.borrow().is_empty() {
             return;
         }
         if let Some(_turn) = self.maintenance.try_acquire(1) {
-            // The next check saves them.
+            // If saving the gaps fails, the next check saves them.
             let _ = self.find_missing().await;
         }
     }
 
-    /// For a closed segment whose batches end at `end`. If the next one begins later, those between were removed with their indexes.
+    /// Records that a closed segment's batches end at `end`. If the next segment begins later, the segments in between
+    /// were removed with their indexes.
     pub(super) async fn note_short_segment(&self, segment: &Segment<D::File>, end: Offset) {
         let Some(_turn) = self.maintenance.try_acquire(1) else {
             return;

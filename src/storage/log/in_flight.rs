@@ -1,17 +1,18 @@
-//! How much of what a core writes into segments its device has at a time.
+//! Limits the segment writes that a core has in flight.
 
 use std::cell::Cell;
 
 use ringmain_io::local::{Permit, Semaphore};
 
-/// What keeps a device busy, in bytes.
+/// Enough bytes in flight to keep a device busy.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Beside groups of the commit log each byte counts so many times: the groups wait behind what is in flight.
+/// While the commit log is active, each byte counts this many times, because commit groups queue behind the writes in
+/// flight.
 const WEIGHT_BESIDE_GROUPS: usize = 4;
 
-/// The commit log rests where so many bytes went into segments since its last group. It writes one a second
-/// even where all appends are large.
+/// The commit log counts as idle once this many bytes have gone to segments since its last commit group. It writes one
+/// group a second even if all appends are large.
 const REST_BYTES: usize = 32 << 20;
 
 #[derive(Debug)]
@@ -33,8 +34,8 @@ impl Default for InFlight {
 }
 
 impl InFlight {
-    /// Resolves when a write of `bytes` may begin; it holds the permit until it ends. `groups` is how many
-    /// groups the commit log has written.
+    /// Resolves when a write of `bytes` may begin. The caller holds the permit until the write ends. `groups` is the
+    /// number of commit groups written so far.
     pub async fn begin(&self, bytes: usize, groups: u64) -> Permit {
         if self.groups.replace(groups) != groups {
             self.bytes_since_group.set(0);
@@ -48,7 +49,7 @@ impl InFlight {
         self.free.acquire(bytes.saturating_mul(weight)).await
     }
 
-    /// How many times the usual size a write may have: a large one saves fsyncs, but a group would wait behind it.
+    /// Returns the multiplier for the write size. A large write saves fsyncs, but would delay a commit group.
     pub fn write_factor(&self, groups: u64) -> usize {
         let is_resting = self.groups.get() == groups && self.bytes_since_group.get() > REST_BYTES;
         if is_resting { WEIGHT_BESIDE_GROUPS } else { 1 }
@@ -65,7 +66,7 @@ mod tests {
 
     const WRITE_BYTES: usize = 2 << 20;
 
-    /// How many writes begin while none ends.
+    /// Returns how many writes can begin while none completes.
     fn begun_at_once(in_flight: &InFlight, groups: u64) -> usize {
         let mut begun = Vec::new();
         while let Some(permit) = block_on(poll_once(pin!(in_flight.begin(WRITE_BYTES, groups)))) {

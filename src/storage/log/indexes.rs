@@ -1,4 +1,4 @@
-//! Asking a segment's indexes, whose older entries are only in their files.
+//! Lookups in a segment's indexes, whose older entries are only on disk.
 //!
 //! ```text
 //!   [ page | page | page | pa ][ recent entries ]
@@ -43,7 +43,7 @@ impl From<ReadError> for IndexError {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Runs a search to its end. The caller compares what it finds with the batches.
+    /// Runs a search to completion. The caller must verify the result against the batches.
     pub(super) async fn search_index(
         &self,
         segment: &Segment<D::File>,
@@ -93,7 +93,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment: &Rc<Segment<D::File>>,
         timestamp: TimestampMs,
     ) -> Result<Offset, ReadError> {
-        // Mends an empty time index.
+        // This repairs an empty time index.
         self.max_timestamp_of(segment).await?;
         let older = Target::Time(TimestampMs(timestamp.0.saturating_sub(1)));
         let search = self.repairing(segment, |_| self.search_index(segment, older));
@@ -160,7 +160,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// All entries, for whoever writes other index files from them. They are not cached.
+    /// Returns all entries, for writing other index files from them. They are not cached.
     pub(super) async fn whole_index(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
@@ -191,7 +191,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(index.into_whole(stored.map_err(IndexError::Damaged)?))
     }
 
-    /// Files are opened by name, so what was read counts only while they are still those of index `id`.
+    /// Files are opened by name, so data that was read is valid only if the files still belong to index `id`.
     fn check_index(&self, segment: &Segment<D::File>, id: u64) -> Result<(), IndexError> {
         self.check_not_doomed(segment)?;
         let index = segment.index.borrow();

@@ -1,4 +1,4 @@
-//! The keys that compaction knows.
+//! Compaction's map from keys to their latest offsets.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -13,18 +13,18 @@ use ringmain_protocol::batch::{BatchHeader, Compression};
 use ringmain_protocol::compaction::RECORDS_BYTES_MAX;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents, Records};
 
-/// A table that grows moves all that it has, and the core waits for that: so there are many.
+/// The map is split into many tables, because growing a table rehashes all its entries and stalls the core.
 const TABLES: usize = 64;
 
-/// Roughly what one key takes in memory, in bytes.
+/// The approximate memory per key.
 pub const KEY_BYTES: usize = 64;
 
-/// Keys that are noted without a turn of other tasks. Few in tests, whose segments are small.
+/// How many keys are inserted without yielding. Small in tests, whose segments are small.
 pub fn noted_at_a_time() -> usize {
     ringmain_base::limits::small_in_tests(3, 1024)
 }
 
-/// A batch with more records is not noted: others would wait for that.
+/// The keys of a batch with more records are not collected, because that would stall other tasks.
 const NOTED_RECORDS_MAX: i32 = 10_000;
 
 /// A record's key and offset.
@@ -33,7 +33,7 @@ pub type NotedKey = (KeyHash, Offset);
 /// The newest offset of each key in the dirty part of a log.
 pub struct Keys {
     tables: Vec<Table>,
-    /// Records from here on were not looked at.
+    /// Records from this offset on are not in the map.
     pub end: Offset,
 }
 
@@ -49,7 +49,7 @@ impl Keys {
         self.tables.iter().map(|table| table.used).sum()
     }
 
-    /// Brings the places of the keys into the processor's cache: it waits for all of them at a time.
+    /// Prefetches the keys' slots into the CPU cache, so that the cache misses overlap.
     fn fetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let places = keys.map(|key| {
             let table = &self.tables[key.table()];
@@ -58,7 +58,7 @@ impl Keys {
         black_box(places.fold(0, |all, offset| all ^ offset));
     }
 
-    /// The last one of a key counts.
+    /// The last offset of each key wins.
     pub fn note(&mut self, noted: &[NotedKey]) {
         self.fetch(noted.iter().map(|(key, _)| *key));
         for (key, offset) in noted {
@@ -66,8 +66,8 @@ impl Keys {
         }
     }
 
-    /// Which of the records no later one replaces. Those without a key stand for nothing in a compacted log,
-    /// and go.
+    /// Returns, for each record, whether no later record supersedes it. Records without a key are meaningless in a
+    /// compacted log, and are dropped.
     pub fn are_newest(&self, records: &[RecordContents<'_>]) -> Vec<bool> {
         let keys: Vec<_> = records.iter().map(|it| it.key.map(KeyHash::of)).collect();
         self.fetch(keys.iter().flatten().copied());
@@ -92,23 +92,23 @@ fn noted_key(record: RecordContents<'_>) -> Option<NotedKey> {
     Some((KeyHash::of(record.key?), record.offset))
 }
 
-/// The keys of all that was appended to a segment, noted while the processor had it: compaction need not read the
-/// segment for them.
+/// The keys of all records in a segment, collected at append time while the records were in the CPU cache. Compaction
+/// then need not read the segment for its keys.
 pub struct NotedKeys {
     /// Oldest first.
     pub stretches: Vec<Stretch>,
-    /// What those of all segments of the core take.
+    /// The memory used by the collected keys of all segments of the core.
     memory: Rc<KeyMemory>,
 }
 
-/// The keys of some neighbouring batches.
+/// The keys of consecutive batches.
 pub struct Stretch {
     pub keys: Vec<NotedKey>,
-    /// The offset behind them.
+    /// The offset after those batches.
     pub end: Offset,
 }
 
-/// What the noted keys of a core take, and may take.
+/// The memory use and limit of a core's collected keys.
 #[derive(Debug)]
 pub struct KeyMemory {
     bytes: Cell<usize>,
@@ -132,8 +132,8 @@ impl NotedKeys {
         }
     }
 
-    /// False where it does not take them: no memory is left for them, they would have to be decompressed, their
-    /// transaction may be aborted, or they are very many.
+    /// Collects a batch's keys. Returns false if the memory limit is reached, the batch is compressed, its transaction
+    /// may be aborted, or it has too many records.
     pub fn note_batch(&mut self, batch: &[u8]) -> bool {
         let Ok(header) = BatchHeader::parse(batch) else {
             return false;
@@ -185,8 +185,8 @@ pub fn is_aborted(header: &BatchHeader, derived: &impl DerivedState) -> bool {
         && derived.is_aborted(header.producer_id, header.base_offset)
 }
 
-/// Two numbers of 64 bits, secret to each run, stand for a key: nobody can make two keys look alike. The first
-/// says which table, the second where in it.
+/// Two 64-bit hashes of a key, with secret per-process seeds, so that clients cannot craft collisions. The first
+/// selects the table, and the second the slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeyHash(u64, u64);
 
@@ -202,11 +202,11 @@ impl KeyHash {
     }
 }
 
-/// A hash table whose keys and values lie together, so that one look into memory finds a key. Who is not at their
-/// own place is at the next free one behind it.
+/// An open-addressing hash table with linear probing. Keys and values are adjacent, so that one memory access finds a
+/// key.
 #[derive(Clone)]
 struct Table {
-    /// A power of two of them, a quarter of which at least is free.
+    /// The length is a power of two, and at least a quarter of the slots are free.
     places: Vec<Place>,
     used: usize,
 }
@@ -243,7 +243,7 @@ impl Table {
         hash.1 as usize & (self.places.len() - 1)
     }
 
-    /// Where the key is, or would be.
+    /// Returns the slot that has the key, or the slot where it would be inserted.
     fn find(&self, hash: KeyHash) -> usize {
         let mut at = self.first_place(hash);
         while !self.places[at].is_free() && self.places[at].hash != hash {
@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn a_table_has_the_last_offset_of_each_key() {
         let mut table = Table::default();
-        // Many keys share a first place, also at the table's end.
+        // Many keys collide in their first slot, also at the table's end.
         let hash = |key: i64| KeyHash(key as u64, key as u64 / 8 * 15);
         for round in 0..3 {
             for key in 0..5_000 {

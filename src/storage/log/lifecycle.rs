@@ -1,4 +1,4 @@
-//! A log's checkpoints, its deletion from the front, its end.
+//! A log's checkpoints, removal of old segments, closing and deletion.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,29 +18,29 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::{FilePosition, Offset};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-/// A snapshot of at most so many bytes is kept in the checkpoint; a larger one gets a file.
+/// A snapshot up to this size is embedded in the checkpoint. A larger snapshot gets its own file.
 const EMBEDDED_SNAPSHOT_BYTES_MAX: usize = 16 << 10;
 
-/// Snapshot files that are kept.
+/// The number of snapshot files to retain.
 const SNAPSHOTS_KEPT: usize = 2;
 
-/// The active segment's index files are brought up to date at a checkpoint when they are so many
-/// bytes of log behind: recovery then reads no more than that to mend them.
+/// A checkpoint updates the active segment's index files if they are this many bytes of log behind. That bounds what
+/// recovery reads to repair them.
 pub(super) const INDEX_BEHIND_BYTES_MAX: u64 = 8 << 20;
 
-/// The same of a segment with runs, whose checkpoints are frequent: each fsyncs both files.
+/// The limit for a segment with runs. Its checkpoints are frequent, and each save fsyncs both index files.
 const DEFERRED_INDEX_BEHIND_BYTES_MAX: u64 = 32 << 20;
 
-/// A hurried close leaves so many bytes of log unindexed: the startup reads them at once.
+/// A fast close leaves up to this many bytes of log unindexed, which startup reads at once.
 const UNINDEXED_BYTES_MAX: u64 = 64 << 10;
 
-/// Segments whose files are removed by one call: others have their turn after it.
+/// The number of segments whose files one call removes before other tasks get to run.
 const REMOVED_AT_A_TIME: usize = 32;
-/// The same in bytes, but for the last segment: the device may take seconds for a GiB, and whoever deletes the
-/// log waits for the call.
+/// The byte limit of one removal, not counting its last segment. The device may take seconds per GiB, and a deletion of
+/// the log waits for the call.
 const REMOVED_BYTES_AT_A_TIME: u64 = 256 << 20;
 
-/// How the names of folders that are being deleted end.
+/// The suffix of folders that are pending deletion.
 pub const DOOMED_SUFFIX: &str = "-delete";
 
 /// A segment as tests see it.
@@ -53,7 +53,7 @@ pub struct SegmentInfo {
     pub size_bytes: u64,
     pub is_active: bool,
     pub has_marker: bool,
-    /// Of its records; unknown while its index is damaged.
+    /// Unknown while the segment's index is damaged.
     pub max_timestamp: Option<ringmain_base::TimestampMs>,
 }
 
@@ -62,9 +62,8 @@ pub(super) fn embedded_snapshot(offset: Offset, snapshot: &[u8]) -> Option<(Offs
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Makes what was appended so far durable, saves the derived state, and says from where recovery may
-    /// begin once the answer is on stable media. Where the log cannot flush now, the answer is the
-    /// former checkpoint.
+    /// Makes all appended batches durable, saves the derived state, and returns the point from which recovery may begin
+    /// once the result is durable. If the log cannot flush now, returns the previous checkpoint.
     pub async fn checkpoint(&self) -> PartitionCheckpoint {
         let inner = &self.inner;
         if inner.is_truncating() && inner.checkpointing.free() == 0 {
@@ -81,7 +80,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.tagged(self.untagged_checkpoint().await)
     }
 
-    /// Has the next checkpoint save the derived state, even if nothing is appended until then.
+    /// Makes the next checkpoint save the derived state, even if nothing is appended until then.
     pub fn renew_snapshot(&self) {
         self.inner.state.borrow_mut().is_snapshot_stale = true;
     }
@@ -110,14 +109,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             Err(error) => {
                 ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "no new checkpoint");
                 let mut state = inner.state.borrow_mut();
-                // Deletion goes on all the same.
+                // The log start must still advance, so that deletion continues.
                 state.last_checkpoint.log_start = state.log_start;
                 state.last_checkpoint.clone()
             }
         }
     }
 
-    /// The last known checkpoint, without any work: for a log that could not be closed.
+    /// Returns the last known checkpoint without any I/O, for a log that could not be closed.
     pub fn last_checkpoint(&self) -> PartitionCheckpoint {
         self.inner
             .tagged(self.inner.state.borrow().last_checkpoint.clone())
@@ -136,12 +135,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             embedded
         } else {
-            // The former one is of what is durable.
+            // Keep the previous snapshot, which covers only durable records.
             inner.state.borrow().last_checkpoint.snapshot.clone()
         };
         let (active, mark, durable) = {
             let state = inner.state.borrow();
-            // What a relaxed flush rule acknowledged may not be on stable media yet.
+            // Records acknowledged under a relaxed flush policy may not be durable yet.
             let durable = if state.is_strict() && !state.commit.has_unlogged_writes {
                 state.durable.max(state.flushed.offset)
             } else {
@@ -156,7 +155,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if let Some(active) = inner.active_if_behind(behind_bytes_max) {
             inner.save_index(&active, Purpose::Recovery).await?;
         }
-        // Recovery takes the index files before the checkpoint's segment for complete.
+        // Recovery assumes that the index files before the checkpoint's segment are complete.
         let saving: Vec<_> = {
             let state = inner.state.borrow();
             let rolled = state
@@ -182,11 +181,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Resolves when the records below `end` are durable, in the segments or in the commit log, and flushes the segments.
-    /// Returns false if the commit log is full: only a checkpoint frees it, so this must not wait for room.
+    /// Returns false if the commit log is full: only a checkpoint frees it, so this must not wait for space.
     async fn secure(&self, end: Offset) -> io::Result<bool> {
         let inner = &self.inner;
         let commit_log = inner.core.commit_log();
-        // The flush rule may change meanwhile.
+        // The flush policy may change meanwhile.
         let was_strict = inner.state.borrow().is_strict();
         if commit_log.is_none() || !was_strict {
             self.inner.want_flush(end);
@@ -209,7 +208,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 && state.flushed.segment_base == active.base;
             (state.written.offset, state.durable >= end, is_logged)
         };
-        // The next release flushes the logs one by one. Here, all their journal commits would come in one burst.
+        // The next release of commit files flushes the logs one by one. Flushing here would put all their journal
+        // commits in one burst.
         if !(can_wait && commit_log.is_some_and(|it| it.is_releasing_evenly())) {
             self.flush_through(written)
                 .await
@@ -218,8 +218,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(is_durable)
     }
 
-    /// Resolves when records below `end` are flushed in their segments, whatever the flush rule.
-    /// The writer must be about to write them: they are not left to the commit log.
+    /// Resolves when records below `end` are flushed in their segments, regardless of the flush policy. The writer must
+    /// be about to write them, rather than leave them to the commit log.
     ///
     /// # Errors
     /// As [`wait_durable`](Self::wait_durable).
@@ -264,8 +264,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .collect()
     }
 
-    /// Moves the log's start up to `offset`, at most to the durable offset; returns where it is.
-    /// The caller makes a [`checkpoint`](Self::checkpoint) durable before it answers, and before
+    /// Advances the log start offset to `offset`, but at most to the durable offset, and returns the new value. The
+    /// caller must make a [`checkpoint`](Self::checkpoint) durable before it responds, and before
     /// [`remove_old_segments`](Self::remove_old_segments).
     pub fn advance_log_start(&self, offset: Offset) -> Offset {
         let mut state = self.inner.state.borrow_mut();
@@ -273,16 +273,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         state.log_start
     }
 
-    /// Removes the segments that lie whole below the log start and `below`, oldest first; returns how many.
-    /// The active segment stays, and so does what recovery replays behind the newest snapshot of the
+    /// Removes the segments that are entirely below both the log start and `below`, oldest first, and returns their
+    /// number. The active segment stays, and so do the segments that recovery replays after the newest snapshot of the
     /// derived state.
     ///
     /// # Errors
-    /// The device failed; what is left is removed at the next start.
+    /// The device failed. The next startup removes the rest.
     pub async fn remove_old_segments(&self, below: Offset) -> io::Result<usize> {
         let inner = &self.inner;
         let _turn = inner.maintenance.acquire(1).await;
-        // Not a reason to stop: on a full device the removal makes room.
+        // Ignore failures: on a full device, the removal frees space.
         let _ = self.save_epochs().await;
         let below = match inner.truncations.get() {
             0 => below,
@@ -317,7 +317,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             inner.core.disk.remove_files(paths).await?;
             if !markers.is_empty() {
-                // No file with holes may outlast its marker.
+                // A file with holes must not outlive its backlog marker.
                 inner.core.disk.sync_dir(&inner.dir).await?;
                 inner.release_runs(&segments, Release::Expired);
                 inner.core.disk.remove_files(markers).await?;
@@ -330,17 +330,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(removed)
     }
 
-    /// Flushes the log, trims it to its true end and saves its indexes and its derived state. The
-    /// log takes nothing more and may be dropped; the returned checkpoint describes its end.
+    /// Flushes the log, trims its preallocated space, and saves its indexes and derived state. The log accepts no more
+    /// appends and may be dropped. The returned checkpoint describes its end.
     ///
     /// # Errors
-    /// Something could not be written; recovery will find the log as after a crash.
+    /// A write failed. Recovery will treat the log as after a crash.
     pub async fn close(&self) -> io::Result<PartitionCheckpoint> {
         self.close_with(false).await
     }
 
-    /// The same. In a hurry it leaves out the files that a startup can do without at no cost: an index that lacks
-    /// little, and a snapshot that the checkpoint holds.
+    /// Like [`close`](Self::close). If `is_hurried`, skips the files that startup can do without at no cost: an index
+    /// that is only slightly behind, and a snapshot that is embedded in the checkpoint.
     pub(crate) async fn close_with(&self, is_hurried: bool) -> io::Result<PartitionCheckpoint> {
         let inner = &self.inner;
         drop(inner.truncating.acquire(1).await);
@@ -369,7 +369,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         let size_bytes = active.size_bytes.get();
         if active.exists.get() {
-            // Appends may have come while the flush above ran, and the flush rule may be relaxed.
+            // Appends may have arrived during the flush above, and the flush policy may be relaxed.
             if inner.state.borrow().flushed != mark {
                 let open = inner.open_active(mark).await?;
                 open.file().sync_data().await?;
@@ -379,7 +379,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 let open = active
                     .open(&inner.core, &inner.dir, OpenMode::Existing)
                     .await?;
-                // Not flushed: recovery trims whatever zeros a power cut leaves behind the last batch.
+                // Not flushed: recovery trims any zeros that a power loss leaves after the last batch.
                 open.file().truncate(size_bytes).await?;
                 active.allocated_bytes.set(size_bytes);
             }
@@ -438,7 +438,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
-    /// For a failure that the owner knows of.
+    /// Fails the log because of a disk failure that the owner already knows of.
     pub(crate) fn fail_with_disk(&self, reason: &str) {
         self.inner.state.borrow_mut().condition = Condition::Failed(reason.to_owned());
         self.wake_waiters();
@@ -457,16 +457,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
-    /// Stops the log, renames its folder to `….<uuid>-delete` as Kafka does, and has the commit log
-    /// forget it. When it resolves, that is durable and the folder's name is free for another topic; the returned folder is to
-    /// be removed. The next startup removes or puts aside what a crash leaves behind.
+    /// Stops the log, renames its folder to `….<uuid>-delete` as Kafka does, and logs the deletion in the commit log.
+    /// When it resolves, that is durable and the folder's name is free for another topic. The caller must remove the
+    /// returned folder. The next startup removes or sets aside what a crash leaves behind.
     ///
     /// # Errors
     /// The device failed.
     pub async fn retire(&self) -> io::Result<PathBuf> {
         let inner = &self.inner;
         inner.stop().await;
-        // Whoever removes files does so by their names, which are soon another topic's.
+        // Segment removal uses file names, which may soon belong to another topic.
         let _turn = inner.maintenance.acquire(1).await;
         let segments = inner.release_memory();
         let permit = inner.small_files.acquire(1).await;
@@ -481,10 +481,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.core.sync_folder_entry(&inner.dir).await?;
         // A full commit log waits for a checkpoint, which may need this permit.
         drop(permit);
-        // Not before the rename: a replica that is assigned again would find its folder without its commit log entries.
+        // Log the deletion only after the rename. Otherwise a replica that is assigned again would find its folder
+        // without its commit log entries.
         if let Err(error) = inner.log_deletion().await {
-            // On a full device the deletion makes room. After a crash, what the commit log has of the log is put
-            // aside by the next start.
+            // Continue, because on a full device the deletion frees space. After a crash, the next startup sets this
+            // log's commit log entries aside.
             ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
         }
         inner.release_runs(&segments, Release::Deleted);
@@ -497,7 +498,7 @@ impl<F: DiskFile> LogState<F> {
         !self.writer_runs && self.background_tasks == 0
     }
 
-    /// Takes out the first segments that nobody needs, a few at a time.
+    /// Removes a few of the oldest segments that are no longer needed from the list, and returns them.
     fn take_old_segments(&mut self, below: Offset) -> Vec<Rc<Segment<F>>> {
         let below = below.min(self.log_start).min(self.flushed.offset);
         let below = below.min(self.snapshot_end());
@@ -517,7 +518,7 @@ impl<F: DiskFile> LogState<F> {
         self.segments.drain(..count).collect()
     }
 
-    /// The batches below are in a snapshot that recovery finds.
+    /// Returns the offset below which batches are covered by a snapshot that recovery will find.
     fn snapshot_end(&self) -> Offset {
         let embedded = self.last_checkpoint.snapshot.as_ref();
         let embedded = embedded.map_or(Offset::ZERO, |(offset, _)| *offset);
@@ -528,7 +529,7 @@ impl<F: DiskFile> LogState<F> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Has what is below `end` flushed in the segments, whatever the flush rule.
+    /// Requests a flush of the segments up to `end`, regardless of the flush policy.
     pub(super) fn want_flush(self: &Rc<Self>, end: Offset) {
         {
             let mut state = self.state.borrow_mut();
@@ -541,7 +542,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.wake_writer();
     }
 
-    /// For a stopped log. Returns its segments.
+    /// Frees the memory of a stopped log, and returns its segments.
     fn release_memory(&self) -> Vec<Rc<Segment<D::File>>> {
         let mut state = self.state.borrow_mut();
         self.core.tail.release(state.tail.drain(..));
@@ -549,7 +550,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         state.segments.iter().cloned().collect()
     }
 
-    /// Takes no more appends and waits until no task of the log runs.
+    /// Stops accepting appends, and waits until none of the log's tasks is running.
     async fn stop(&self) {
         {
             let mut state = self.state.borrow_mut();
@@ -577,7 +578,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 state.snapshots.sort_compact();
             }
             let kept_from = state.snapshots.len().saturating_sub(SNAPSHOTS_KEPT);
-            // A truncation replays from the newest one at or below its cut.
+            // A truncation replays from the newest snapshot at or below the truncation offset.
             let uncommitted = state.snapshots.partition_point(|it| *it <= committed);
             let kept_from = kept_from.min(uncommitted.saturating_sub(1));
             state.snapshots.drain(..kept_from).collect()

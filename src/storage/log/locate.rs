@@ -1,5 +1,6 @@
-//! Finds where a range of batches begins and ends in a segment. An index entry counts only once the header at its
-//! position has confirmed it. The header at a range's end is remembered, so a sequential reader needs one per read.
+//! Finds where a range of batches begins and ends in a segment. An index entry is trusted only once the header at its
+//! position has confirmed it. The header at a range's end is remembered, so a sequential reader needs one header per
+//! read.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,13 +15,14 @@ use crate::{BatchFault, DerivedState, ReadError};
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile};
 
-/// Headers that a read looks at to fill up what the index left of its limit.
+/// The most headers that a read examines to extend its range from the last index entry towards its size limit.
 const HEADERS_LOOKED_AT_MAX: usize = 64;
 
-/// Ends of ranges that a segment remembers.
+/// The number of range ends that a segment remembers.
 const BOOKMARKS_MAX: usize = 8;
 
-/// An index is short if a batch begins so many bytes, and two intervals, behind its last entry.
+/// An index counts as truncated if a batch begins more than this many bytes, plus two index intervals, after its last
+/// entry.
 const UNINDEXED_BYTES_MAX: u64 = 64 << 10;
 
 /// A batch whose header was read.
@@ -32,11 +34,11 @@ pub(super) struct Located {
     pub last_offset: Offset,
 }
 
-/// The place between two batches.
+/// The boundary between two batches.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Boundary {
     pub position: u64,
-    /// Above all records before it, and at most the next one's.
+    /// Greater than all offsets before the boundary, and at most the next record's offset.
     pub offset: Offset,
     next: Option<Located>,
 }
@@ -64,7 +66,7 @@ impl Bookmarks {
             .copied()
     }
 
-    /// For a read of `offset` that will be repeated.
+    /// Remembers the batch for a read of `offset` that will be retried.
     pub fn add_batch(&self, offset: Offset, batch: Located) {
         self.add(Boundary {
             position: batch.start,
@@ -132,7 +134,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 }
 
 impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
-    /// Sees the batches that are written by now.
+    /// The locator sees only the batches that are already written.
     pub fn new(
         log: &'a LogInner<D, S>,
         segment: &'a Segment<D::File>,
@@ -155,7 +157,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         }
         if let Some(bookmark) = self.segment.bookmarks.get(offset) {
             if self.segment.backlog.end() > 0 {
-                // The rest of its block may be in several runs.
+                // Read only the header, since the rest of its block may be spread over several runs.
                 self.scanner.expect_one_header(bookmark.position);
             }
             let is_known = |it: &Located| {
@@ -181,7 +183,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         Ok(found)
     }
 
-    /// The end of the range that begins with `first`, and has at least that.
+    /// Returns the end of a range that begins with `first`. The range includes at least that batch.
     pub async fn end_of_range(
         &mut self,
         first: Located,
@@ -193,7 +195,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         if reach.uses_index && may_grow(end) {
             end = self.last_indexed(first, reach).await?.unwrap_or(end);
         }
-        // The index is sparse: fill up with what follows.
+        // The index is sparse, so extend the range batch by batch.
         for _ in 0..HEADERS_LOOKED_AT_MAX {
             if !may_grow(end) || end.position > reach.enough {
                 break;
@@ -212,7 +214,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         Ok(end)
     }
 
-    /// The offset behind the segment's last batch.
+    /// Returns the offset after the segment's last batch.
     pub async fn end_offset(&mut self) -> Result<Offset, IndexError> {
         let last = self.search(Target::Position(self.segment.size_bytes.get()));
         let mut found = match last.await?.hit {
@@ -234,7 +236,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         header.map_err(|fault| self.log.corrupt(self.segment, position, fault))
     }
 
-    /// The start of the last visible batch within reach that has an entry, if that adds to `first`.
+    /// Returns the start of the last visible, indexed batch within `reach`, if that extends the range beyond `first`.
     async fn last_indexed(
         &mut self,
         first: Located,
@@ -267,7 +269,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         self.log.search_index(self.segment, target).await
     }
 
-    /// The batch that an entry names; `None` if it is not written yet.
+    /// Returns the batch that an index entry points to, or `None` if it is not written yet.
     async fn confirm(&mut self, hit: Hit) -> Result<Option<Located>, IndexError> {
         let Hit {
             last_offset,
@@ -290,7 +292,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         let entries = index.stored.offsets + index.recent.counts().offsets;
         let interval_bytes = interval_bytes.max(indexed / entries.max(1) as u64);
         let excess_bytes = batch.start.saturating_sub(indexed + UNINDEXED_BYTES_MAX);
-        // With a bad batch there can be no better index.
+        // If a bad batch has stopped a rebuild, another rebuild cannot produce a better index.
         if search.is_last
             && excess_bytes / 2 > interval_bytes
             && self.segment.bad_batch.get().is_none()
@@ -302,7 +304,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         Ok(())
     }
 
-    /// `None` also for a bad header, which is left to the read that needs it.
+    /// Also returns `None` for a bad header, which is left for the read that needs it to report.
     async fn batch_behind(&mut self, boundary: Boundary) -> Result<Option<Located>, ReadError> {
         match boundary.next {
             Some(next) => Ok(Some(next)),

@@ -1,4 +1,4 @@
-//! A log as a member of its core's commit log.
+//! A log as a participant in its core's commit log.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -20,18 +20,18 @@ use crate::tail::TailBatch;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_io::disk::{Disk, DiskFile};
 
-/// A log goes back to the inline way where less waits than this part of what made it leave it.
+/// A log returns to the inline route when less than 1/N of the threshold for direct writes is waiting.
 const LEAVE_DIRECT_PART: usize = 2;
 
-/// So many pending bytes are logged once more rather than written, when their commit file is to be
-/// free: a write and a flush for a few kibibytes cost more than the bytes do.
+/// When a commit file is released, up to this many pending bytes are re-logged rather than written to the segment. A
+/// write and a flush for a few KiB cost more than logging the bytes again.
 const LOGGED_AGAIN_BYTES_MAX: u64 = 8 << 10;
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Back to the inline way, once nothing is left to be written directly: what is pending and not
-    /// logged, also since before there was a commit log or while the flush rule was relaxed, goes to
-    /// the commit log, or directly where the batches before it did not. True where the writer is to
-    /// look again.
+    /// Returns to the inline route once nothing is left to write directly. Unlogged pending batches go to the commit
+    /// log, including those from before there was a commit log or from a relaxed flush policy. If earlier batches
+    /// bypassed the commit log, they take the direct route instead. Returns true if the writer must check for work
+    /// again.
     pub(super) fn leave_direct_route(self: &Rc<Self>) -> bool {
         let mut state = self.state.borrow_mut();
         if self.core.commit_log().is_none() || state.condition != Condition::Open {
@@ -48,8 +48,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         was_direct
     }
 
-    /// Has the commit log take the unlogged batches, if they are for it and may go now. `appended_bytes` is the size of
-    /// the one that was just appended.
+    /// Submits the unlogged batches to the commit log, if they belong there and may go now. `appended_bytes` is the
+    /// size of the batch that was just appended.
     pub(super) fn submit_unlogged(self: &Rc<Self>, appended_bytes: Option<usize>) {
         let mut state = self.state.borrow_mut();
         let Some(commit_log) = state
@@ -79,7 +79,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         commit_log.submit_to(lane, member, bytes);
     }
 
-    /// Has the commit log take the references to direct writes that it does not have yet.
+    /// Submits the references to direct writes that the commit log does not have yet.
     pub(super) fn log_references(self: &Rc<Self>) {
         let Some(commit_log) = self.core.commit_log() else {
             return;
@@ -93,8 +93,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// Has the next tick log an empty reference: the segments are flushed up to `mark`, with batches that no entry may
-    /// name. Without it, damage to those would pass for a torn tail until the next checkpoint.
+    /// Queues an empty reference for the next tick. It records that the segments are flushed up to `mark`, possibly
+    /// with batches that no entry covers. Without it, damage to those batches would look like a torn tail until the
+    /// next checkpoint.
     pub(super) fn refer_to_flushed(self: &Rc<Self>, state: &mut LogState<D::File>, mark: Mark) {
         if mark.position == 0 || !self.has_commit_log() {
             return;
@@ -113,7 +114,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.stir(state);
     }
 
-    /// Logs that the log is gone, whatever the commit log holds of it. Resolves when that is flushed.
+    /// Logs the deletion of this log, which invalidates its commit log entries. Resolves when that is flushed.
     pub(super) async fn log_deletion(&self) -> io::Result<()> {
         let Some(commit_log) = self.core.commit_log() else {
             return Ok(());
@@ -130,8 +131,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         commit_log.log_control(entry).await
     }
 
-    /// Logs a pending batch. False where there is no room, nothing where it is not in memory, as all that are
-    /// pending should be.
+    /// Logs a pending batch. Returns false if the commit group is full, and `None` if the batch is not in memory,
+    /// although all pending batches should be.
     fn log_batch(&self, batch: &mut TailBatch, group: &mut Group<'_>) -> Option<bool> {
         let (epoch, segment_base) = (batch.leader_epoch, batch.chunk.segment_base);
         let place = place(self.logged_identity(), epoch, segment_base, batch.position);
@@ -142,7 +143,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Some(is_logged)
     }
 
-    /// Fills a group of the commit lane. True where there is more than fits.
+    /// Fills a commit group of the commit lane. Returns true if some entries did not fit.
     fn fill_entries(self: &Rc<Self>, group: &mut Group<'_>) -> bool {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
@@ -189,12 +190,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.commit.due_acks += 1;
             group.acknowledge(self.clone(), Ack::Durable(end));
         }
-        // The commit log keeps a member that has more at the front of those that wait.
+        // The commit log keeps a log with remaining entries at the front of its queue.
         state.commit.is_waiting = has_more;
         has_more
     }
 
-    /// Logs pending batches once more. True where there is more than fits.
+    /// Re-logs pending batches. Returns true if some did not fit.
     fn fill_again(self: &Rc<Self>, state: &mut LogState<D::File>, group: &mut Group<'_>) -> bool {
         let Some(below) = state.commit.log_again else {
             return false;
@@ -220,7 +221,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         if !has_more {
             state.commit.log_again = None;
-            // What was written since it was pending is not logged again: it must be flushed.
+            // Batches that were written to the segment meanwhile are not re-logged, so they must be flushed.
             state.commit.again_from = state.written.offset.min(below);
             state.flush_wanted = state.flush_wanted.max(state.commit.again_from);
             let file_number = group.file_number();
@@ -257,8 +258,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 || (logged_bytes > 0 && state.written.segment_base != state.active().base))
     }
 
-    /// Sees to it that nothing of the commit file is needed: what is much goes to the segment, what
-    /// is little is logged once more.
+    /// Ensures that this log needs nothing in the commit file. A large amount goes to the segment, and a small amount
+    /// is re-logged.
     async fn release_file(self: Rc<Self>, number: u64) -> io::Result<()> {
         #[cfg(test)]
         if self.core.flaw.get() == super::Flaw::ReleasedTooEarly {
@@ -267,7 +268,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let Some(end) = self.end_in_files(number) else {
             return Ok(());
         };
-        // Its last group may be in flight still.
+        // The log's last commit group may still be in flight.
         self.wait_for(|state| state.is_closed() || state.durable >= end)
             .await?;
         if number != FORMER_FILES {
@@ -289,7 +290,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             self.submit_again();
         }
         self.wait_for(|state| {
-            // In a later file than this one.
+            // Re-logged batches count only if they are in a later file.
             let (again_end, again_in) = state.commit.logged_again;
             let is_again = again_end >= end
                 && again_in > number
@@ -317,7 +318,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// Where the batches end that are in commit files up to `number`.
+    /// Returns the end offset of the batches in commit files up to `number`.
     fn end_in_files(&self, number: u64) -> Option<Offset> {
         let state = self.state.borrow();
         let files = state.commit.files.iter();
@@ -327,7 +328,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .max()
     }
 
-    /// Puts whole blocks of what is durable below `end` into the segment, where it is much.
+    /// Stages whole blocks of the durable batches below `end`, if they are too large to re-log.
     async fn stage_through(self: &Rc<Self>, end: Offset) -> io::Result<()> {
         {
             let mut state = self.state.borrow_mut();
@@ -377,7 +378,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Resolves when `is_reached` holds.
     ///
     /// # Errors
-    /// The log failed or the device is full before.
+    /// The log failed, or the device became full, first.
     pub(super) async fn wait_for(
         &self,
         is_reached: impl Fn(&LogState<D::File>) -> bool,
@@ -404,7 +405,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
             Lane::Backlog => self.fill_run(group),
         };
         if !has_more {
-            // What is left is for the other lane.
+            // The remaining batches are for the other lane.
             self.submit_unlogged(None);
         }
         has_more
@@ -469,7 +470,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
     }
 
     fn no_room(self: Rc<Self>) {
-        // A checkpoint does not wait for what the commit log cannot take now.
+        // A checkpoint must not wait for batches that the commit log cannot take now.
         self.progress_waiters.wake_all();
         {
             let mut state = self.state.borrow_mut();
@@ -489,7 +490,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
 
     fn release(self: Rc<Self>, number: u64) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
         Box::pin(async move {
-            // A truncation flushes the log, and voids the offsets that a release waits for.
+            // A truncation flushes the log, and invalidates the offsets that a release waits for.
             let before = self.truncations.get();
             let is_cut = || (self.truncations.get() != before).then_some(Ok(()));
             let mut release = pin!(self.clone().release_file(number));
@@ -500,7 +501,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
 }
 
 impl CommitState {
-    /// Of a log that is flushed whole.
+    /// Returns the state of a fully flushed log.
     pub(super) fn new() -> Self {
         Self {
             route: Route::Inline,
@@ -530,7 +531,7 @@ impl<F: DiskFile> LogState<F> {
         self.condition == Condition::Closed
     }
 
-    /// Whether batches wait that the commit log is to take, in either lane.
+    /// Whether batches are waiting for the commit log, in either lane.
     pub(super) fn has_loggable(&self) -> bool {
         self.commit.unlogged_count > 0
             && self.commit.route == Route::Inline
@@ -540,7 +541,7 @@ impl<F: DiskFile> LogState<F> {
             && matches!(self.condition, Condition::Open | Condition::Full)
     }
 
-    /// Notes a batch that was appended, and says which way it takes.
+    /// Counts an appended batch as unlogged, and returns its route.
     pub(super) fn note_unlogged(
         &mut self,
         len: usize,
@@ -565,7 +566,7 @@ impl<F: DiskFile> LogState<F> {
         }
     }
 
-    /// Whether the log is on the direct way and what waits is better logged inline.
+    /// Whether the log is on the direct route, but so little is waiting that it is better logged inline.
     pub(super) fn little_is_direct(&self, direct_bytes_min: usize) -> bool {
         let commit = &self.commit;
         commit.route == Route::Direct
@@ -576,7 +577,7 @@ impl<F: DiskFile> LogState<F> {
     }
 }
 
-/// Collects what a [`Reference`] says of consecutive batches.
+/// Builds the [`Reference`] for consecutive batches.
 #[derive(Default)]
 pub(super) struct ReferenceBuilder {
     first: Option<(Offset, u64, LeaderEpoch)>,
@@ -595,7 +596,7 @@ impl ReferenceBuilder {
         batch.look(|bytes| self.checksum.add(bytes));
     }
 
-    /// Nothing where no batch was added.
+    /// Returns `None` if no batch was added.
     pub fn finish(
         self,
         identity: LogIdentity,

@@ -1,12 +1,12 @@
-//! A log changes its core: it is taken apart on the one and put together on the other, without a look
-//! at its files.
+//! Moves a log between cores. It is taken apart on the old core and reassembled on the new one, without reading its
+//! files.
 //!
 //! ```text
 //!   old core   what is pending goes to the segment, is flushed | closed -> parts
 //!   new core                                                                 parts -> open
 //! ```
-//! Its spans in the backlog go with it. Nothing that the old core's commit log holds of it is needed from then on. It stays there until its
-//! file is used again: a start puts it below what the new core logs, whose ownership is greater.
+//! The log's backlog spans move with it. Its entries in the old core's commit log are no longer needed, but stay there
+//! until their file is reused. Startup orders them before the new core's entries, whose ownership is greater.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,7 +25,7 @@ use ringmain_base::{FilePosition, Offset};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
 
-/// A log that is flushed whole and that nobody has open, on its way to another core.
+/// A fully flushed, closed log in transit to another core.
 #[derive(Debug)]
 pub struct LogParts {
     pub(super) segments: Vec<SegmentParts>,
@@ -36,11 +36,11 @@ pub struct LogParts {
     pub(super) dropped_below: Offset,
     pub(super) integrity: Integrity,
     pub(super) announced: Announced,
-    /// What a start has to know of it.
+    /// The state that a startup needs in order to recover the log.
     pub checkpoint: PartitionCheckpoint,
 }
 
-/// While it lives, all that is pending goes to the segment.
+/// While this guard lives, all pending batches go to the segment.
 pub(super) struct Draining<'a, D: Disk, S: DerivedState>(&'a Rc<LogInner<D, S>>);
 
 impl<'a, D: Disk, S: DerivedState> Draining<'a, D, S> {
@@ -58,18 +58,18 @@ impl<D: Disk, S: DerivedState> Drop for Draining<'_, D, S> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Resolves when nobody compacts, removes or replaces segments; nobody does while the permits live.
+    /// Waits until no task compacts, removes or replaces segments. The returned permits keep it that way.
     pub async fn keep_segments(&self) -> [Permit; 2] {
         let compaction = self.inner.compaction_turn.acquire(1).await;
         [compaction, self.inner.maintenance.acquire(1).await]
     }
 
-    /// Flushes the log into its segments and ends it. The caller [keeps the
-    /// segments](Self::keep_segments), and lets nobody append. The derived state is the caller's, too.
+    /// Flushes the log into its segments and closes it. The caller must [hold the segment permits](Self::keep_segments)
+    /// and prevent appends. The caller also moves the derived state.
     ///
     /// # Errors
-    /// The device is full or failed, or a background task is at work: the log is as it was. So it is where
-    /// the future is dropped.
+    /// The device is full or failed, or a background task is running. The log is then unchanged, as it is if the future
+    /// is dropped.
     pub async fn take_apart(&self) -> io::Result<LogParts> {
         let inner = &self.inner;
         let end = self.log_end_offset();
@@ -79,7 +79,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         let draining = Draining::begin(inner);
         self.flush_through(end).await.map_err(io::Error::other)?;
-        // What was flushed before may wait for the commit log.
+        // Batches that were flushed earlier may still be waiting for the commit log.
         self.wait_durable(end).await.map_err(io::Error::other)?;
         self.save_epochs().await?;
         inner.wait_for(|state| state.is_idle()).await?;
@@ -107,7 +107,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 segment_base: mark.segment_base,
                 position: FilePosition(mark.position),
                 flushed_offset: mark.offset,
-                // Too large a one is in a file, or is replayed from there.
+                // A snapshot that is too large to embed is in a file, or is rebuilt by replaying from one.
                 snapshot: embedded_snapshot(mark.offset, &snapshot).or(former),
             };
             LogParts {
@@ -128,8 +128,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(parts)
     }
 
-    /// Opens a log that another core has [taken apart](Self::take_apart). The derived state is as it was
-    /// there; of the setup, checkpoint and commit log do not count.
+    /// Opens a log that another core has [taken apart](Self::take_apart). The derived state must be as it was on that
+    /// core. The checkpoint and commit log entries in `setup` are ignored.
     pub fn of_parts(core: Rc<CoreStorage<D>>, setup: LogSetup<S>, parts: LogParts) -> Self {
         let segments = parts.segments.into_iter();
         let (truncations, last_checkpoint) = untag_checkpoint(parts.checkpoint);
@@ -157,7 +157,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let log = log.with(core, flushed);
         log.inner.state.borrow_mut().integrity = parts.integrity;
         log.inner.state.borrow_mut().announced = parts.announced;
-        // The former core may not have logged its last references.
+        // The previous core may not have logged its last references.
         (log.inner).refer_to_flushed(&mut log.inner.state.borrow_mut(), parts.mark);
         let has_markers = &log.inner.core.backlog.has_markers;
         has_markers.set(has_markers.get() || log.has_markers());

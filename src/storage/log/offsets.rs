@@ -33,7 +33,7 @@ impl<F: DiskFile> LogState<F> {
         self.assert_offsets();
     }
 
-    /// What is flushed is durable. Returns whether the durable offset moved.
+    /// Flushed records are also durable. Returns whether the durable offset moved.
     pub(super) fn advance_flushed(&mut self, mark: Mark) -> bool {
         assert!(self.flushed.offset <= mark.offset);
         self.flushed = mark;
@@ -42,7 +42,7 @@ impl<F: DiskFile> LogState<F> {
         moves
     }
 
-    /// Up to the durable offset at most.
+    /// Advances at most to the durable offset.
     pub(super) fn advance_log_start(&mut self, start: Offset) {
         self.log_start = self.log_start.max(start.min(self.durable));
         self.assert_offsets();

@@ -9,7 +9,7 @@ use crate::error::is_full;
 use ringmain_io::disk::{Disk, DiskFile};
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Has the writer free the space behind the last batch, if that is more than `kept_bytes_max`.
+    /// Asks the writer to free the space after the last batch, if it exceeds `kept_bytes_max`.
     pub(crate) fn limit_preallocation(&self, kept_bytes_max: u64) {
         let inner = &self.inner;
         {
@@ -43,11 +43,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         end: u64,
     ) -> io::Result<()> {
         let allocated_bytes = segment.allocated_bytes.get();
-        // A log that is closing would only give the space back.
+        // A log that is closing would only free the space again.
         if end <= allocated_bytes || self.state.borrow().drains {
             return Ok(());
         }
-        // Holes for runs are to take no space.
+        // The holes for runs must not take disk space.
         if segment.backlog.has_marker() {
             if self.core.preallocation_limit().is_some() {
                 self.core.check_space(&self.dir, 0).await;
@@ -67,7 +67,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let size_bytes = end + step.bytes;
         match file.preallocate(size_bytes).await {
             Ok(()) => segment.allocated_bytes.set(size_bytes),
-            // It may have got a part, in which the write may find room.
+            // The allocation may have partly succeeded, which may be enough for the write.
             Err(error) if is_full(&error) => segment.allocated_bytes.set(file.size().await?),
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 /// Small, since a hole reserves nothing: the free space is checked again after it.
@@ -83,7 +83,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// Only the writer calls this, between two writes. Not flushed: recovery trims the zeros that a power cut brings back.
+    /// Only the writer calls this, between two writes. Not flushed: recovery trims the zeros that a power loss brings
+    /// back.
     pub(super) async fn trim_if_wanted(&self) -> io::Result<()> {
         if !std::mem::take(&mut self.state.borrow_mut().is_trim_wanted) {
             return Ok(());

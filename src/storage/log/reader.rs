@@ -1,5 +1,5 @@
-//! Reading by offset: extents, not bytes. The newest batches come from memory, the rest as a
-//! stretch of a file or as runs in the backlog, found through the index and a look at the headers.
+//! Reads by offset. A read returns extents rather than bytes. The newest batches come from memory. Older batches are a
+//! file range or runs in the backlog, located through the index and the batch headers.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,20 +27,21 @@ use ringmain_io::disk::{Disk, DiskFile, Extent, OpenMode};
 use ringmain_io::scheduler::IoClass;
 use ringmain_protocol::batch::BatchHeader;
 
-/// Where whole, consecutive batches lie.
+/// The location of complete, consecutive batches.
 #[derive(Debug, Clone)]
 pub struct ReadOutcome<S> {
-    /// In order; empty where nothing is visible at the offset. The first batch contains it. An extent may end inside a
-    /// batch.
+    /// In order; empty if nothing is visible at the offset. The first batch contains the offset. An extent may end
+    /// inside a batch.
     pub extents: Vec<Extent<S>>,
     /// Bytes of all extents.
     pub len: u64,
-    /// All records found are below; it may lie some batches behind them.
+    /// An upper bound on the offsets found. It may lie a few batches beyond them.
     pub end: Offset,
-    /// Visible batches follow that a limit or the end of a segment left out; the last few may not count.
+    /// More visible batches follow, which a limit or the end of a segment excluded. May be false if only the last few
+    /// are left.
     pub has_more: bool,
-    /// Nothing was found, because the batches are being read from the backlog. [`LogEvents`](super::LogEvents) says when
-    /// to ask again.
+    /// Nothing was found, because the batches are being read from the backlog. [`LogEvents`](super::LogEvents) signals
+    /// when to retry.
     pub is_loading: bool,
 }
 
@@ -64,7 +65,7 @@ impl<S> ReadOutcome<S> {
         }
     }
 
-    /// Nothing, because of the limit.
+    /// An empty result, caused by the size limit.
     fn cut_short() -> Self {
         Self {
             has_more: true,
@@ -75,13 +76,14 @@ impl<S> ReadOutcome<S> {
 
 type Shared<D> = <<D as Disk>::File as DiskFile>::Shared;
 
-/// What a consumer's read does about its first batch.
+/// How a consumer's read treats its first batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstBatch {
     WithinLimit,
-    /// It is found even if it exceeds the limit (KIP-74).
+    /// The batch is returned even if it exceeds the limit (KIP-74).
     AnySize,
-    /// The same, and from the file even if the tail cache has it. Only where [`Log::has_written`] holds.
+    /// Like `AnySize`, but reads from the file even if the tail cache has the batch. Valid only if [`Log::has_written`]
+    /// holds.
     FromFile,
 }
 
@@ -94,7 +96,7 @@ impl From<bool> for FirstBatch {
     }
 }
 
-/// The arguments of [`Log::read`] beside the offset.
+/// The arguments of [`Log::read`] other than the offset.
 #[derive(Debug, Clone, Copy)]
 struct ReadLimits {
     max_bytes: u64,
@@ -133,9 +135,8 @@ type TakeBytes = fn(&Chunk, Range<u64>) -> Option<Bytes>;
 type ReadStep<D> = ControlFlow<ReadOutcome<Shared<D>>, Offset>;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Finds the batches from the one that contains `offset` on: whole batches that end below
-    /// `visible_end` and are `max_bytes` together at most. A first batch that is larger is found
-    /// all the same with `minimum_one_batch` (KIP-74), and not without.
+    /// Finds complete batches, starting with the one that contains `offset`. They end below `visible_end` and total at
+    /// most `max_bytes`. A first batch that is larger is returned only with `minimum_one_batch` (KIP-74).
     ///
     /// # Errors
     /// The offset is below the log's start or beyond its end; the file is damaged or cannot be
@@ -151,7 +152,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.read_within(offset, limits).await
     }
 
-    /// As [`read`](Self::read) with at least one batch, for a reader that goes on and on. It may be
+    /// Like [`read`](Self::read) with at least one batch, for a sequential reader. The result may be
     /// [loading](ReadOutcome::is_loading).
     pub async fn read_or_load(
         &self,
@@ -166,7 +167,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.read_within(offset, limits).await
     }
 
-    /// The same, but it waits for the load. The caller must hold nothing that write-back needs.
+    /// Like [`read_or_load`](Self::read_or_load), but waits for the load. The caller must hold nothing that write-back
+    /// needs.
     pub async fn read_after_load(
         &self,
         offset: Offset,
@@ -183,9 +185,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
-    /// As [`read`](Self::read), for consumers: starts at the first batch that has records. Compaction leaves
-    /// empty batches, and some clients never advance past a response without a record. Where only empty batches
-    /// are visible the last one is returned, which takes the other clients to `visible_end`. With `may_load`, it may be
+    /// Like [`read`](Self::read), for consumers: starts at the first batch that has records. Compaction leaves empty
+    /// batches, and some clients never advance past a response without a record. If only empty batches are visible, the
+    /// last one is returned, which advances the other clients to `visible_end`. With `may_load`, the result may be
     /// [loading](ReadOutcome::is_loading).
     pub async fn read_records(
         &self,
@@ -211,8 +213,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.read_within(offset, limits).await
     }
 
-    /// Whether the segment with this offset has so many bytes from there on the disk. If the tail cache does not list the
-    /// batch, any amount will do.
+    /// Whether the segment with `offset` has at least `bytes` on disk from that offset on. If the tail cache does not
+    /// list the batch, any amount suffices.
     pub fn has_written(&self, offset: Offset, bytes: u64) -> bool {
         let state = self.inner.state.borrow();
         let batch = state.tail.get(first_at_or_after(&state.tail, offset));
@@ -224,8 +226,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             && batch.is_none_or(|it| it.base_offset > offset || has_enough(it))
     }
 
-    /// The bytes of a segment's own file with which a read from `offset` would begin, if that is known without a read. They
-    /// are not checked, may not be visible yet, and may end inside a batch.
+    /// Returns the range of the segment file with which a read from `offset` would begin, if that is known without I/O.
+    /// The bytes are not verified, may not be visible yet, and may end inside a batch.
     pub async fn extent_from(&self, offset: Offset, max_bytes: u64) -> Option<Extent<Shared<D>>> {
         let segment = {
             let state = &mut *self.inner.state.borrow_mut();
@@ -263,8 +265,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .then(|| last.range().end.saturating_sub(first.position))
     }
 
-    /// The header of the batch that contains `offset`, or of the next one in its segment. `None` without one that
-    /// can be read and has the right CRC.
+    /// Returns the header of the batch that contains `offset`, or of the next batch in its segment. Returns `None` if
+    /// there is no readable batch with a valid CRC.
     pub async fn checked_header(&self, offset: Offset) -> Option<BatchHeader> {
         let inner = &self.inner;
         let segment = {
@@ -376,7 +378,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             Box::pin(self.inner.explain_failed_read(&segment)).await;
         }
         let found = found?;
-        // What follows from the batches may have gone with the log, or with its front.
+        // If the log was closed or its start has advanced meanwhile, the derived state for these batches may be gone.
         self.inner.state.borrow().check_readable(offset)?;
         Ok(found)
     }
@@ -413,7 +415,7 @@ fn first_at_or_after(tail: &VecDeque<TailBatch>, offset: Offset) -> usize {
     }
 }
 
-/// The batches from memory; nothing where memory does not hold the first one.
+/// Collects batches from the tail cache. Returns `None` if the first batch is not in memory.
 fn collect<'a, S>(
     batches: impl Iterator<Item = &'a TailBatch>,
     offset: Offset,
@@ -424,7 +426,7 @@ fn collect<'a, S>(
 ) -> Option<ReadOutcome<S>> {
     let memory = |(chunk, range): (&Chunk, Range<u64>)| take(chunk, range).map(Extent::Memory);
     let mut outcome = ReadOutcome::default();
-    // What is found of one chunk.
+    // The range collected so far from the current chunk.
     let mut stretch: Option<(&Chunk, Range<u64>)> = None;
     for batch in batches {
         let is_first = stretch.is_none();
@@ -501,7 +503,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             end_max.min(segment.backlog.fetch_end_max(start))
         };
         let may_load = limits.may_load && segment.backlog.end() > 0;
-        // Before the first header is read, which would take an operation each time.
+        // Check this before reading the first header, which would cost an I/O operation on each attempt.
         let mut readable = None;
         if may_load && let Some(start) = segment.known_position(offset) {
             match self.readable(segment, start..reach_from(start)).await? {
@@ -509,7 +511,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 None => return Ok(Break(ReadOutcome::loading())),
             }
         }
-        // Write-back gives way to a reader that is behind it, also while that looks at headers.
+        // Write-back yields to a reader that is behind it, including while that reader examines headers.
         let is_behind = may_load && readable.is_none_or(|it| !it.1.has_loaded);
         let scheduler = self.core.disk.scheduler();
         let _turn = is_behind.then(|| {
@@ -614,7 +616,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }))
     }
 
-    /// The offset at which what the device has of a segment ends.
+    /// Returns the end offset of the part of a segment that is written to the device.
     pub(super) fn written_end(&self, segment: &Segment<D::File>) -> Offset {
         let state = self.state.borrow();
         if state.written.segment_base == segment.base {

@@ -1,29 +1,29 @@
-//! Opening a log: what a stop or a crash left becomes a log whose every batch is whole.
+//! Recovery: turns the files left by a shutdown or crash into a log in which every batch is intact.
 //!
-//! | found | done |
+//! | found | action |
 //! |---|---|
-//! | nothing, and nothing was promised | an empty log |
-//! | batches up to the end of the file | the log, its end scanned from the checkpoint on |
-//! | zeros after the last batch | reserved space: trimmed |
-//! | the commit log ahead of the segment | its batches are put into their places first; a little is carried over |
-//! | entries of commit logs kept by a start that could not open it | put into their places as well |
-//! | a marker | the segment's runs are read from the backlog; without any, the segment is scanned and the marker removed |
-//! | a backlog file, a marker or the last segment is [missing] | offline, and nothing changes that its return would need |
+//! | nothing, and nothing was acknowledged | an empty log |
+//! | batches up to the end of the file | the log's end is scanned from the checkpoint on |
+//! | zeros after the last batch | preallocated space: trimmed |
+//! | the commit log ahead of the segment | its batches are written to the segment first; a small amount stays WAL-only |
+//! | a spill file from a startup that could not open the log | its batches are written to the segment too |
+//! | a backlog marker | the segment's runs are read from the backlog; without any, the segment is scanned and the backlog marker removed |
+//! | a backlog file, a backlog marker or the last segment is [missing] | offline, and nothing is changed that putting the file back would need |
 //! | a closed segment is missing or empty, and a snapshot follows it | a [gap](super::gaps) |
-//! | a bad batch in the last segment, at or above the durable offset | a torn tail: cut, and said |
+//! | a bad batch in the last segment, at or above the durable offset | a torn tail: truncated and reported |
 //! | a bad batch below the durable offset, or before a later segment | damage: offline |
 //! | a file that is shorter than the durable position | damage: offline |
-//! | an index missing, unreadable, malformed, behind or ahead | mended from the log |
-//! | a snapshot missing, unreadable or malformed | the state is replayed from an older one, or from the start |
-//! | no checkpoint | all is scanned |
-//! | segments below the log start | a deletion that was interrupted: finished, as far as a snapshot goes |
-//! | a file that compaction had completed | put in the place of those that it stands for |
-//! | a truncation that was interrupted | finished, or forgotten if it was not committed |
+//! | an index missing, unreadable, malformed, behind or ahead | rebuilt from the log |
+//! | a snapshot missing, unreadable or malformed | the state is replayed from an older snapshot, or from the log start |
+//! | no checkpoint | everything is scanned |
+//! | segments below the log start | an interrupted deletion: finished, up to the newest snapshot |
+//! | a file that compaction had completed | replaces the segments that it covers |
+//! | an interrupted truncation | finished, or discarded if it was not committed |
 //! | entries and a checkpoint from before the last truncation | ignored |
-//! | no snapshot at or behind the first batch | the state of what is left, from the first batch on |
+//! | no snapshot at or after the first batch | the state is rebuilt from the first remaining batch on |
 //!
-//! A segment gets its file only when all before it is flushed and trimmed; so a bad batch in a
-//! segment that has a successor is damage even without a checkpoint.
+//! A segment file is created only when all earlier segments are flushed and trimmed. So a bad batch in a segment that
+//! has a successor is damage, even without a checkpoint.
 
 mod backlog;
 mod compacted;
@@ -63,17 +63,16 @@ use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{FilePosition, Offset, PartitionKey, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-/// What opening a log took.
+/// The work that recovery did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Bytes of batches that came from the commit log.
     pub applied_bytes: u64,
     /// Bytes of batches whose checksums were verified.
     pub scanned_bytes: u64,
-    /// A torn tail that was cut: the offset at which the log ends now, where in its last file, and
-    /// why.
+    /// A torn tail that was truncated: the new log end offset, the position in the last file, and the reason.
     pub cut: Option<(Offset, FilePosition, BatchFault)>,
-    /// Segments whose indexes were made anew.
+    /// The number of segments whose indexes were rebuilt.
     pub rebuilt_indexes: usize,
     /// Segments below the log start that were removed.
     pub removed_segments: usize,
@@ -95,7 +94,7 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     config: &'a LogConfig,
     derived: &'a RefCell<S>,
     folder: Folder,
-    /// Of the segments that have runs, by base offset.
+    /// The backlog state of the segments that have runs, by base offset.
     backlogs: BTreeMap<Offset, Rc<SegmentBacklog>>,
     fencing: Fencing,
     /// Files whose absence would explain damage.
@@ -103,21 +102,21 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     /// Closed segments that end before their runs. No gap may follow them, since those runs would be released.
     shortened: Vec<Offset>,
     truncation: Option<Truncation>,
-    /// Damage below it is not cut.
+    /// Damage below this offset is corruption, and is never truncated.
     durable_offset: Offset,
-    /// Direct writes that the commit log knows, by offset, to be compared with what is there.
+    /// The commit log's references to direct writes, in offset order, to be verified against the segments.
     references: VecDeque<Reference>,
     reference_checksum: Option<HeadersChecksum>,
-    /// What follows the last segment's file.
+    /// The WAL-only batches that follow the last segment file.
     carried: Option<Patch>,
-    /// The derived state reflects all batches below.
+    /// The derived state reflects all batches below this offset.
     derived_from: Offset,
     report: RecoveryReport,
-    /// The entries of all segments' files, and the folder's own.
+    /// Whether the directory entries of all segment files, and of the folder itself, are durable.
     entries_are_durable: bool,
     /// Batches were found beyond the checkpoint.
     found_more: bool,
-    /// The files of the active segment's index say something else than the log.
+    /// The active segment's index files do not match the log.
     index_is_stale: bool,
     compaction: CompactionMark,
     now: TimestampMs,
@@ -238,9 +237,9 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
 struct Recovered<F: DiskFile> {
     segments: VecDeque<Rc<Segment<F>>>,
     log_start: Offset,
-    /// Of the segments.
+    /// The end offset of the segment files.
     written_end: Offset,
-    /// Behind what was carried over.
+    /// The end offset including the WAL-only batches.
     log_end: Offset,
     carried: Vec<AppendBatch>,
 }
@@ -270,8 +269,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             checkpoint.log_start
         });
         let snapshot_end = self.snapshot_end(checkpoint).unwrap_or(log_start);
-        // The last segment may have no file yet. Compaction may have put the one of the checkpoint into
-        // another, which reaches as far as it went.
+        // The last segment may have no file yet. Compaction may have merged the checkpoint's segment into another,
+        // which extends as far as compaction got.
         let last_base = checkpoint.map(|checkpoint| checkpoint.segment_base);
         let last_base = last_base.map(|base| base.max(self.compaction.gaps_below));
         self.finish_deletion(log_start.min(snapshot_end), last_base)
@@ -281,7 +280,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         if is_startup {
             self.refuse_missing(self.files().missing_last(checkpoint))?;
         }
-        // Those in between stay as evidence until the log is known to be whole.
+        // Orphan indexes between the log start and the checkpoint's segment stay as evidence until the log is known to
+        // be complete.
         let first_file = self.folder.logs.keys().next().copied();
         let inner_end = checkpoint.map(|it| it.segment_base).or(first_file);
         let inner = log_start..inner_end.unwrap_or(log_start);
@@ -301,7 +301,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             Box::pin(self.suspect_segments(start)).await?;
         }
 
-        // What lies before the scan is trusted, once its indexes are there.
+        // Segments before the start of the scan are trusted, provided that their indexes exist.
         let mut segments = VecDeque::new();
         let first_file = self.folder.logs.keys().next();
         if first_file.is_some_and(|first| *first > log_start) {
@@ -401,7 +401,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }) && !scanned.is_empty()
             && !self.entries_are_durable
         {
-            // A process that was killed may have left them otherwise.
+            // A killed process may have left directory entries that are not durable.
             self.sync_entries().await?;
         }
         self.keep_gaps(&segments, spans).await;
@@ -420,7 +420,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         })
     }
 
-    /// Flushes the entries of a file that is written from now on, and of its folder.
+    /// Flushes the directory entries of a file that is about to be written, and of its folder.
     async fn sync_entries(&mut self) -> Result<(), OpenError> {
         self.io(self.core.disk.sync_dir(self.dir).await)?;
         self.io(self.core.sync_folder_entry(self.dir).await)?;
@@ -449,7 +449,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.io(opened)
     }
 
-    /// What a file holds that can be made anew; nothing where it cannot be read.
+    /// Reads a file that can be rebuilt. Returns `None` if it cannot be read.
     async fn read_spare(&self, offset: Offset, kind: FileKind) -> Option<Vec<u8>> {
         let path = self.path(offset, kind);
         let read = self.core.disk.read_file(&path).await;
@@ -472,7 +472,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.dir.join(file_name(offset, kind))
     }
 
-    /// The base of the last segment that has a file. All before it is flushed.
+    /// Returns the base offset of the last segment that has a file. All earlier segments are flushed.
     fn last_base(&self) -> Option<Offset> {
         self.folder.logs.keys().next_back().copied()
     }
@@ -481,7 +481,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.folder.files(self.compaction)
     }
 
-    /// Where the newest snapshot stands that may be restored; nothing where there is none.
+    /// Returns the offset of the newest snapshot that may be restored, if any.
     fn snapshot_end(&self, checkpoint: Option<&PartitionCheckpoint>) -> Option<Offset> {
         let embedded = checkpoint.and_then(|checkpoint| checkpoint.snapshot.as_ref());
         let embedded = embedded.map(|(offset, _)| *offset);
@@ -491,7 +491,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         embedded.max(file)
     }
 
-    /// Removes segments that lie whole below an offset. Of a deletion that the power cut short, any of the files may be left.
+    /// Removes the segments that are entirely below an offset. A deletion interrupted by a power loss may have left any
+    /// of their files.
     async fn finish_deletion(
         &mut self,
         below: Offset,
@@ -541,7 +542,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.io(self.core.disk.sync_dir(self.dir).await)
     }
 
-    /// Where the scan begins, once it is sure that all before it is there.
+    /// Returns where the scan begins, after checking that everything before that point exists.
     fn find_start(
         &mut self,
         checkpoint: Option<&PartitionCheckpoint>,
@@ -562,10 +563,11 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             offset: checkpoint.flushed_offset,
         };
         if start.segment_base < self.compaction.gaps_below {
-            // That segment may be a part of another one by now.
+            // Compaction may have merged that segment into another.
             start = at_the_front(self.compaction.gaps_below);
         }
-        // The segment is a gap now. Or it was deleted, by a log that could not make a new checkpoint and kept the former place.
+        // The checkpoint's segment may be a gap now. Or the log deleted it, but could not make a new checkpoint and
+        // kept the previous position.
         let next_file = self.folder.logs.range(start.segment_base..).next();
         if let Some((&next, _)) = next_file.filter(|it| *it.0 > start.segment_base) {
             if next < start.offset {
@@ -598,8 +600,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(start)
     }
 
-    /// Walks a segment from `position`, where `expected` is due, to its last whole batch, and cuts
-    /// what follows. Returns the offset at which it ends.
+    /// Scans a segment from `position`, where offset `expected` must begin, to its last intact batch, and truncates the
+    /// rest. Returns the segment's end offset.
     async fn scan_segment(
         &mut self,
         segment: &Segment<D::File>,
@@ -676,14 +678,14 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 self.report.cut = Some((expected, FilePosition(position), fault));
             }
         }
-        // A killed process may also have left a size that is not durable, and only the last segment
-        // is looked at again.
+        // A killed process may also have left a file size that is not durable, and later startups check only the last
+        // segment.
         if position < size_bytes || position > from || next.is_some() {
             let open = self.open_segment(segment).await?;
             if position < size_bytes {
                 self.io(open.file().truncate(position).await)?;
             }
-            // After a killed process the batches may be on the device and not flushed.
+            // After a kill, the batches may be written but not flushed.
             self.io(open.file().sync_data().await)?;
         }
         segment.size_bytes.set(position);
@@ -693,7 +695,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(expected)
     }
 
-    /// Removes snapshots of what was cut, and the files of an index that may know it.
+    /// Removes the snapshots beyond the truncated end, and the index files that may reference truncated batches.
     async fn remove_stale_files(&mut self, log_end: Offset) -> Result<(), OpenError> {
         let stale: Vec<Offset> = self
             .folder

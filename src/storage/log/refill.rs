@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `BASE.OWNER.compacting` is written and flushed | removes it |
 //! | what is left of the missing files is removed | finds the gap |
-//! | the file is renamed to `BASE.log` | verifies it, since the `.missing` file names it, and makes its indexes |
+//! | the file is renamed to `BASE.log` | verifies it, since the `.missing` file names it, and rebuilds its indexes |
 
 use std::io;
 use std::ops::Range;
@@ -40,7 +40,7 @@ pub struct CopiedBatches {
     pub dropped_below: Offset,
 }
 
-/// A complete file that is no segment yet.
+/// A complete file that is not installed as a segment yet.
 struct Staged {
     offsets: Range<Offset>,
     size_bytes: u64,
@@ -50,11 +50,11 @@ struct Staged {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Writes one segment for the missing records from `from` on. `first` has that offset, and `more` gets the batches
-    /// from a later one. Returns where the segment ends, when it is durable and readable.
+    /// Writes one segment for the missing records from `from` on. `first` contains that offset, and `more` fetches the
+    /// batches from a later offset. Returns the segment's end offset once it is durable and readable.
     ///
-    /// The caller has made a checkpoint durable since the gap was found. Recovery would apply an earlier one, and commit
-    /// log entries, by positions in the missing file.
+    /// The caller must have made a checkpoint durable since the gap was found. Otherwise recovery would apply an
+    /// earlier checkpoint, and commit log entries, using positions in the missing file.
     ///
     /// # Errors
     /// The disk is full or has failed, or the log was closed or changed meanwhile. The gap stays.
@@ -94,13 +94,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         };
         let filled = filled.await;
         if filled.is_err() {
-            // What cannot be removed now goes at the next startup.
+            // If the removal fails, the next startup removes the file.
             let _ = inner.core.disk.remove_files(vec![path]).await;
         }
         filled
     }
 
-    /// While the permits live, the folder is this log's and the segment stays missing.
+    /// While the permits live, this log owns the folder and the segment stays missing.
     async fn keep_missing(&self, missing: &Rc<Segment<D::File>>) -> io::Result<[Permit; 2]> {
         let permits = self.keep_segments().await;
         let state = self.inner.state.borrow();
@@ -160,7 +160,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         })
     }
 
-    /// Puts the file at `path` in the place of all or a part of `missing`, which ends at `until`.
+    /// Replaces all or part of `missing`, which ends at `until`, with the file at `path`.
     async fn install(
         &self,
         missing: &Rc<Segment<D::File>>,
@@ -171,14 +171,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let (inner, Range { start: base, end }) = (&self.inner, staged.offsets);
         let _segments = self.keep_missing(missing).await?;
         let _task = BackgroundTask::begin(inner);
-        // A batch counts as damaged if the file lacks its epoch.
+        // A batch counts as damaged if the leader epoch checkpoint lacks its epoch.
         self.save_epochs().await?;
-        // The indexes that go may be the only sign of the gap.
+        // The indexes that are about to be removed may be the only evidence of the gap.
         inner.find_missing().await?;
         if staged.dropped_below > base {
             self.raise_dropped_below(staged.dropped_below).await?;
         }
-        // Compaction must see the later keys again, or their tombstones would go before the records that come back.
+        // Compaction must process the later keys again, or their tombstones would expire before the restored records.
         let (mark, dirty_from) = (
             inner.state.borrow().compaction,
             staged.clean_below.max(base),
@@ -208,7 +208,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             state.segments.insert(at, Rc::new(segment));
             state.update_missing_below();
-            // Cached batches know their positions in the missing file.
+            // Cached batches have positions that refer to the missing file.
             let cached = state.tail.partition_point(|it| it.last_offset < until);
             inner.core.tail.release(state.tail.drain(..cached));
         }

@@ -1,4 +1,4 @@
-//! What a log keeps for replication beside its batches: leader epochs, and how far deletions are missing.
+//! The replication state that a log stores besides its batches: leader epochs, and how far tombstones were removed.
 
 use std::io;
 
@@ -12,7 +12,8 @@ use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// `committed` tells below which offset no truncation is expected. Snapshots are kept for any cut above.
+    /// `committed` returns the offset below which no truncation is expected. Snapshots are retained for any truncation
+    /// above it.
     pub fn keep_snapshots_from(&self, committed: impl Fn() -> Offset + 'static) {
         *self.inner.committed.borrow_mut() = Box::new(committed);
     }
@@ -28,7 +29,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         state.compaction.dirty_from.max(state.dropped_below)
     }
 
-    /// Above the highest tombstone or marker that this log lacks.
+    /// The offset after the highest tombstone or transaction marker that was removed from this log.
     pub fn dropped_below(&self) -> Offset {
         self.inner.state.borrow().dropped_below
     }
@@ -50,8 +51,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(())
     }
 
-    /// Brings the leader epochs' file up to date, if it is not. Due before anything keeps recovery from scanning
-    /// batches: a checkpoint, compaction, or the removal of segments.
+    /// Updates the leader epoch checkpoint if it is stale. Must be called before anything that keeps recovery from
+    /// scanning batches: a checkpoint, compaction, or the removal of segments.
     pub async fn save_epochs(&self) -> io::Result<()> {
         let inner = &self.inner;
         let _permit = inner.small_files.acquire(1).await;
@@ -93,7 +94,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// The checkpoint as its core's file has it.
+    /// Tags the checkpoint with the truncation count, as stored in the core's checkpoint file.
     pub(super) fn tagged(&self, checkpoint: PartitionCheckpoint) -> PartitionCheckpoint {
         tag_checkpoint(self.truncations.get(), checkpoint)
     }

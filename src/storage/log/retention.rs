@@ -1,4 +1,4 @@
-//! What a log need not keep: records that are too old, or too many.
+//! Retention by time and by size.
 
 use std::io;
 use std::rc::Rc;
@@ -12,41 +12,43 @@ use crate::index::paged::Ends;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile};
 
-/// How much of a log is kept; `None` is no limit.
+/// A log's retention limits. `None` means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// `retention.ms`, by the greatest timestamp of a segment.
+    /// `retention.ms`, measured from a segment's max timestamp.
     pub ms: Option<u64>,
-    /// `retention.bytes`: a segment goes where as much is left without it.
+    /// `retention.bytes`: a segment is deleted if at least this much remains without it.
     pub bytes: Option<u64>,
 }
 
 /// What a segment's age counts from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Age {
-    /// Its greatest timestamp.
+    /// The segment's max timestamp.
     Records,
-    /// That or its last append, whichever is earlier: a timestamp in the future keeps no local copy of tiered records.
+    /// The earlier of the max timestamp and the last append, so that a future timestamp cannot pin the local copy of
+    /// tiered records.
     Local,
 }
 
-/// The records that a log need not keep, and why.
+/// The records that have expired, and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expiry {
-    /// The log start when they were found.
+    /// The log start offset at the time of the check.
     pub from: Offset,
     pub below: Offset,
-    /// Of their segments.
+    /// The total size of the expired segments.
     pub bytes: u64,
-    /// Which limits they exceed. A segment that exceeds both counts for size.
+    /// Which limits were exceeded. A segment that exceeds both counts as expired by size.
     pub by_size: bool,
     pub by_time: bool,
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Up to where records need not be kept, as Kafka decides it: whole segments, oldest first, with
-    /// nothing at or beyond `visible_end`. One that is missing, or too damaged to tell its age, goes with a later one. Where that is the whole log, it goes on in a new segment
-    /// afterwards. The caller moves the log's start there.
+    /// Returns the offset below which records have expired, by Kafka's rules: whole segments, oldest first, with
+    /// nothing at or beyond `visible_end`. A segment that is missing, or too damaged to determine its age, expires with
+    /// a later segment. If the whole log has expired, a new segment is rolled. The caller advances the log start to the
+    /// result.
     ///
     /// # Errors
     /// A file is damaged, or the device failed or is full.
@@ -59,7 +61,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(self.expiry(retention, visible_end, now).await?.below)
     }
 
-    /// [`Log::expired_below`] with its reasons.
+    /// Like [`Log::expired_below`], but also returns the reasons.
     pub async fn expiry(
         &self,
         retention: Retention,
@@ -132,8 +134,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(expired)
     }
 
-    /// Begins a new segment. Resolves when the former one is flushed whole and the new one has its
-    /// file, which says where the log ends when nothing else is left of it.
+    /// Rolls a new segment. Resolves when the previous segment is fully flushed and the new file exists. That file's
+    /// name records the log end offset if all other segments are deleted.
     async fn roll(&self, now: TimestampMs) -> io::Result<()> {
         let base = self.begin_roll(now);
         self.inner
@@ -153,14 +155,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         base
     }
 
-    /// The lowest log start that recovery can find. A crash undoes a start that no checkpoint has yet.
+    /// The lowest log start that recovery can find. A crash undoes a log start that is not in a checkpoint yet.
     pub fn lowest_recoverable_start(&self) -> Offset {
         let state = self.inner.state.borrow();
         let first = state.segments.front();
         first.map_or(Offset::ZERO, |it| it.base.min(state.log_start))
     }
 
-    /// Whether segments lie whole below the log's start.
+    /// Whether any segment is entirely below the log start.
     pub fn has_old_segments(&self) -> bool {
         let state = self.inner.state.borrow();
         let second = state.segments.get(1);
@@ -169,7 +171,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Of the records of a segment; the time of its last append where none has a timestamp.
+    /// Returns the max timestamp of a segment's records, or the time of its last append if no record has a timestamp.
     pub(super) async fn greatest_timestamp(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
@@ -219,7 +221,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let (mut position, mut found) = (0, false);
         while !found && let Found::Batch(batch) = scanner.header_at(position).await? {
             if self.state.borrow().is_closed() {
-                return Ok(true); // whoever deletes the log waits for this
+                return Ok(true); // a deletion of the log is waiting for this scan
             }
             found = batch.records_count() > 0 && batch.max_timestamp().0 < 0;
             position += batch.len() as u64;
@@ -242,7 +244,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// Stores the time of the last append as the modification time of a finished file that may have records without
-    /// timestamps. Write-back, trimming and compaction happen later than the append, and would restart its age.
+    /// timestamps. Write-back, trimming and compaction happen after the append, and would reset the file's age.
     pub(super) async fn save_last_append(&self, segment: &Segment<D::File>) {
         let (None | Some(true), Some(time)) =
             (segment.has_untimed.get(), segment.last_append.get())
@@ -262,7 +264,7 @@ fn is_damage(error: &io::Error) -> bool {
 }
 
 impl<F: DiskFile> LogState<F> {
-    /// What is appended from now on goes to a new segment; `snapshot` is the derived state up to here.
+    /// Directs further appends to a new segment. `snapshot` is the derived state at this point.
     pub(super) fn begin_segment(&mut self, snapshot: Vec<u8>, now: TimestampMs) {
         self.commit.deferring.is_rolling = self.active().backlog.has_marker();
         let segment = Segment::new(self.log_end, now);

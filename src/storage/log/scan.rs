@@ -1,4 +1,4 @@
-//! Walking over the batches of a segment's file.
+//! Iterates over the batches of a segment file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,23 +12,23 @@ use ringmain_io::disk::DiskFile;
 use ringmain_io::local::{Begun, Gate, begin};
 use ringmain_io::scheduler::{Account, Turn};
 
-/// What lies at a position.
+/// What a scanner finds at a position.
 pub enum Found<'a> {
     Batch(BatchView<'a>),
     /// The end of the file.
     End,
-    /// Something that is no batch.
+    /// Bytes that are not a valid batch.
     Bad(BatchFault),
 }
 
 enum Source<'a, F: DiskFile> {
     File(&'a F),
-    /// With its runs in the backlog.
+    /// A segment including its runs in the backlog.
     Segment(&'a OpenFile<F>),
 }
 
 impl<F: DiskFile> OpenFile<F> {
-    /// As [`Scanner::look`].
+    /// Like [`Scanner::look`].
     pub fn look(&self, size_bytes: u64) -> Scanner<'_, F> {
         let source = Source::Segment(self);
         Scanner {
@@ -37,8 +37,8 @@ impl<F: DiskFile> OpenFile<F> {
         }
     }
 
-    /// As [`Scanner::walk`], but runs are not read ahead. Nobody polls a window until its turn, and one with runs would
-    /// meanwhile hold many of the ring's permits, which the window before it needs.
+    /// Like [`Scanner::walk`], but runs are not read ahead. A window is not polled until it is needed, and a window
+    /// with runs would meanwhile hold many of the ring's permits, which the previous window needs.
     pub fn walk(&self, size_bytes: u64) -> Scanner<'_, F> {
         let mut scanner = Scanner::walk(self.file(), size_bytes);
         scanner.source = Source::Segment(self);
@@ -49,26 +49,26 @@ impl<F: DiskFile> OpenFile<F> {
     }
 }
 
-/// Reads a file from its front to `size_bytes`, a window at a time. Of no use after a read that failed.
+/// Reads a file from its start to `size_bytes`, one window at a time. Unusable after a failed read.
 pub struct Scanner<'a, F: DiskFile> {
     source: Source<'a, F>,
     size_bytes: u64,
     window_bytes: usize,
-    /// Replaces `window_bytes` once.
+    /// Overrides `window_bytes` for one read.
     first_window_bytes: Option<usize>,
-    /// How many windows are read ahead at most, and at present.
+    /// The maximum and current number of windows to read ahead.
     ahead_max: usize,
     ahead: usize,
-    /// It reads while this is open.
+    /// The scanner reads only while this gate is open.
     gate: Gate,
     account: Account<'a>,
-    /// Windows that follow each other without gaps, and where the first one begins.
+    /// Contiguous windows, and the position of the first.
     windows: VecDeque<ReadBytes<F>>,
     start: u64,
-    /// Those behind them, which are being read, and where the last one ends.
+    /// The following windows, which are being read, and the end of the last.
     coming: VecDeque<Begun<'a, io::Result<ReadBytes<F>>>>,
     coming_end: u64,
-    /// What was asked for last, where it lies in more than one window.
+    /// The last requested range, if it spans several windows.
     joined: Vec<u8>,
 }
 
@@ -77,27 +77,28 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
     const WALK_BYTES: usize = 256 << 10;
     const WALK_AHEAD_MAX: usize = 4;
 
-    /// For who looks at some headers.
+    /// Creates a scanner for reading a few headers.
     pub fn look(file: &'a F, size_bytes: u64) -> Self {
         Self::new(file, size_bytes, Self::LOOK_BYTES, 0)
     }
 
-    /// For who takes one batch after the other: while they are looked at, the next ones are read.
+    /// Creates a scanner for a sequential scan, with read-ahead.
     pub fn walk(file: &'a F, size_bytes: u64) -> Self {
         Self::new(file, size_bytes, Self::WALK_BYTES, Self::WALK_AHEAD_MAX)
     }
 
-    /// Has it read only while the gate is open.
+    /// Makes the scanner read only while the gate is open.
     pub fn through(self, gate: Gate) -> Self {
         Self { gate, ..self }
     }
 
-    /// Has its reads take turns. It then reads nothing ahead: a turn would last until that window is asked for.
+    /// Sends the reads through the I/O scheduler. This disables read-ahead, because a permit would be held until its
+    /// window is requested.
     pub(crate) fn scheduled(self, account: Account<'a>) -> Self {
         Self { account, ..self }
     }
 
-    /// The next look, if it is at `position`, reads only the header there.
+    /// Makes the next read, if it is at `position`, fetch only the header.
     pub(crate) fn expect_one_header(&mut self, position: u64) {
         if !(self.start..self.coming_end).contains(&position) {
             self.restart_at(position);
@@ -111,7 +112,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         (self.start, self.coming_end, self.first_window_bytes) = (position, position, None);
     }
 
-    /// Has it read one block at a time.
+    /// Makes the scanner read one block at a time.
     pub(crate) fn by_block(self) -> Self {
         Self {
             window_bytes: DISK_BLOCK_BYTES,
@@ -149,8 +150,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         })
     }
 
-    /// The whole batch at `position`, its checksum verified. `expected` is its base offset, where
-    /// that is known.
+    /// Returns the complete batch at `position`, with its checksum verified. `expected` is its base offset, if known.
     pub async fn batch_at(
         &mut self,
         position: u64,
@@ -183,8 +183,8 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         })
     }
 
-    /// Whether nothing but zeros follows `position`, as far as a window shows: space that was
-    /// reserved and never written.
+    /// Whether only zeros follow `position`, checking one window. That indicates preallocated space that was never
+    /// written.
     pub async fn is_blank_at(&mut self, position: u64) -> io::Result<bool> {
         let window_bytes = self.window_bytes;
         let bytes = self.bytes_at(position, window_bytes).await?;
@@ -211,8 +211,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         Ok(&self.joined)
     }
 
-    /// Has the windows from the one with `position` to the one that ends at `end` or behind it, as far as the
-    /// file goes.
+    /// Loads the windows that cover `position..end`, as far as the file goes.
     async fn read_through(&mut self, position: u64, end: u64) -> io::Result<()> {
         if !(self.start..=self.coming_end).contains(&position) {
             self.restart_at(position - position % DISK_BLOCK_BYTES as u64);
@@ -274,7 +273,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
     }
 }
 
-/// What of `range` the bytes have.
+/// Returns the part of `range` that `bytes` contains.
 fn part<'a>(bytes: &'a [u8], range: &Range<usize>) -> &'a [u8] {
     &bytes[range.start.min(bytes.len())..range.end.min(bytes.len())]
 }
@@ -290,7 +289,7 @@ mod tests {
     use ringmain_io::sim_disk::SimDisk;
     use ringmain_io::sim_executor::SimExecutor;
 
-    /// Batches of up to three windows of whoever walks.
+    /// Uses batches of up to three scan windows.
     #[test]
     fn batches_are_found_wherever_windows_end() {
         let payload_bytes = |nth: i64| (nth * nth * 7919 % (768 << 10)) as usize;
@@ -307,7 +306,7 @@ mod tests {
                 Scanner::walk(&file, size_bytes),
                 Scanner::look(&file, size_bytes),
             ] {
-                // The second round begins with a way back.
+                // The second round starts by seeking backwards.
                 for _ in 0..2 {
                     let mut position = 0;
                     for expected in &batches {
@@ -321,7 +320,7 @@ mod tests {
                     assert!(matches!(end, Found::End));
                 }
             }
-            // The file is shorter than whoever reads it was told.
+            // The file is shorter than the size passed to the scanner.
             let mut scanner = Scanner::walk(&file, 10 * size_bytes);
             let behind = scanner.header_at(size_bytes).await.unwrap();
             assert!(matches!(behind, Found::Bad(BatchFault::Truncated { .. })));

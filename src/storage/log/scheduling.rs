@@ -12,7 +12,7 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
 use ringmain_io::scheduler::{IoClass, Scheduler, Turn};
 
-/// Pending batches pin memory, so a log may fall only so many writes behind.
+/// Pending batches pin memory, so a log may fall at most this many writes behind.
 const PENDING_WRITES_MAX: usize = 8;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
@@ -49,7 +49,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             || self.is_awaited()
     }
 
-    /// Has the writer stage what is logged, in its turn if the commit log paces that.
+    /// Wakes the writer to stage the logged batches, or queues the log if the commit log paces staging.
     pub(super) fn stage_in_turn(self: &Rc<Self>) {
         if let Some(commit_log) = self.core.commit_log().filter(|it| it.is_paced()) {
             let state = &mut *self.state.borrow_mut();
@@ -67,8 +67,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.wake_writer();
     }
 
-    /// Many logs have enough to stage at the same moment. Unless the scheduler paces them, they go a few at a time, so that
-    /// the commit log's fsyncs need not wait behind all of them. Acknowledgements wait for rolls, which have permits of their own.
+    /// Many logs have enough to stage at the same moment. Unless the scheduler paces them, only a few stage at a time,
+    /// so that the commit log's fsyncs do not queue behind all of them. Rolls have their own permits, because
+    /// acknowledgements wait for them.
     pub(super) async fn staging_permit(&self) -> Option<Permit> {
         let is_staging = self.state.borrow().is_staging(self.has_commit_log());
         let needs_file = self.state.borrow().commit.deferring.needs_file;
@@ -89,7 +90,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// The most that the writer's next write may have, if that waits for its turn.
+    /// Returns the size limit of the writer's next write, if that write goes through the I/O scheduler.
     pub(super) fn recycling_piece_bytes(&self) -> Option<usize> {
         if self.is_writer_urgent() {
             return None;
@@ -97,14 +98,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.core.disk.scheduler().piece_bytes()
     }
 
-    /// For the writer's write of so many bytes, or 0 for its fsync. `None` unless it is recycling.
+    /// Waits for the I/O scheduler's permit for a write of `bytes`, or for an fsync if `bytes` is 0. Returns `None`
+    /// unless the writer is staging.
     pub(super) async fn recycling_turn(&self, bytes: usize) -> Option<Turn> {
         if !self.state.borrow().is_staging(self.has_commit_log()) {
             return None;
         }
         let is_urgent = || self.is_writer_urgent();
         let account = (self.core.disk.scheduler()).account(IoClass::Recycling, &is_urgent);
-        // The scheduler asks only now and then, and a large append must not wait for that.
+        // The scheduler checks for urgency only periodically, and a large append must not wait for that.
         let promoted = poll_fn(|context| {
             if is_urgent() {
                 return Poll::Ready(account.bypass(bytes, true));

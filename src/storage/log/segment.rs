@@ -39,58 +39,58 @@ impl Drop for Opening {
 
 pub struct Segment<F: DiskFile> {
     pub base: Offset,
-    /// When the segment was begun or opened; `segment.ms` counts from here while its records tell no time.
+    /// When the segment was created or opened. `segment.ms` counts from here while its records have no timestamps.
     pub created: TimestampMs,
     /// The broker's clock at the first append; `None` if that was before the log was opened.
     pub first_append: Cell<Option<TimestampMs>>,
-    /// The broker's clock at the last append; `None` where only the file's modification time tells.
+    /// The broker's clock at the last append; `None` if only the file's modification time is known.
     pub last_append: Cell<Option<TimestampMs>>,
     /// Whether a batch has records but no timestamp; `None` until the file is scanned for it.
     pub has_untimed: Cell<Option<bool>>,
     /// Bytes of batches, pending ones included.
     pub size_bytes: Cell<u64>,
-    /// Bytes of batches that the file or the backlog has whole.
+    /// Bytes of batches that are completely in the file or the backlog.
     pub written_bytes: Cell<u64>,
-    /// Bytes that the file has: a part of the next batch may be among them.
+    /// Bytes written to the file, which may include part of the next batch.
     pub staged_bytes: Cell<u64>,
     /// The file's size on the device; 0 while there is no file.
     pub allocated_bytes: Cell<u64>,
-    /// Whether the file was made.
+    /// Whether the file has been created.
     pub exists: Cell<bool>,
     /// Its entries change only through [`change_index`](Self::change_index).
     pub index: RefCell<PagedIndex>,
     pinned: Pinned,
-    /// For whoever writes the index files or rebuilds the index.
+    /// Held while writing the index files or rebuilding the index.
     pub index_turn: Semaphore,
     /// An entry of the offset index in the page where the last search ended.
     pub searched_entry: Cell<usize>,
     pub(super) bookmarks: Bookmarks,
-    /// Where and why a rebuild of the index has failed, so that no other is tried.
+    /// The position and reason of a failed index rebuild, so that it is not retried.
     pub bad_batch: OnceCell<(u64, String)>,
-    /// What the last scan has found, in the order of position.
+    /// The damage that the last scan found, in order of position.
     pub(super) damage: RefCell<Vec<Damage>>,
     /// Bytes of batches that the index files durably cover.
     pub index_saved_bytes: Cell<u64>,
-    /// Of the records of a rolled segment, once it was asked for.
+    /// The max timestamp of a rolled segment, cached on first use.
     pub greatest_timestamp: Cell<Option<TimestampMs>>,
-    /// The keys of its records, where all of them were noted.
+    /// The keys of the segment's records, if all of them were collected.
     pub noted_keys: RefCell<Option<NotedKeys>>,
-    /// The derived state before the first batch, to be saved when the file is made.
+    /// The derived state before the first batch, to be saved when the file is created.
     pub snapshot: RefCell<Option<Vec<u8>>>,
-    /// Tasks that write the index files, or wait to.
+    /// The number of tasks that are writing the index files, or waiting to.
     pub savers: Cell<u32>,
-    /// It stands for a [gap](super::gaps): its file is gone, and nobody may open one of that name.
+    /// The segment is a [gap](super::gaps). Its file is gone, and no file of that name may be opened.
     pub is_missing: Cell<bool>,
-    /// The files are being removed: nobody may open them any more.
+    /// The files are pending deletion, and must no longer be opened.
     pub is_doomed: Cell<bool>,
-    /// Not to be replaced once the file was opened.
+    /// Must not be replaced once the file has been opened.
     pub backlog: Rc<SegmentBacklog>,
     /// Opens in progress.
     opening: Rc<Cell<usize>>,
     file: Rc<Slot<OpenFile<F>>>,
 }
 
-/// A segment whose batches the device has, on its way to another core.
+/// A fully written segment in transit to another core.
 #[derive(Debug)]
 pub struct SegmentParts {
     pub base: Offset,
@@ -112,7 +112,7 @@ pub struct SegmentParts {
 }
 
 impl<F: DiskFile> Segment<F> {
-    /// Closes the file, and gives the rest away.
+    /// Closes the file, and moves the remaining state out.
     pub fn take_apart(&self) -> SegmentParts {
         self.close();
         SegmentParts {
@@ -206,7 +206,7 @@ impl<F: DiskFile> Segment<F> {
         segment
     }
 
-    /// What it takes on the disk, or will.
+    /// The segment's size on disk, including what is yet to be written.
     pub fn stored_bytes(&self) -> u64 {
         match self.is_missing.get() {
             true => 0,
@@ -222,7 +222,7 @@ impl<F: DiskFile> Segment<F> {
         file_name(self.base, kind)
     }
 
-    /// The segment's file, opened where it is not. `mode` says whether it must exist.
+    /// Returns the segment's file, opening it if necessary. `mode` says whether it must exist.
     pub async fn open<D: Disk<File = F>>(
         &self,
         core: &CoreStorage<D>,
@@ -246,7 +246,7 @@ impl<F: DiskFile> Segment<F> {
         let opening = Opening::begin(&self.opening);
         let disk = core.disk.clone();
         let (sender, opened) = oneshot();
-        // Whoever asks may go meanwhile: an open goes on all the same until it is done.
+        // The caller may be cancelled, but the open must run to completion.
         (core.spawn)(local_task(async move {
             let file = disk.open(&path, mode).await;
             drop(opening);
@@ -262,13 +262,13 @@ impl<F: DiskFile> Segment<F> {
         Ok(file)
     }
 
-    /// Closes the file where it is open, once its users are done.
+    /// Closes the file if it is open, once its users are done.
     pub fn close(&self) {
         self.file.clear();
     }
 
-    /// Lets nobody open the file any more. When it resolves, no open is in progress, so that the
-    /// name may go.
+    /// Marks the segment as pending deletion, which prevents further opens. Resolves when no open is in progress, so
+    /// that the file can be removed.
     pub async fn doom(&self) {
         self.is_doomed.set(true);
         while self.opening.get() > 0 {
@@ -285,7 +285,7 @@ impl<F: DiskFile> Segment<F> {
         self.index.borrow().id
     }
 
-    /// Memory of the index entries that are in no file.
+    /// The memory used by index entries that are not saved yet.
     pub fn pinned_bytes(&self) -> usize {
         self.index.borrow().recent.entry_bytes()
     }

@@ -1,12 +1,12 @@
-//! What is kept free of appends on the device.
+//! The disk space that is reserved from appends.
 //!
 //! ```text
 //!   free:   much                2 x reserve              reserve            nothing
 //!            |                       |                      |                  |
 //!            [======= as usual ======][= old segments go ===][= appends wait ===]
 //! ```
-//! What is in the commit log must find room in the segments, and checkpoints and deletions must go on,
-//! when the device is full. So preallocation takes only from the *spare* space, which is that beyond two reserves.
+//! When the device is full, the commit log's batches must still fit into the segments, and checkpoints and deletions
+//! must continue. So preallocation uses only *spare* space: the free space beyond twice the reserve.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -15,30 +15,30 @@ use super::{BLOCK, CoreStorage, LogConfig};
 use crate::error::LogError;
 use ringmain_io::disk::Disk;
 
-/// Of a file system, a reserve takes at most one part in so many.
+/// The reserve is at most 1/N of the file system.
 pub const RESERVE_PART: u64 = 8;
 
-/// Old segments are removed without delay where less than so many reserves are free.
+/// Old segments are removed without delay if less than this multiple of the reserve is free.
 const HASTE_RESERVES: u64 = 2;
 
-/// The preallocations that a core has in flight take at most one part in so many of the spare space.
+/// A core's preallocations in flight take at most 1/N of the spare space.
 const PREALLOCATED_PART: u64 = 64;
 
-/// A file keeps unused space up to one part in so many of the spare space.
+/// A file keeps at most 1/N of the spare space preallocated but unused.
 const KEPT_PART: u64 = PREALLOCATED_PART / 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
-    /// Appends stop where less than this is free on the device; 0 is no limit.
+    /// Appends stop if less than this is free on the device. 0 means no limit.
     bytes: Cell<u64>,
     is_used: Cell<bool>,
     is_half_used: Cell<bool>,
     is_near: Cell<bool>,
-    /// Further cores that write to the device.
+    /// The number of other cores that write to the device.
     other_cores: Cell<u16>,
-    /// As of the last look. `None` is no limit, here and below.
+    /// As of the last check. `None` means no limit, here and below.
     spare_bytes: Cell<Option<u64>>,
-    /// Appends also stop where the core has more than this yet to write.
+    /// Appends also stop if the core has more than this left to write.
     unwritten_bytes_max: Cell<Option<u64>>,
     claimed_bytes: Cell<u64>,
 }
@@ -49,7 +49,7 @@ impl Reserve {
     }
 }
 
-/// `None` where the device is short of space.
+/// Returns `None` if the device is short of space.
 fn spare_of(free_bytes: u64, reserve_bytes: u64) -> Option<u64> {
     free_bytes.checked_sub(reserve_bytes.saturating_mul(HASTE_RESERVES))
 }
@@ -67,19 +67,19 @@ impl Drop for Claim<'_> {
 }
 
 impl<D: Disk> CoreStorage<D> {
-    /// Keeps so much of the device free of appends, in bytes, or an eighth of it where that is less.
+    /// Reserves `bytes` of the device from appends, or an eighth of the device if that is less.
     pub fn set_reserve(&self, bytes: u64) {
         self.reserve.bytes.set(bytes);
     }
 
-    /// The same for a device that so many cores write to.
+    /// Like [`set_reserve`](Self::set_reserve), for a device that `cores` cores write to.
     pub(crate) fn share_reserve(&self, bytes: u64, cores: u16) {
         self.set_reserve(bytes);
         self.reserve.other_cores.set(cores.saturating_sub(1));
     }
 
-    /// Looks how much is free, less `wanted_bytes` that the caller is about to take. True where
-    /// that leaves less than the reserve: appends are refused until another look finds more.
+    /// Checks the free space, less the `wanted_bytes` that the caller is about to use. Returns true if that leaves less
+    /// than the reserve. Appends are then refused until a later check finds more.
     pub async fn check_space(&self, path: &Path, wanted_bytes: u64) -> bool {
         let Some((free_bytes, reserve_bytes)) = self.space(path).await else {
             return false;
@@ -92,10 +92,11 @@ impl<D: Disk> CoreStorage<D> {
         let is_near = spare_bytes.is_none();
         let spare_bytes = spare_bytes.unwrap_or(0);
         self.reserve.spare_bytes.set(Some(spare_bytes));
-        // One core may have all the load. Only the last space is divided, so that all together leave half of the reserve.
+        // One core may have all the load, so only the last of the space is divided, such that all cores together leave
+        // half of the reserve.
         let last_bytes = (free_bytes - spare_bytes).saturating_sub(reserve_bytes / 2);
         let own_bytes = last_bytes / (u64::from(self.reserve.other_cores.get()) + 1);
-        // Batches that the commit log has may stay unwritten until further appends come. The reserve is for them.
+        // Batches in the commit log may stay unwritten until further appends arrive. The reserve covers them.
         let logged_bytes = self.commit_log().map_or(0, |it| it.used_bytes());
         let resting_bytes = logged_bytes.min(self.unwritten_bytes() as u64);
         let bytes_max = (spare_bytes + own_bytes).saturating_add(resting_bytes);
@@ -122,7 +123,7 @@ impl<D: Disk> CoreStorage<D> {
         is_used
     }
 
-    /// Whether the last look found ample space, and a new one that found `free_bytes` would change nothing.
+    /// Whether the last check found ample space, and a new check that found `free_bytes` would change nothing.
     pub fn is_space_still_ample(&self, free_bytes: u64, total_bytes: u64) -> bool {
         let found = spare_of(free_bytes, self.reserve.bytes_of(total_bytes)).unwrap_or(0);
         let is_current = |spare: u64| spare.abs_diff(found) <= spare / PREALLOCATED_PART;
@@ -130,7 +131,7 @@ impl<D: Disk> CoreStorage<D> {
             && self.reserve.spare_bytes.get().is_some_and(is_current)
     }
 
-    /// As many whole blocks of `wanted_bytes` as the last look allows.
+    /// Claims as many whole blocks of `wanted_bytes` as the last check allows.
     pub(super) fn claim_preallocation(&self, wanted_bytes: u64) -> Claim<'_> {
         let reserve = &self.reserve;
         let allowed_bytes = reserve.spare_bytes.get().unwrap_or(u64::MAX) / PREALLOCATED_PART;
@@ -140,23 +141,23 @@ impl<D: Disk> CoreStorage<D> {
         Claim { bytes, reserve }
     }
 
-    /// How many unused bytes a file may keep. `None` while there is room for the largest preallocation.
+    /// Returns how many unused bytes a file may keep, or `None` while there is space for the largest preallocation.
     pub(crate) fn preallocation_limit(&self) -> Option<u64> {
         let bytes = self.reserve.spare_bytes.get()? / KEPT_PART;
         (bytes < LogConfig::default().preallocate_bytes_max).then_some(bytes)
     }
 
-    /// Whether what is not needed should go now rather than later, by the last look.
+    /// Whether unneeded data should be removed without delay, according to the last check.
     pub fn is_short_of_space(&self) -> bool {
         self.reserve.is_near.get()
     }
 
-    /// Whether less than half of the reserve was free at the last look.
+    /// Whether less than half of the reserve was free at the last check.
     pub(crate) fn is_reserve_half_used(&self) -> bool {
         self.reserve.is_half_used.get()
     }
 
-    /// Whether `wanted_bytes` leave the reserve free. Appends go on as before.
+    /// Whether using `wanted_bytes` leaves the reserve free. Does not affect appends.
     pub(super) async fn has_room(&self, path: &Path, wanted_bytes: u64) -> bool {
         self.space(path)
             .await
@@ -165,8 +166,8 @@ impl<D: Disk> CoreStorage<D> {
             })
     }
 
-    /// How much is free and how much has to stay so; nothing where there is no reserve, or where the file
-    /// system does not tell: it is taken for one that has room.
+    /// Returns the free bytes and the reserve. Returns `None` if there is no reserve or the file system does not report
+    /// its space, in which case it is assumed to have enough.
     async fn space(&self, path: &Path) -> Option<(u64, u64)> {
         if self.reserve.bytes.get() == 0 {
             return None;
@@ -175,7 +176,7 @@ impl<D: Disk> CoreStorage<D> {
         Some((space.free_bytes, self.reserve.bytes_of(space.total_bytes)))
     }
 
-    /// True if that is news.
+    /// Returns whether the value changed.
     pub fn set_stalled(&self, is_stalled: bool) -> bool {
         let was_stalled = self.is_stalled.replace(is_stalled);
         self.capacity_changed.notify_all();

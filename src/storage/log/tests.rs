@@ -26,7 +26,7 @@ use crate::batch_view::testing::batch;
 use ringmain_base::LeaderEpoch;
 use ringmain_io::disk::{DiskFile, Extent};
 
-/// What a test knows of the batch at `base`: its bytes follow from its place.
+/// Builds the batch at `base`. Its bytes are a function of its offset.
 fn batch_at(base: Offset, records: i32, payload_bytes: usize) -> AppendBatch {
     let timestamp = TimestampMs(1_000_000 + base.0);
     let bytes = Bytes::from(batch(
@@ -65,8 +65,8 @@ async fn bytes_of<F: DiskFile>(outcome: &ReadOutcome<F::Shared>) -> io::Result<V
     Ok(bytes)
 }
 
-/// Whether the log has the batches that `expected` gives for those found, without a gap from its start to its durable
-/// end. Returns that end.
+/// Checks that the log has the batches that `expected` returns, without a gap from the log start to the durable offset.
+/// Returns that offset.
 async fn check_batches<D: Disk, S: DerivedState>(
     log: &Log<D, S>,
     max_bytes: u64,
@@ -76,7 +76,7 @@ async fn check_batches<D: Disk, S: DerivedState>(
     check_offsets(log, offsets, max_bytes, expected).await
 }
 
-/// The same for a part of the log.
+/// Like `check_batches`, for part of the log.
 async fn check_offsets<D: Disk, S: DerivedState>(
     log: &Log<D, S>,
     offsets: std::ops::Range<Offset>,
@@ -122,7 +122,7 @@ async fn read_through<D: Disk, S: DerivedState>(log: &Log<D, S>, max_bytes: u64)
     checked.await.unwrap()
 }
 
-/// Appends and applies nothing: for logs without derived state.
+/// Appends a batch to a log without derived state.
 fn append<D: Disk>(log: &Log<D, ()>, records: i32, payload_bytes: usize) -> Offset {
     let batch = batch_at(log.log_end_offset(), records, payload_bytes);
     let end = batch.last_offset.next();
@@ -130,14 +130,14 @@ fn append<D: Disk>(log: &Log<D, ()>, records: i32, payload_bytes: usize) -> Offs
     end
 }
 
-/// State whose every change shows: what a log's batches were, in order.
+/// A derived state that hashes a log's batches in order, so that any change is detected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Trace {
     batches: u64,
     hash: u64,
-    /// Where it ends; nothing before the first batch.
+    /// The end offset; `None` before the first batch.
     end: Option<Offset>,
-    /// Replayed batches that did not follow.
+    /// The number of replayed batches that did not continue the previous batch.
     gaps: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What tiered storage asks of a log beside its batches.
+//! The log operations that tiered storage needs, other than reading batches.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -14,9 +14,9 @@ use ringmain_protocol::contents::{BatchContents, ContentsError};
 /// The bytes of a log from an offset on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BytesFrom {
-    /// Of the segments that begin there or later.
+    /// The size of the segments that begin at or after the offset.
     pub at_least: u64,
-    /// Without the active segment. Of one that begins earlier, a share by its offsets counts.
+    /// Excludes the active segment. A segment that begins before the offset counts in proportion to its offsets.
     pub closed: u64,
 }
 
@@ -52,8 +52,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .await
     }
 
-    /// When the segment that contains `offset` got its first batch. If that was before the log was opened, its timestamps
-    /// tell, unless they are later.
+    /// Returns when the segment that contains `offset` got its first batch. If that was before the log was opened, uses
+    /// the record timestamps, unless they are later than the opening.
     pub fn first_append(&self, offset: Offset) -> TimestampMs {
         let segment = self.segment_with(offset);
         let index = &segment.index.borrow().recent;
@@ -68,14 +68,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .unwrap_or(segment.created)
     }
 
-    /// Its base offset and its bytes.
+    /// Returns the active segment's base offset and size in bytes.
     pub fn active_segment(&self) -> (Offset, u64) {
         let state = self.inner.state.borrow();
         (state.active().base, state.active().size_bytes.get())
     }
 
-    /// Begins a new segment if the active one contains `offset`, and returns whether it did. It waits for no write:
-    /// on a full disk, that may need the space which the caller is about to free.
+    /// Rolls the active segment if it contains `offset`, and returns whether it did. Does not wait for any write,
+    /// because on a full disk the write may need the space that the caller is about to free.
     pub async fn close_segment(&self, offset: Offset, now: TimestampMs) -> bool {
         let _turn = self.inner.maintenance.acquire(1).await;
         let (base, bytes) = self.active_segment();
@@ -93,7 +93,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Rc::clone(&segments[next.saturating_sub(1)])
     }
 
-    /// Calls `work` with the records of a batch, whose CRC must be right. A large one takes a worker thread.
+    /// Calls `work` with the records of a batch, whose CRC must be valid. A large batch is handled on a worker thread.
     pub async fn with_records<T: Send + 'static>(
         &self,
         batch: &[u8],

@@ -13,11 +13,11 @@ use crate::index::paged::{Ends, PagedIndex};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::Disk;
 
-/// What a search through a file reads at a time, in bytes: it doubles from the first to the second.
+/// The read size of a search through a file doubles from the minimum to the maximum.
 const STRETCH_BYTES_MIN: u64 = 8 << 10;
 const STRETCH_BYTES_MAX: u64 = 256 << 10;
 
-/// The answer to a look-up by time.
+/// The result of a lookup by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampedOffset {
     pub timestamp: TimestampMs,
@@ -25,8 +25,8 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Looks into a batch: the first record that is not older than the timestamp and not below the
-/// offset. An error is the reason why the batch's records cannot be read.
+/// Returns a batch's first record that is not older than the timestamp and not below the offset. An error gives the
+/// reason why the records cannot be read.
 pub type FindRecord<'a> = &'a dyn Fn(
     &BatchView<'_>,
     TimestampMs,
@@ -59,7 +59,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let greatest = segment.index.borrow().recent.max_timestamp();
             greatest.is_some_and(|(greatest, _)| greatest < timestamp)
         };
-        // While timestamps grow, only the last segment that is passed can hide the record behind a shortened time index.
+        // If timestamps increase, only the last skipped segment can hide the record because of a shortened time index.
         let passed = segments.iter().take_while(|it| is_older(it)).count();
         self.confirm_last(&segments[..passed]).await;
         for segment in segments.iter().filter(|it| !is_older(it)) {
@@ -124,7 +124,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                         .await?
                         .is_none())
             {
-                // The record that the index names is deleted: look through the rest of the segment.
+                // The record that the index points to is deleted, so scan the rest of the segment.
                 found = None;
                 let end = self.segment_end(&segment.base);
                 let note = async |batch: &BatchView<'_>| {
@@ -148,14 +148,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.record_at(last_offset, timestamp, find_record).await
     }
 
-    /// Those with batches that begin below `end`.
+    /// Returns the segments with batches that begin below `end`.
     fn segments_below(&self, end: Offset) -> Vec<Rc<Segment<D::File>>> {
         let state = self.inner.state.borrow();
         let below = state.segments.iter().take_while(|it| it.base < end);
         below.filter(|it| it.stored_bytes() > 0).cloned().collect()
     }
 
-    /// Confirms the greatest timestamp of the last segment, and goes on backward while they turn out wrong.
+    /// Verifies the max timestamp of the last segment, and continues backwards as long as the timestamps turn out
+    /// wrong.
     async fn confirm_last(&self, segments: &[Rc<Segment<D::File>>]) {
         for segment in segments.iter().rev() {
             if !self.inner.confirm_max_timestamp(segment).await {
@@ -194,7 +195,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Ok(Some(TimestampMs(newest)))
     }
 
-    /// [`record_in`](Self::record_in) the batch that ends at `last_offset`.
+    /// Calls [`record_in`](Self::record_in) on the batch that ends at `last_offset`.
     async fn record_at(
         &self,
         last_offset: Offset,
@@ -240,8 +241,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }))
     }
 
-    /// Shows `look` the batches from the one that contains `from` up to `end`, until it finds something. They come
-    /// from memory or from the file, whichever has them.
+    /// Calls `look` with each batch from the one that contains `from` up to `end`, until it returns a result. The
+    /// batches come from memory or from the file.
     async fn find_batch<T>(
         &self,
         from: Offset,
@@ -275,7 +276,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 rest = &rest[batch.len()..];
             }
             bytes_max = (2 * bytes_max).clamp(STRETCH_BYTES_MIN, STRETCH_BYTES_MAX);
-            // What is in memory is there at once.
+            // Reads from memory complete without yielding.
             yield_now().await;
         }
         Ok(None)

@@ -22,26 +22,26 @@ use ringmain_io::disk::Disk;
 
 const UNCOMMITTED_TRUNCATION: &str = "truncation.tmp";
 
-/// What is to be left of a log.
+/// What remains of a log after a truncation.
 pub enum Cut {
-    /// The batches below `end`. A batch with records on both sides goes whole.
+    /// The batches below `end`. A batch that straddles `end` is removed entirely.
     Prefix {
         end: Offset,
-        /// Where each epoch begins, for the empty batch that ends a log which is cut in a gap.
+        /// The start offset of each epoch, for the empty batch that ends a log which is truncated inside a gap.
         epochs: Vec<(LeaderEpoch, Offset)>,
-        /// Extents beyond `end` must stay readable: the segment is copied instead of being cut.
+        /// Extents beyond `end` must stay readable, so the segment is copied instead of truncated in place.
         keeps_extents: bool,
     },
-    /// All, and then a [gap](super::gaps): the log goes on at `until`.
+    /// All batches, followed by a [gap](super::gaps). The log continues at `until`.
     Gap {
         until: Offset,
-        /// The new contents of the leader epochs' file.
+        /// The new contents of the leader epoch checkpoint.
         epochs: String,
     },
     /// Nothing: the log begins again at `start`.
     Reset {
         start: Offset,
-        /// The new contents of the leader epochs' file.
+        /// The new contents of the leader epoch checkpoint.
         epochs: String,
         /// A verified batch that begins below `start` and contains it.
         first_batch: Option<Bytes>,
@@ -51,12 +51,12 @@ pub enum Cut {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Cuts the log, durably. The derived state is rebuilt in the result of `blank`; `on_replaced` is called at
-    /// the moment when it and the new offsets take effect. Nobody may append meanwhile, and the future must not be
-    /// dropped while the log is in use.
+    /// Truncates the log durably. The derived state is rebuilt in the result of `blank`, and `on_replaced` is called at
+    /// the moment when that state and the new offsets take effect. The caller must prevent appends meanwhile, and must
+    /// not drop the future while the log is in use.
     ///
     /// # Errors
-    /// The device is full and the log is as it was, the log is damaged, or the device failed.
+    /// The device is full and the log is unchanged, the log is damaged, or the device failed.
     pub async fn truncate(
         &self,
         cut: Cut,
@@ -82,7 +82,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             inner.core.sync_folder_entry(&inner.dir).await
         };
         if let Err(error) = staged.await {
-            // What is left goes with the next attempt or the next start.
+            // The next attempt or the next startup removes any leftovers.
             let _ = self.remove_staged().await;
             return Err(error);
         }
@@ -111,7 +111,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.is_truncating()
     }
 
-    /// Afterwards the log needs nothing of any commit log, and none of its tasks runs.
+    /// Afterwards the log needs no commit log entries, and none of its tasks is running.
     pub(super) async fn drain(&self) -> io::Result<()> {
         let inner = &self.inner;
         let _draining = Draining::begin(inner);
@@ -171,7 +171,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let recovered = recovery::open(Rc::clone(core), setup, spans, now).await;
         let recovered = recovered.map_err(io::Error::other)?;
         for segment in &segments {
-            // They are the recovered log's now, or released.
+            // The spans now belong to the recovered log, or have been released.
             segment.backlog.spans.take();
         }
         Ok(recovered)
@@ -183,7 +183,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.truncating.free() == 0
     }
 
-    /// Whether a wait for `end` that began after so many truncations is for records that may be gone.
+    /// Whether the records that a wait for `end` expects may be gone. `truncations` is the count when the wait began.
     pub(super) fn was_cut(&self, truncations: u32, end: Offset) -> bool {
         self.truncations.get() != truncations
             || (truncations > 0 && end > self.state.borrow().log_end)

@@ -9,7 +9,8 @@ use crate::names::{FileKind, file_name, parse_file_name};
 use ringmain_io::disk::{Disk, OpenMode};
 use ringmain_protocol::batch::BatchHeader;
 
-/// The headers of up to `count` batches of the last segment that has data: those before its end or its first damage.
+/// Returns the headers of the last `count` batches, at most, before the end or the first damage of the last non-empty
+/// segment.
 pub async fn last_headers<D: Disk>(
     disk: &D,
     dir: &Path,

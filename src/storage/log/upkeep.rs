@@ -1,5 +1,4 @@
-//! What logs want done once a second. Only those that something has happened to are looked at: thousands of
-//! idle ones cost nothing.
+//! The logs' once-a-second maintenance. Only dirty logs are visited, so thousands of idle logs cost nothing.
 
 use std::rc::{Rc, Weak};
 
@@ -14,8 +13,8 @@ pub(super) trait Upkeep {
 }
 
 impl<D: Disk> CoreStorage<D> {
-    /// What is due once a second: what is pending since the device was full is tried again, the commit log
-    /// hears of direct writes, flushes that were postponed are made, and idle logs and indexes give memory back.
+    /// Must be called once a second. Retries writes that failed on a full device, logs references to direct writes,
+    /// starts postponed flushes, and frees the memory of idle logs and indexes.
     pub fn tick(&self, now: TimestampMs) {
         for log in self.stirred.take() {
             if let Some(log) = log.upgrade() {
@@ -27,7 +26,7 @@ impl<D: Disk> CoreStorage<D> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Has the next tick look at the log.
+    /// Marks the log as dirty, so that the next tick visits it.
     pub(super) fn stir(self: &Rc<Self>, state: &mut LogState<D::File>) {
         if !std::mem::replace(&mut state.is_stirred, true) {
             let log: Weak<Self> = Rc::downgrade(self);
@@ -66,7 +65,8 @@ impl<D: Disk, S: DerivedState> Upkeep for LogInner<D, S> {
 }
 
 impl<F: DiskFile> LogState<F> {
-    /// Up to where to flush now, for a log whose `flush.messages` relaxes it: records wait for `flush.ms`.
+    /// Returns the offset up to which to flush now, if `flush.messages` is relaxed and records have waited for
+    /// `flush.ms`.
     fn postponed_flush(&mut self, now: TimestampMs) -> Option<Offset> {
         if self.is_strict() || self.flushed.offset >= self.log_end {
             self.unflushed_since = None;

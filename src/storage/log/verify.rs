@@ -19,10 +19,10 @@ use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::{Disk, OpenMode};
 use ringmain_io::scheduler::IoClass;
 
-/// A scan pauses after so many bytes, and a smaller segment counts as this large.
+/// A scan pauses after this many bytes. A smaller segment is charged as this size.
 const STEP_BYTES: u64 = 128 << 10;
 
-/// A segment with so many damaged places counts as unreadable from the next one on.
+/// After this many damaged ranges, the rest of a segment counts as unreadable.
 const DAMAGES_MAX: usize = 1024;
 
 /// Kept in memory only. It moves with the log between cores.
@@ -43,12 +43,12 @@ pub(super) struct Integrity {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Asks for a scan of the segment with this offset.
+    /// Requests a scan of the segment with this offset.
     pub fn suspect(&self, offset: Offset) {
         self.inner.suspect(offset);
     }
 
-    /// Asks for [`Log::check_files`].
+    /// Requests a call of [`Log::check_files`].
     pub fn suspect_files(&self) {
         self.inner.state.borrow_mut().integrity.are_files_suspect = true;
         self.inner.core.changed.mark(self.inner.identity.key());
@@ -70,7 +70,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().integrity.suspect.is_some()
     }
 
-    /// `None` also if the segment is known to be unreadable in part, since whatever meets that suspects it again.
+    /// Also returns `None` if the segment is already known to be partly unreadable, since every read that hits the
+    /// damage reports it again.
     pub fn take_suspect(&self) -> Option<Offset> {
         let mut state = self.inner.state.borrow_mut();
         let offset = state.integrity.suspect.take()?;
@@ -104,9 +105,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().integrity.is_broken
     }
 
-    /// Scans the segment with this offset, and returns the base of the next one unless the log is closed. No batch
-    /// has an epoch above `epoch_max` at the time of the call; `None` is for a log that may come from another cluster.
-    /// `pace` is awaited with the bytes that were read.
+    /// Scans the segment with this offset, and returns the next segment's base offset unless the log is closed.
+    /// `epoch_max` is the highest epoch that a batch can have at the time of the call, or `None` for a log that may
+    /// come from another cluster. `pace` is awaited with the bytes that were read.
     pub async fn verify_segment(
         &self,
         offset: Offset,
@@ -150,7 +151,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.core.changed.mark(self.identity.key());
     }
 
-    /// The error for a bad batch. Its segment becomes suspect.
+    /// Returns the error for a bad batch, and marks its segment as suspect.
     pub(super) fn corrupt(
         &self,
         segment: &Segment<D::File>,
@@ -165,7 +166,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// For a flushed log whose files no longer match its state.
+    /// Closes a flushed log whose files no longer match its state.
     pub(super) fn mark_broken(&self, error: &io::Error) {
         ringmain_base::log::error!(dir = %self.dir.display(), %error, "a replica cannot be recovered after its truncation; it is offline until it is rebuilt");
         {
@@ -204,10 +205,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment.damage.replace(found);
     }
 
-    /// All damage in what is written of the segment.
+    /// Returns all damage in the written part of the segment.
     ///
     /// # Errors
-    /// A read failed for a reason that is not in the file.
+    /// A read failed for a reason other than damage to the file.
     async fn scan(
         &self,
         segment: &Segment<D::File>,
@@ -252,8 +253,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(scan.found)
     }
 
-    /// Goes on to the end, or to a batch that cannot be served, and then returns the reason. The CRC covers neither a
-    /// batch's base offset nor its epoch.
+    /// Scans to the end, or to a batch that cannot be served, in which case it returns the reason. The CRC covers
+    /// neither a batch's base offset nor its epoch.
     async fn scan_intact(
         &self,
         segment: &Segment<D::File>,
@@ -318,7 +319,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 scan.at = behind;
             }
             if behind.position - paced >= STEP_BYTES {
-                // Each run in the backlog takes an operation, however small it is.
+                // Each run in the backlog costs one I/O operation, however small it is.
                 let run_bytes = open.take_run_reads() * VOLUME_OPERATION_BYTES;
                 pace((behind.position - paced).max(run_bytes)).await;
                 paced = behind.position;
@@ -327,8 +328,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(None)
     }
 
-    /// An intact batch after the damaged one: the next by its length, or else one that the index knows. Records can look
-    /// like batches, so the bytes in between are not searched.
+    /// Finds an intact batch after the damaged one, using the damaged batch's length or else the index. Records can
+    /// look like batches, so the bytes in between are not searched.
     async fn next_intact(
         &self,
         segment: &Segment<D::File>,
@@ -371,7 +372,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 }
 
-/// Between two batches of a segment.
+/// A boundary between two batches of a segment.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     position: u64,
@@ -387,7 +388,7 @@ struct Scan {
 }
 
 impl Scan {
-    /// Notes that the batches up to `until` are damaged, and goes on there.
+    /// Records the batches up to `until` as damaged, and continues from there.
     fn pass(&mut self, until: Place, fault: Fault) {
         let from = std::mem::replace(&mut self.at, until);
         let is_full = self.found.len() >= DAMAGES_MAX;

@@ -1,6 +1,7 @@
-//! Brings a log's runs from the backlog into its segments, and removes the markers that are left without runs.
+//! Writes a log's runs back from the backlog to its segments, and removes the backlog markers that have no runs left.
 //!
-//! Most of that is done [for all logs of a file together](by_file). The steps here are for a log that cannot wait for those.
+//! Most write-back is done [for all logs of a file together](by_file). The steps here are for a log that cannot wait
+//! for that.
 
 mod by_file;
 
@@ -23,13 +24,13 @@ use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_io::scheduler::IoClass;
 
-/// What one step takes at most. A stop, a move or a deletion waits for it.
+/// The size limit of one step. A stop, a move or a deletion waits for the current step.
 const STEP_BYTES_MAX: u32 = 8 << 20;
 
 /// After a move, a log may continue in a file that the other core created a little earlier.
 const SPANS_OUT_OF_ORDER_MAX: usize = 16;
 
-/// How far a pass over a log has come: a segment's base and a position. What failed is behind it.
+/// The progress of a pass over a log: a segment's base offset and a position. It also advances past failures.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(Offset, u32);
 
@@ -37,7 +38,7 @@ pub struct Cursor(Offset, u32);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Copying {
     pub class: IoClass,
-    /// No span is cut within a batch.
+    /// No span ends inside a batch.
     pub has_whole_runs: bool,
     /// Small runs are in memory.
     pub is_loaded: bool,
@@ -49,14 +50,14 @@ const STEP: Copying = Copying {
     is_loaded: false,
 };
 
-/// What a step does.
+/// The work of one step.
 struct Step<F: DiskFile> {
     segment: Rc<Segment<F>>,
-    /// Consecutive in the segment's list; the last one may be cut short. None, if only a marker is to be removed.
+    /// Consecutive spans of the segment; the last may be shortened. Empty if the step only removes a backlog marker.
     spans: Vec<Span>,
 }
 
-/// How far a step has come, as positions between two batches. So a span always begins with a batch.
+/// The progress of a step. The positions are batch boundaries, so a span always begins with a batch.
 #[derive(Default)]
 struct Progress {
     /// The step's spans are verified and written up to here.
@@ -75,8 +76,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.next_step(cursor, through, None).is_some()
     }
 
-    /// Takes a step with the files up to `through`, or all if compaction waits, and of about `bytes_max` at most. The
-    /// returned cursor is behind it even if it failed.
+    /// Writes back up to about `bytes_max` from the files up to `through`, or from all files if compaction is waiting.
+    /// The returned cursor is past the step even if the step failed.
     pub(crate) async fn write_back(
         &self,
         cursor: Cursor,
@@ -92,7 +93,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Compaction waits for the segments. But writing back one log alone frees no file, so that needs space to spare.
+    /// A compacted log has priority, because compaction waits for its segments. But writing back one log alone frees no
+    /// file, so this needs spare space.
     fn goes_first(&self) -> bool {
         self.state.borrow().config.is_compacted && !self.core.is_short_of_space()
     }
@@ -154,7 +156,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             })
     }
 
-    /// The caller holds `maintenance`. `None` if nothing is due.
+    /// The caller must hold `maintenance`. Returns `None` if there is nothing to write back.
     async fn take_step(
         &self,
         cursor: Cursor,
@@ -194,7 +196,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             }
             self.flush_copied(segment, &open, STEP).await?;
             let end = |it: &Span| progress.copied_end.clamp(it.start, it.end);
-            // The last one may have been cut within a batch, which was then copied whole.
+            // The last span may have ended inside a batch, which was then copied in full.
             ranges.extend(spans.iter().map(|it| it.start..end(it)));
             ranges
                 .last_mut()
@@ -204,7 +206,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         copied.and(self.release_copied(segment, &ranges).await)
     }
 
-    /// Gives up the beginnings of spans that are in these flushed ranges, which are in order.
+    /// Releases the prefixes of spans that lie in these flushed ranges, which must be sorted.
     async fn release_copied(
         &self,
         segment: &Segment<D::File>,
@@ -226,7 +228,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let done: Vec<_> = (segment.backlog.spans.borrow_mut())
             .extract_if(.., is_empty)
             .collect();
-        // First, because startup scans a segment whose marker has no runs.
+        // Remove the backlog marker first, because startup scans a segment whose backlog marker has no runs.
         let removed = self.remove_unused_marker(segment).await;
         if let Some(node) = self.core.backlog.node() {
             node.release(done, Release::WrittenBack);
@@ -262,7 +264,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         for adjacent in spans.chunk_by(|one, next| one.end == next.start) {
             let range = adjacent[0].start..adjacent[adjacent.len() - 1].end;
             if self.state.borrow().integrity.is_abandoned {
-                // A replica that is put aside takes its damage along, which frees the backlog file.
+                // A replica that is set aside is copied including its damage, which frees the backlog file.
                 let whole = range.start.into()..range.end.into();
                 target.copy(whole, &mut |_, _| Ok(())).await?;
                 progress.copied_end = range.end;
@@ -308,7 +310,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// The error for a bad batch at `position`. Write-back cannot free the files from `copied_end` to there.
+    /// Returns the error for a bad batch at `position`. Write-back cannot free the files between `copied_end` and that
+    /// position.
     fn keep_damaged(
         &self,
         segment: &Segment<D::File>,
@@ -349,7 +352,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// Durably, if the segment has no runs and expects none.
+    /// Durably removes the backlog marker, if the segment has no runs and expects none.
     pub(super) async fn remove_unused_marker(&self, segment: &Segment<D::File>) -> io::Result<()> {
         let backlog = &segment.backlog;
         let is_unused = backlog.end() == 0 && !self.state.borrow().expects_run(segment);
@@ -364,8 +367,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// Writes back the segments in a range of bases, as far as that goes. The log is drained, and the caller holds
-    /// `maintenance`.
+    /// Writes back as much as possible of the segments in a range of base offsets. The log must be drained, and the
+    /// caller must hold `maintenance`.
     ///
     /// # Errors
     /// The first failure.
@@ -384,7 +387,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         result
     }
 
-    /// For segments whose deletion is durable.
+    /// Releases the runs of segments whose deletion is durable.
     pub(super) fn release_runs(&self, segments: &[Rc<Segment<D::File>>], why: Release) {
         if let Some(node) = self.core.backlog.node() {
             for segment in segments {

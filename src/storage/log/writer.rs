@@ -5,14 +5,12 @@
 //!           | write 2  | wait| write 3   |
 //!                        acknowledge 1   acknowledge 2, 3
 //! ```
-//! On the direct way the next write begins while the flush of the former runs, if it is a large one:
-//! a small one waits for more and saves a flush. Writes never overlap
-//! each other, so two that touch the same block are never in flight together; a flush begins only
-//! when the write that it covers is complete and the flush before it has ended, so acknowledgements
-//! are in order.
+//! On the direct route, a large write starts while the previous write is being flushed. A small write waits for more
+//! data, which saves a flush. Writes never overlap, so two writes to the same block are never in flight together. A
+//! flush starts only when its write is complete and the previous flush has ended, so acknowledgements are in order.
 //!
-//! What is in the commit log is only *staged*: written in whole blocks, without a flush, when enough
-//! is there. What is left of the last block stays pending and in the commit log.
+//! Batches that are in the commit log are only *staged*: written in whole blocks, without a flush, once enough have
+//! accumulated. The partial last block stays pending, and in the commit log.
 //!
 //! A writer opens files only with one of its core's permits, which it holds until its write is flushed.
 
@@ -41,8 +39,8 @@ use ringmain_io::scheduler::{Append, Turn};
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
 const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
 
-/// On a volume, all do unless a log's batches are so large, and then until they are half of it. Each direct write takes an
-/// operation, and one more for the cached block before it.
+/// On a volume, all relaxed writes go to the page cache until a log's batches reach this size, and again once they fall
+/// below half of it. Each direct write costs one I/O operation, plus one for the cached block before it.
 const LARGE_BATCH_BYTES: u64 = 128 << 10;
 
 /// Writes and flushes until nothing is pending.
@@ -53,7 +51,7 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
         if result.is_err() || state.condition != Condition::Full {
             break result;
         }
-        // Nothing is left that needed the space that was missing.
+        // No pending write needs the missing space any more.
         state.condition = Condition::Open;
     };
     let is_news = {
@@ -76,7 +74,7 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
             if is_news {
                 ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "no space for the log; it is written when there is");
             }
-            // What has waited for a roll.
+            // Submit the batches that were waiting for a roll.
             inner.submit_unlogged(None);
             inner.durable_waiters.wake_all();
         }
@@ -85,16 +83,15 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
     inner.progress_waiters.wake_all();
 }
 
-/// A flush that failed is not tried again, whatever the reason: the kernel may have dropped what it was to
-/// write.
+/// A failed flush is never retried, whatever the cause, because the kernel may have dropped the dirty data.
 async fn flush_once<F: DiskFile>(file: &F) -> io::Result<()> {
     file.sync_data().await.map_err(io::Error::other)
 }
 
-/// Batches of one segment that one write takes, or what is missing of them.
+/// The batches of one segment that go into one write, or their unwritten part.
 struct Group<F: DiskFile> {
     segment: Rc<Segment<F>>,
-    /// Those that have the batches.
+    /// The chunks that hold the batches.
     chunks: Vec<Rc<Chunk>>,
     /// Where the bytes of the write begin and end in the file.
     start: u64,
@@ -105,7 +102,7 @@ struct Group<F: DiskFile> {
 struct Written<F: DiskFile> {
     file: Rc<OpenFile<F>>,
     mark: Mark,
-    /// What the commit log is to know when it is flushed.
+    /// The reference to log once the write is flushed.
     reference: Option<(EntryPlace, Reference)>,
 }
 
@@ -127,7 +124,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 }
                 self.skip_deferred(&mut self.state.borrow_mut());
                 if self.segment_to_finish().is_some() || self.requested_flush().is_some() {
-                    // The log may change during the wait, so what is due is decided after it.
+                    // The log may change during the wait, so decide on the work afterwards.
                     self.reserve_files(&mut permit).await;
                     self.skip_deferred(&mut self.state.borrow_mut());
                 }
@@ -161,14 +158,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     None => Ok(None),
                 }
             };
-            // A failed flush outweighs a failed write: it is for good.
+            // A failed flush takes precedence over a failed write, because it is permanent.
             let (flush_result, write_result) = zip(flush, write_next).await;
             flush_result?;
             unflushed = write_result?;
         }
     }
 
-    /// Waits for the right to open files, unless the writer has it.
+    /// Waits for a permit to open files, unless the writer already has one.
     async fn reserve_files(&self, permit: &mut Option<Permit>) {
         if permit.is_none() {
             *permit = Some(self.core.writers.acquire(1).await);
@@ -196,7 +193,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(())
     }
 
-    /// The segment that is written whole, and its successor.
+    /// Returns the fully written segment and its successor.
     fn segment_to_finish(&self) -> Option<[Rc<Segment<D::File>>; 2]> {
         let state = self.state.borrow();
         let written = state.written;
@@ -207,7 +204,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         (written.offset == next.base).then(|| [segment.clone(), next.clone()])
     }
 
-    /// The next batches of the segment being written, where they are to be written now.
+    /// Returns the next batches of the segment being written, if they should be written now.
     fn take_group(&self) -> Option<Group<D::File>> {
         let commit_log = self.core.commit_log();
         let has_commit_log = commit_log.is_some();
@@ -264,7 +261,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let is_active = state.active().base == segment_base;
         if is_staging && is_active && !state.commit.stages_all {
             group.end -= group.end % BLOCK;
-            // One that is queued may have been woken for something else.
+            // A log in the staging queue may have been woken for another reason.
             let has_enough =
                 group.end >= start + state.stage_bytes_min() as u64 && !state.commit.is_queued;
             let is_wanted = state.commit.stage_through.is_some() && group.end > start;
@@ -279,7 +276,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         (!group.chunks.is_empty()).then_some(group)
     }
 
-    /// The next group, as soon as there is a large one; nothing when `flushed` is set before.
+    /// Returns the next write as soon as a large one is available, or `None` if `flushed` is set first.
     async fn next_group(&self, flushed: &Cell<bool>) -> Option<Group<D::File>> {
         poll_fn(|context| {
             let is_large = {
@@ -302,8 +299,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         .await
     }
 
-    /// Writes a group, whose batches are pending until then. Resolves with what is to be flushed
-    /// now, if anything.
+    /// Writes a group of batches, which stay pending until the write completes. Returns what must be flushed now, if
+    /// anything.
     async fn write_group(
         self: &Rc<Self>,
         group: Group<D::File>,
@@ -323,7 +320,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let end_block = group.end.next_multiple_of(BLOCK);
         let write_bytes = (end_block - first_block) as usize;
         let turn = self.recycling_turn(write_bytes).await;
-        // Other cores wait behind a scheduled turn, so it must not wait behind direct appends. Such turns are few.
+        // Other cores queue behind a scheduler permit, so its holder must not wait behind direct appends. Such permits
+        // are few.
         let is_scheduled = turn.as_ref().is_some_and(Turn::is_scheduled);
         if !is_scheduled {
             self.reserve_files(permit).await;
@@ -368,7 +366,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(file)
     }
 
-    /// For a write with relaxed flushing.
+    /// Whether a write under a relaxed flush policy goes through the page cache.
     fn uses_page_cache(&self, group: &Group<D::File>) -> bool {
         let bytes = group.end - group.start;
         if !self.core.disk.scheduler().advice().is_limited {
@@ -404,7 +402,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.core.tail.pool().padded(&written).into_iter().collect()
     }
 
-    /// The bytes before the write in its first block: remembered, or read after a restart or a run.
+    /// Returns the bytes that precede the write in its first block. They are cached, or read from disk after a restart
+    /// or a run.
     async fn tail_block(
         &self,
         segment: &Segment<D::File>,
@@ -423,15 +422,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let mut head = file.read_at(first_block, head_bytes).await?.to_vec();
         if head.len() < head_bytes {
-            // Someone has shortened the file. That is damage to earlier records, and no failure of the disk.
+            // The file was shortened externally. That is damage to earlier records, not a disk failure.
             self.suspect(segment.base);
             head.resize(head_bytes, 0);
         }
         Ok(head)
     }
 
-    /// The segment's file, made where it is missing. The new entry is durable, and so is the
-    /// snapshot that belongs to it, before anything is written.
+    /// Returns the segment's file, creating it if necessary. The new directory entry and the segment's snapshot are
+    /// durable before anything is written.
     pub(super) async fn open_for_writing(
         &self,
         segment: &Rc<Segment<D::File>>,
@@ -448,8 +447,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let file = segment.open(core, &self.dir, OpenMode::Create).await?;
         core.disk.sync_dir(&self.dir).await?;
         if Some(segment.base) == self.first_base() {
-            // The first file of a log also makes its folder durable, so that making a folder needs
-            // no flush.
+            // A log's first file also makes its folder durable, so that creating a folder needs no flush.
             core.sync_folder_entry(&self.dir).await?;
         }
         segment.exists.set(true);
@@ -529,7 +527,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let reference = reference.finish(self.logged_identity(), segment.base);
         let is_alone = !has_commit_log || !state.is_strict();
         let is_relaxed = !state.is_strict() && !state.drains;
-        // The write may have begun when there was no commit log, or under another flush rule.
+        // The write may have begun when there was no commit log, or under another flush policy.
         let is_unlogged = reference.is_some();
         let is_direct =
             !is_alone && !state.drains && (is_unlogged || state.commit.route == Route::Direct);
@@ -555,8 +553,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         })
     }
 
-    /// What is below the mark is durable, whatever the commit log has of it: that hears of direct
-    /// writes later ([`CoreStorage::tick`](super::CoreStorage::tick)), and nobody waits for it.
+    /// Everything below the mark is durable, whether or not it is in the commit log. References to direct writes are
+    /// logged later ([`CoreStorage::tick`](super::CoreStorage::tick)), and nothing waits for them.
     fn note_flushed(self: &Rc<Self>, mark: Mark, reference: Option<(EntryPlace, Reference)>) {
         let moves = {
             let state = &mut *self.state.borrow_mut();
@@ -577,7 +575,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// What is written and unflushed, when a flush is wanted now.
+    /// Returns the end of the written but unflushed data, if a flush has been requested.
     fn requested_flush(&self) -> Option<Mark> {
         let has_commit_log = self.has_commit_log();
         let state = self.state.borrow();
@@ -587,9 +585,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         (is_due && state.flushed.offset < state.written.offset).then_some(state.written)
     }
 
-    /// Trims a segment that is written whole to its true end and flushes it; its indexes follow in
-    /// the background. Only then may its successor get a file: so the existence of a segment's
-    /// file says that all before it is durable.
+    /// Trims a fully written segment to its true end and flushes it; its indexes are saved in the background. Only then
+    /// may its successor's file be created, so the existence of a segment file proves that all earlier segments are
+    /// durable.
     async fn finish_segment(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
@@ -606,7 +604,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let is_rolling = self.state.borrow().commit.deferring.is_rolling;
         if is_rolling || self.state.borrow().pending_count == 0 {
-            // Nothing is written into it soon, but it needs a marker, or the segments before it may be removed.
+            // No write to the next segment is imminent, but its file must exist for a backlog marker, or because the
+            // earlier segments may be removed.
             self.open_for_writing(next).await?;
         }
         let end = next.base;
@@ -642,8 +641,8 @@ impl<F: DiskFile> LogState<F> {
         has_commit_log && self.is_strict() && !self.drains && self.commit.route == Route::Inline
     }
 
-    /// What is enough for a write of logged batches. Each log's first is smaller by a part of its own. Otherwise evenly loaded
-    /// logs would write nothing at first, and then all together, beside the first release of commit files.
+    /// Returns the minimum size of a staging write. Each log's first write is smaller by a jittered fraction. Otherwise
+    /// evenly loaded logs would write nothing at first, and then all at once, during the first release of commit files.
     pub(super) fn stage_bytes_min(&self) -> usize {
         let bytes = self.config.stage_bytes_min;
         let sixteenths = (self.config.jitter % 16) as usize * usize::from(!self.commit.has_staged);

@@ -1,5 +1,6 @@
-//! Keeps what a partition has outside its folder, in the backlog and in a [spill folder](lost::spill_folder), for as long
-//! as the operator may put missing files back: while it is offline, has a gap, or is empty in place of a missing folder.
+//! Retains a partition's data outside its folder, in the backlog and in a [spill folder](lost::spill_folder), for as
+//! long as the operator may restore missing files: while the partition is offline, has a gap, or is empty in place of a
+//! missing folder.
 
 use std::io;
 use std::rc::Rc;
@@ -12,7 +13,7 @@ use crate::lost;
 use ringmain_base::{Offset, ShardId};
 use ringmain_io::disk::{Disk, local_task};
 
-/// Unclaimed runs are looked at so seldom, because that lists the data directory.
+/// Unclaimed runs are checked only once per this many ticks, because the check lists the data directory.
 const TICKS_PER_RELEASE: u32 = 5;
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
@@ -32,7 +33,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             Slot::Offline(it) => lost::spill_folder(&self.setup.data_dir.join(&it.folder), key),
         };
         let disk = self.storage.disk.clone();
-        // There may be none, and the next startup removes what is left.
+        // The folder may not exist, and the next startup removes any leftovers.
         (self.storage.spawn)(local_task(
             async move { drop(disk.remove_dir_all(&dir).await) },
         ));
@@ -46,7 +47,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Removes the spill folders that are not needed any more. Due at the end of phase 1.
+    /// Removes the spill folders that are no longer needed. Must be called at the end of startup phase 1.
     pub(super) async fn review_spill_folders(&self) -> io::Result<()> {
         let setup = &self.setup;
         for (key, dir) in lost::spill_folders(&self.storage.disk, &setup.data_dir).await? {
@@ -61,7 +62,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         Ok(())
     }
 
-    /// Due in phase 2, when all logs are open and no folder is renamed.
+    /// Must be called in startup phase 2, when all logs are open and no folder is being renamed.
     pub(super) async fn settle_unclaimed(&self) {
         if self.setup.shard != ShardId(0) {
             return;

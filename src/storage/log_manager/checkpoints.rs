@@ -1,4 +1,4 @@
-//! Writes a core's checkpoint, one at a time. Callers that wait together share one.
+//! Writes a core's checkpoints, one at a time. Concurrent callers share one write.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -15,13 +15,13 @@ pub(super) struct Checkpoints {
     pub writing: Semaphore,
     /// Commit groups up to this one are not needed.
     pub released_group: Cell<u64>,
-    /// The last checkpoint is being written, or was.
+    /// The final checkpoint is being written, or has been.
     pub is_closed: Cell<bool>,
     sequence: Cell<u64>,
-    /// The startup shards of migrated partitions that the commit log may hold.
+    /// The initial owners of the partitions from other cores that the commit log may hold.
     guests_from: RefCell<BTreeSet<ShardId>>,
     expecting: Semaphore,
-    /// How many were begun, and which of them was the last to be saved.
+    /// The number of checkpoints begun, and the number of the last one saved.
     begun: Cell<u64>,
     saved: Cell<u64>,
 }
@@ -45,7 +45,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Resolves when a checkpoint that was begun after this call is durable.
     ///
     /// # Errors
-    /// The file could not be written; the former one is still in place.
+    /// The file could not be written. The previous checkpoint is still in place.
     pub async fn write_checkpoint(&self) -> io::Result<()> {
         let Checkpoints {
             writing,
@@ -73,7 +73,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         Ok(())
     }
 
-    /// Writes the first checkpoint of this run beside that of the last.
+    /// Writes this generation's first checkpoint beside the previous generation's.
     ///
     /// # Errors
     /// The device failed or is full.
@@ -106,9 +106,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         written
     }
 
-    /// Also returns the logs whose entry is the first to tell of their segments.
+    /// Also returns the logs for which this is the first checkpoint that shows segments.
     async fn current_entries(&self) -> (Vec<CheckpointEntry>, Vec<PartitionKey>) {
-        // After a failover each log has a file to flush, which would take long one after the other.
+        // After a failover each log has a leader epoch checkpoint to flush, which would be slow sequentially.
         let elected = self
             .online()
             .into_iter()
@@ -131,7 +131,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         (entries, first_segments)
     }
 
-    /// Of logs that are offline, or on another core.
+    /// Returns the entries of logs that are offline or have moved to another core.
     pub(super) fn absent_entries(&self) -> Vec<CheckpointEntry> {
         let slots = self.slots.borrow();
         let offline = slots.iter().filter_map(|(key, slot)| match slot {
@@ -154,10 +154,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         Ok(())
     }
 
-    /// The next checkpoint of the core, whose folder exists then.
+    /// Builds the core's next checkpoint, and ensures that the core's folder exists.
     async fn checkpoint_of(&self, entries: Vec<CheckpointEntry>) -> io::Result<CoreCheckpoint> {
         if self.has_failed() {
-            // The logs were given up, perhaps before their entries were taken.
+            // The logs were dropped, possibly before their entries were collected.
             return Err(io::Error::other("the disk has failed"));
         }
         let (disk, checkpoints) = (&self.storage.disk, &self.checkpoints);

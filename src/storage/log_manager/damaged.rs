@@ -15,15 +15,15 @@ use ringmain_io::disk::Disk;
 
 const SUFFIX: &str = "-damaged";
 
-/// The partition of which a folder with this name is the damaged copy.
+/// Returns the partition that a damaged copy with this folder name belongs to.
 pub fn key_of_copy(name: &str) -> Option<PartitionKey> {
     parse_key_aside(name, SUFFIX)
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Takes a log offline and frees its folder's name, so that the next [`prepare_assigned`](Self::prepare_assigned)
-    /// creates an empty one. Nobody may append to it. Returns the path of the damaged copy. A folder that `is_stray` is
-    /// left to the operator instead.
+    /// creates an empty log. The caller must prevent appends. Returns the path of the damaged copy. If `is_stray`, the
+    /// folder is left to the operator instead.
     pub async fn set_aside(
         &self,
         key: PartitionKey,
@@ -59,7 +59,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         {
             self.keep_as_stray(&dir).await
         } else if disk.list_dir(&copy).await.is_ok() {
-            // That one was complete, and this one has not caught up since.
+            // Keep the existing damaged copy: it was complete, and this replica has not caught up since.
             self.discard(&dir).await
         } else {
             self.rename(&dir, &copy).await
@@ -84,7 +84,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             .collect())
     }
 
-    /// Removes a folder. After a crash it is whole, or the next start removes the rest.
+    /// Removes a folder. After a crash, either the folder is intact or the next startup removes the rest.
     pub async fn discard(&self, dir: &Path) -> io::Result<()> {
         let marked = self.rename_aside(dir, "-delete").await?;
         self.storage.disk.remove_dir_all(&marked).await

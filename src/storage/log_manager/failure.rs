@@ -1,4 +1,4 @@
-//! The logs of a core on a disk that stalls or fails, while its other disks go on.
+//! Handles a core's logs on a disk that stalls or fails, while its other disks keep working.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use super::{LogManager, ManagedLog, PartitionKey, Slot};
 use ringmain_io::disk::{Disk, local_task};
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
-    /// While the disk is stalled, appends are refused and nobody waits for a flush. What is pending stays so.
+    /// While the disk is stalled, appends are refused and no task waits for a flush. Pending batches stay pending.
     pub fn set_stalled(&self, is_stalled: bool) {
         if self.storage.set_stalled(is_stalled) {
             for (_, owner) in self.online() {
@@ -19,8 +19,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.has_failed.get()
     }
 
-    /// Gives up all logs and returns them. Nothing more is acknowledged and no checkpoint is written, so the next
-    /// startup recovers them as after a crash. A further call takes the logs that were being opened.
+    /// Removes all logs and returns them. Nothing more is acknowledged and no checkpoint is written, so the next
+    /// startup recovers them as after a crash. A later call returns the logs that were still being opened.
     pub fn fail(&self, reason: &str) -> Vec<(PartitionKey, Slot<L>)> {
         self.has_failed.set(true);
         self.storage.capacity_changed.notify_all();

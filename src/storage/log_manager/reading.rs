@@ -1,5 +1,5 @@
-//! Reads what the last run left, once for all shards of a startup. Whichever shard needs a file first reads it and sorts
-//! its contents by shard; the others wait for that.
+//! Reads what the previous process left, once for all shards. The first shard that needs a file reads it and sorts its
+//! contents by shard, while the others wait.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct StartupReader {
 
 /// The checkpoints, and the headers of the commit logs.
 struct Overview {
-    /// Without its partitions.
+    /// The merged checkpoint without its partitions.
     checkpoints: MergedCheckpoint,
     partitions: ByShard<((TopicId, PartitionIndex), PartitionCheckpoint)>,
     logs: Result<SharedLogs, Arc<ReplayError>>,
@@ -49,11 +49,11 @@ impl StartupReader {
         self.backlog.backlog()
     }
 
-    /// What all cores left for the shard, which calls this once. With the folder names of this node's replicas, a
-    /// damaged commit log is [salvaged](salvage).
+    /// Returns what all cores left for the shard. Each shard calls this once. If the folder names of this node's
+    /// replicas are given, a damaged commit log is [salvaged](salvage).
     ///
     /// # Errors
-    /// One line that says what is wrong and what to do.
+    /// Returns one line that says what is wrong and what to do.
     pub async fn read<D: Disk>(
         &self,
         disk: &D,

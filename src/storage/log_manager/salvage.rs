@@ -18,7 +18,8 @@ use crate::partition_files::{PARTITION_METADATA, encode_partition_metadata, repl
 use crate::truncation::{tag_checkpoint, untag_checkpoint};
 use ringmain_io::disk::Disk;
 
-/// Empty, or the names of the missing backlog files and markers whose return removes it, one a line.
+/// The file is empty, or lists missing backlog files and backlog markers, one per line. It is removed once they are
+/// restored.
 pub const INCOMPLETE: &str = "incomplete";
 /// A folder with a segment of the batches that were logged after the damage. `log salvage` reads them.
 pub(crate) const AFTER_DAMAGE: &str = "after-damage";
@@ -73,7 +74,7 @@ pub(super) async fn recover<D: Disk>(
     for (key, folder) in replicas {
         let (id, dir) = ((key.topic_id, key.partition), data_dir.join(folder));
         disk.create_dir_all(&dir).await?;
-        // Without it, the folder would outlast its topic.
+        // Without `partition.metadata`, the folder would outlive its topic.
         if !disk
             .list_dir(&dir)
             .await?
@@ -115,7 +116,7 @@ pub(super) async fn recover<D: Disk>(
     })
 }
 
-/// Promises only what the segments have, so that the replica opens if the operator accepts the loss.
+/// Lowers the checkpoint to what the segments hold, so that the replica opens if the operator accepts the loss.
 fn without_commit_log(checkpoint: PartitionCheckpoint) -> PartitionCheckpoint {
     let (truncations, mut checkpoint) = untag_checkpoint(checkpoint);
     checkpoint.durable_offset = checkpoint.flushed_offset;

@@ -1,10 +1,10 @@
-//! Startup, in three phases. Every core finishes a phase before any core begins the next, because partitions may
-//! have changed cores since the last run.
+//! Startup, in three phases. Every core finishes a phase before any core begins the next, because partitions may have
+//! changed cores since the previous generation.
 //!
 //! | phase | calls | afterwards |
 //! |---|---|---|
 //! | 1 | [`StartupReader::read`](super::StartupReader::read), `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
-//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this run, and the runs that nothing needs are released |
+//! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this generation, and unneeded backlog runs are released |
 //! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone |
 
 use std::io;
@@ -36,7 +36,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// Of the last run.
+    /// The previous process's generation.
     pub fn generation(&self) -> u64 {
         self.checkpoints.generation.max(self.logged.generation)
     }
@@ -81,7 +81,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 match &slot {
                     Slot::Offline(_) => this.begin_awaiting(key),
                     Slot::Online(owner) if owner.log().has_gaps() => this.begin_awaiting(key),
-                    // It may have been rebuilt.
+                    // The replica may have been rebuilt.
                     Slot::Online(_) => this.stop_awaiting(key, &slot),
                 }
                 this.put_slot(key, slot);
@@ -123,7 +123,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 .as_ref()
                 .filter(|_| entries.is_empty() && !knows_ends)
             {
-                // The folder alone tells a salvage after a later clean stop that the checkpoint is not the log's end.
+                // After a later clean stop, only this folder shows a salvage that the checkpoint is not the log's end.
                 if let Err(error) = spill(disk, &lost::spill_folder(dir, key), &[]).await {
                     warn!(dir = %dir.display(), %error, "cannot note that an offline partition has crashed");
                 }
@@ -133,7 +133,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                     let entries = spill(disk, &lost::spill_folder(&dir, key), &entries).await?;
                     match lost::is_missing(disk, &dir).await {
                         true => Ok(()),
-                        // That copy goes with a folder that is put aside, and earlier releases read it.
+                        // This copy moves with a folder that is set aside, and earlier releases read it.
                         false => keep_logged(disk, &dir, &entries).await,
                     }
                 };
@@ -178,7 +178,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         Ok(())
     }
 
-    /// Spills the WAL-only batches of open logs, until the commit log of this run has them.
+    /// Spills the WAL-only batches of open logs, until the new commit log has them.
     pub async fn keep_carried(&self) -> Result<(), String> {
         let online = self.online().into_iter();
         let carried = online.filter_map(|(_, owner)| owner.log().carried_over().transpose());
@@ -196,7 +196,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Lists the commit log of this run in the inventory. The first core takes out those of earlier runs, and their partitions.
+    /// Adds this generation's commit log to the inventory. The first core also removes the commit log and partition
+    /// entries of earlier generations.
     async fn list_commit_log(&self) -> io::Result<()> {
         let (disk, setup) = (&self.storage.disk, &self.setup);
         if setup.shard == ShardId(0) {
@@ -216,7 +217,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
-    /// Begins the commit log of this run, and has it take the WAL-only batches.
+    /// Starts this generation's commit log, and logs the WAL-only batches in it.
     ///
     /// # Errors
     /// The device failed or is full.
@@ -252,7 +253,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         for logged in self.run_all(logging.len(), logging).await {
             logged?;
         }
-        // From here on the caller ticks.
+        // From here on the caller ticks, so a write that finds no space can wait for a retry.
         commit_log.retry();
         forget_carried(&storage.disk, &core_dir).await?;
         if setup.shard == ShardId(0) {

@@ -8,7 +8,7 @@ use crate::truncation::untag_checkpoint;
 use crate::{DerivedState, Log, LogIdentity, lost};
 use ringmain_io::disk::Disk;
 
-/// What orders the entries of a log that is gone.
+/// The counters that order the commit log entries of a removed log.
 #[derive(Clone, Copy)]
 pub struct FormerLog {
     truncations: u32,
@@ -25,7 +25,7 @@ impl FormerLog {
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
-    /// To be called once the log is retired, so that no truncation is in progress.
+    /// Call this once the log is retired, so that no truncation is in progress.
     pub fn remember_unassigned(&self, key: PartitionKey, slot: &Slot<L>) {
         let former = match slot {
             Slot::Online(owner) => FormerLog::of(owner.log()),
@@ -37,7 +37,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.remember_former(key, former);
     }
 
-    /// If the replica is created here again in this run, it is ordered behind that log.
+    /// If the replica is created here again in this generation, its entries are ordered after those of `former`.
     pub fn remember_former(&self, key: PartitionKey, former: FormerLog) {
         let mut unassigned = self.unassigned.borrow_mut();
         let known = unassigned.entry(key).or_insert(former);
@@ -45,19 +45,19 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         known.moves = known.moves.max(former.moves);
     }
 
-    /// For a store on a disk that is added while the node runs.
+    /// Copies the former logs of `other`, for a log store on a disk that is added while the node runs.
     pub fn inherit_former(&self, other: &Self) {
         for (key, former) in other.unassigned.borrow().iter() {
             self.remember_former(*key, *former);
         }
     }
 
-    /// For a partition that is open again, or whose topic is deleted.
+    /// Call this when the partition is open again, or its topic is deleted.
     pub fn forget_unassigned(&self, key: PartitionKey) {
         self.unassigned.borrow_mut().remove(&key);
     }
 
-    /// The identity to open a replica with. Creates the folder of one that returns.
+    /// Returns the identity to open a replica with. Creates the folder of a replica that returns to this node.
     pub async fn prepare_assigned(
         &self,
         key: PartitionKey,

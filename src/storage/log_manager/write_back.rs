@@ -23,24 +23,27 @@ use ringmain_base::TimestampMs;
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::join_all;
 
-/// Beside small commits, whose fsyncs would wait behind a larger step's.
+/// The step size while small commits are running, whose fsyncs would queue behind a larger step.
 const SCHEDULED_STEP_BYTES: u32 = 1 << 20;
 
-/// In each tick, beside large appends or fetches.
+/// The write-back per tick while large appends or fetches keep the disk busy.
 const BUSY_BYTES_MAX: u64 = 8 << 20;
 
-/// After a crash, startup scans the runs behind the last checkpoint. One is due after so many files of the core.
+/// After a crash, startup scans the runs after the last checkpoint. So a core writes a checkpoint after this many
+/// backlog files.
 const FILES_PER_CHECKPOINT: u64 = 4;
 
-/// On a volume, checkpoints and indexes are saved within so many files of the node. Recovery has memory for two more.
+/// On a volume, checkpoints and indexes are saved within this many of the node's backlog files. Recovery has memory for
+/// two more.
 const FILES_PER_VOLUME_CHECKPOINT: u64 = 2;
 const FILES_PER_VOLUME_INDEX: u64 = 3;
 const RECOVERY_FILES: u64 = FILES_PER_VOLUME_INDEX + 2;
 
-/// Logs whose indexes or markers are handled together, so that they share the commits of the file system's journal.
+/// The number of logs whose indexes or backlog markers are handled together, so that they share file system journal
+/// commits.
 const LOGS_AT_A_TIME: usize = 8;
 
-/// The saves that are due at a tick are spread over this time.
+/// The index saves of one tick are spread over this time.
 const INDEX_SAVES_TIME: Duration = Duration::from_millis(800);
 
 #[derive(Default)]
@@ -50,7 +53,7 @@ pub(super) struct WriteBack {
     /// What may be written back although the disk is busy.
     allowed_bytes: Cell<u64>,
     checkpoint_runs: Cell<bool>,
-    /// The deferred bytes of the core and of the node at the last checkpoint for their sake.
+    /// The deferred bytes of the core and of the node at the last checkpoint that the backlog triggered.
     checkpointed_bytes: Cell<[u64; 2]>,
     saves_indexes: Cell<bool>,
 }
@@ -79,9 +82,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
-    /// Due before the core opens its logs.
+    /// Must be called before the core opens its logs.
     pub(super) fn allow_recovery_blocks(&self) {
-        // The first core brings the memory for the files that all share.
+        // The first core contributes the memory for the files that all cores share.
         let files = if self.setup.shard.0 == 0 {
             RECOVERY_FILES
         } else {
@@ -97,7 +100,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
-    /// Due when all cores have opened their logs.
+    /// Must be called when all cores have opened their logs.
     pub(super) fn start_backlog(self: &Rc<Self>) {
         let (backlog, this) = (&self.storage.backlog, Rc::downgrade(self));
         backlog.node().inspect(|it| it.end_recovery());
@@ -156,7 +159,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
-    /// The number of the last file that is written back whatever the load.
+    /// Returns the number of the last file that is written back regardless of load.
     fn forced_through(&self) -> u64 {
         match self.storage.is_short_of_space() {
             true => u64::MAX,
@@ -167,15 +170,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// The number of the last file that is to be written back now.
     fn due_through(&self) -> u64 {
         let backlog = &self.storage.backlog;
-        // A failed disk has none.
+        // A failed disk has no commit log.
         match self.storage.commit_log().is_some() && backlog.has_time() {
             true => u64::MAX,
             false => self.forced_through(),
         }
     }
 
-    /// The same, as far as there is space. A file is free only when all its logs are written back, so those that are
-    /// ahead, on this core or another, must not take the space that the oldest file needs.
+    /// Like [`due_through`](Self::due_through), but limited by free space. A file is freed only when all its logs are
+    /// written back, so logs that are ahead, on any core, must not use the space that the oldest file needs.
     fn writable_through(&self) -> u64 {
         let node = self.storage.backlog.node();
         let node = node.filter(|_| self.storage.is_reserve_half_used());
@@ -183,7 +186,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             .unwrap_or_else(|| self.due_through())
     }
 
-    /// Whether the core's oldest file is to be written back now. If so, that is charged.
+    /// Whether the core's oldest file should be written back now. If so, charges it to the write-back allowance.
     fn take_if_due(&self, file: &BacklogFile) -> bool {
         if file.number > self.writable_through() {
             return false;
@@ -216,7 +219,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
-    /// Removes unused markers, and completes the segments that compaction waits for.
+    /// Removes unused backlog markers, and completes the segments that compaction waits for.
     async fn take_steps_that_are_always_due(&self) -> io::Result<()> {
         let storage = &self.storage;
         let logs = self.online().into_iter().map(|(_, it)| it.log().clone());

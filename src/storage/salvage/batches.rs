@@ -1,4 +1,4 @@
-//! Finds the intact batches of a file, also behind damage.
+//! Finds the intact batches of a file, including those after damage.
 
 use std::io;
 use std::ops::Range;
@@ -33,10 +33,10 @@ pub(super) enum Source {
     },
 }
 
-/// Has zeros where a source cannot be read.
+/// Reads a source, and returns zeros for its unreadable parts.
 pub(super) struct Reader<F: DiskFile> {
     file: Option<OpenFile<F>>,
-    /// Where spans begin and end. A read stays between two, or a short one would lose what follows.
+    /// The span boundaries. A read never crosses one, because a short read would lose the data that follows.
     edges: Vec<u64>,
     pub size_bytes: u64,
     start: u64,
@@ -136,7 +136,7 @@ impl<F: DiskFile> Reader<F> {
     }
 }
 
-/// Also a backlog file that lacks a run which its table lists.
+/// A backlog file that lacks a run listed in its table also counts as damage.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     is_unreadable(error) || error.kind() == io::ErrorKind::InvalidData
 }
@@ -170,14 +170,14 @@ impl Header {
     }
 }
 
-/// Intact batches that follow each other, in one leader epoch.
+/// Consecutive intact batches of one leader epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// With those that compaction has removed.
+    /// Includes the offsets that compaction has removed.
     pub offsets: Range<Offset>,
     pub bytes: Range<u64>,
     pub epoch: LeaderEpoch,
-    /// Its index among the replica's sources.
+    /// The index into the replica's sources.
     pub source: usize,
 }
 
@@ -186,7 +186,7 @@ pub(super) struct Piece {
 pub(super) struct DamagedBatch {
     pub offsets: Range<Offset>,
     pub may_be_marker: bool,
-    /// By its header.
+    /// According to the batch's header.
     pub end_position: u64,
 }
 
@@ -208,17 +208,17 @@ pub(super) struct Expected {
 pub(super) struct Scanned {
     pub pieces: Vec<Piece>,
     pub damaged: Vec<DamagedBatch>,
-    /// How far the source has nothing wrong.
+    /// The length of the source's undamaged prefix.
     pub clean_bytes: u64,
     pub clean_end: Offset,
-    /// Something else than zeros follows that.
+    /// Whether anything but zeros follows that prefix.
     pub has_rest: bool,
     pub has_mark: bool,
     pub has_transactions: bool,
 }
 
 impl Scanned {
-    /// Of its intact and damaged batches.
+    /// Returns the end offset of the intact and damaged batches.
     pub fn end(&self) -> Offset {
         let ends = self.pieces.iter().map(|it| it.offsets.end);
         let damaged = self.damaged.iter().map(|it| it.offsets.end);
@@ -236,7 +236,7 @@ pub(super) async fn scan<F: DiskFile>(
         clean_end: base,
         ..Scanned::default()
     };
-    // A segment's offsets fit 31 bits. Arbitrary bytes hardly ever do, so few CRCs are computed in vain.
+    // A segment's offsets fit in 31 bits. Arbitrary bytes rarely pass that check, so few CRCs are computed in vain.
     let highest = base.plus(i32::MAX.into());
     let (mut position, mut next) = (expected.bytes.start, base);
     let (mut is_adjacent, mut is_clean) = (expected.is_at_base, true);
@@ -294,8 +294,8 @@ pub(super) async fn scan<F: DiskFile>(
     Ok(found)
 }
 
-/// Whether a batch may begin above the offset that is due. The CRC does not cover its base offset, so what follows must
-/// confirm that.
+/// Whether a batch may begin above the expected offset. The CRC does not cover its base offset, so the following data
+/// must confirm it.
 async fn may_skip<F: DiskFile>(
     reader: &mut Reader<F>,
     position: u64,
@@ -339,7 +339,7 @@ async fn skip_damage<F: DiskFile>(
             end_position: position + header.len,
             may_be_marker: header.len == MARKER_BYTES as u64 || header.is_control,
         });
-        // So records that look like batches are not searched.
+        // Skip the whole batch, so that records that look like batches are not searched.
         if end.is_some() {
             return Ok(position + header.len);
         }
@@ -357,7 +357,7 @@ async fn skip_damage<F: DiskFile>(
     }
 }
 
-/// The first header from `skip` on, and whether there is anything but zeros.
+/// Returns the first header from `skip` on, and whether there is anything but zeros.
 fn find_header(bytes: &[u8], skip: usize, bases: &Range<Offset>) -> (Option<usize>, bool) {
     const ZEROS: [u8; DISK_BLOCK_BYTES] = [0; DISK_BLOCK_BYTES];
     let mut blocks = bytes.chunks(DISK_BLOCK_BYTES);

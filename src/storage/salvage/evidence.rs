@@ -31,7 +31,7 @@ pub(super) struct Evidence<D: Disk> {
     placement: Placement,
     pub checkpoints: MergedCheckpoint,
     pub has_all_checkpoints: bool,
-    /// The last run did not stop cleanly.
+    /// The previous process did not stop cleanly.
     has_crashed: bool,
     pub high_watermarks: SavedOffsets,
     /// What a startup reads once the bad files are gone.
@@ -44,13 +44,13 @@ pub(super) struct Evidence<D: Disk> {
     pub rescued_runs: LoggedEntries,
     pub backlog: Rc<CoreBacklog<D>>,
     pub node: Arc<Backlog>,
-    /// By number, each with whether the last run crashed while writing it.
+    /// Keyed by file number. The value says whether the previous process crashed while writing the file.
     pub bad_backlog: BTreeMap<u64, bool>,
-    /// Of the last run, if a commit file tells.
+    /// The previous process's shard count, if a commit file has it.
     shard_count: Option<u16>,
     /// The folders of the cores whose commit logs have lost entries.
     incomplete_cores: Vec<PathBuf>,
-    /// Likewise, of spill folders.
+    /// The partitions whose spill folders have lost entries.
     incomplete_spills: BTreeSet<PartitionKey>,
     /// The partitions with a spill folder, which have been offline since a crash.
     spilled: BTreeSet<PartitionKey>,
@@ -131,8 +131,8 @@ impl<D: Disk> Evidence<D> {
         self.incomplete_spills.contains(&key) || self.incomplete_cores.iter().any(may_hold)
     }
 
-    /// Whether a checkpoint says where the partition's log ended. After a crash none does, and the commit log learns of a
-    /// direct write up to a second after its acknowledgement.
+    /// Whether a checkpoint records where the partition's log ended. After a crash none does, and the commit log
+    /// records a direct write up to a second after its acknowledgement.
     pub fn knows_end(&self, key: PartitionKey) -> bool {
         self.has_all_checkpoints && !self.has_crashed && !self.spilled.contains(&key)
     }
@@ -180,7 +180,7 @@ impl<D: Disk> Evidence<D> {
         Ok(())
     }
 
-    /// As a startup does.
+    /// Reads a commit log as startup does.
     async fn read_commit_log(
         &mut self,
         data_dir: &Path,
@@ -235,7 +235,7 @@ impl<D: Disk> Evidence<D> {
         }))
     }
 
-    /// Returns whether it has all entries.
+    /// Returns whether all entries were readable.
     async fn rescue_commit_log(&mut self, dir: &Path) -> io::Result<bool> {
         let Some(found) = self.read_groups(dir).await? else {
             return Ok(false);
@@ -257,7 +257,7 @@ impl<D: Disk> Evidence<D> {
         Ok(is_complete)
     }
 
-    /// Returns whether it has all entries.
+    /// Returns whether all entries were readable.
     async fn read_kept(&mut self, dir: &Path) -> io::Result<bool> {
         let Some(kept) = self.kept_in(dir).await? else {
             return Ok(true);
@@ -271,7 +271,7 @@ impl<D: Disk> Evidence<D> {
         Ok(kept.is_complete)
     }
 
-    /// `None` without a file of [`KEPT_ENTRIES`].
+    /// Returns `None` if the folder has no [`KEPT_ENTRIES`] file.
     pub async fn kept_in(&self, dir: &Path) -> io::Result<Option<Group>> {
         let file = self.read_whole(&dir.join(KEPT_ENTRIES)).await?;
         Ok(file.map(|it| groups_in(&it, 0).into_iter().next().unwrap_or_default()))
@@ -315,7 +315,7 @@ impl<D: Disk> Evidence<D> {
 }
 
 /// # Errors
-/// The cause is not in the file, as with a lack of permission.
+/// The cause is not damage to the file, but for example a lack of permission.
 fn describe(error: ReplayError) -> io::Result<BadFile> {
     let (path, reason) = match error {
         ReplayError::Damaged {

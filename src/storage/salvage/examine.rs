@@ -1,4 +1,4 @@
-//! Judges one replica by its [`Survey`], and lays out its new contents.
+//! Assesses one replica from its [`Survey`], and plans its new contents.
 
 use std::io;
 use std::ops::Range;
@@ -19,9 +19,9 @@ use crate::truncation::COUNT_MAX;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 
-/// No log has more. Empty batches for so many offsets take 8,192 segments.
+/// No log has more offsets. Empty batches for this many take 8,192 segments.
 const OFFSETS_MAX: i64 = 1 << 44;
-/// A client can commit any number. One that is further behind a log's end is no sign of lost records.
+/// A client can commit any offset. An offset more than this beyond the log end is not evidence of lost records.
 const CONSUMED_AHEAD_MAX: i64 = 1 << 40;
 
 impl<D: Disk> Salvage<D> {
@@ -97,7 +97,7 @@ impl<D: Disk> Salvage<D> {
         }))
     }
 
-    /// Returns how many transactions it aborts for lack of their result.
+    /// Returns the number of transactions that are aborted because their result is unknown.
     async fn restore_markers(&self, survey: &Survey, layout: &mut Layout) -> io::Result<usize> {
         let embedded = survey
             .checkpoint
@@ -182,7 +182,7 @@ impl Survey {
         } else if causes.is_empty() && !holes.is_empty() {
             causes.push("acknowledged records are in no file".into());
         }
-        // Its records may all be in the commit log, but a startup replays none into a closed segment.
+        // The first segment's records may all be in the commit log, but startup does not replay into a closed segment.
         let lacks_first = (self.segments.first()).is_none_or(|it| it.base > self.log_start);
         if lacks_first
             && self.log_start < closed_below
@@ -210,7 +210,7 @@ impl Survey {
         let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
         let in_segments = (self.pieces).partition_point(|it| it.source < self.segments.len());
         let pieces = &mut self.pieces[..in_segments];
-        // A piece may be decided only once its neighbour is corrected.
+        // Go forwards and then backwards, since a piece may be decidable only once its neighbour is corrected.
         for nth in (0..in_segments).chain((0..in_segments).rev()) {
             let (piece, end) = (&pieces[nth], pieces[nth].offsets.end);
             let before = nth.checked_sub(1).map(|it| pieces[it].epoch);
@@ -231,7 +231,7 @@ impl Survey {
         }
     }
 
-    /// Decides whether offsets may have been handed out of which no file of the replica tells.
+    /// Decides whether offsets may have been assigned that left no trace in the replica's files.
     fn check_end(
         &mut self,
         replica: &Replica,
@@ -262,7 +262,7 @@ impl Survey {
         }
     }
 
-    /// Behind all offsets that any file knows of.
+    /// Returns the highest end offset that any file records.
     fn known_end(&self, high_watermark: Option<&SavedOffset>, is_damaged: bool) -> Offset {
         let pieces = self.pieces.iter().filter(|it| !it.offsets.is_empty());
         let ends = pieces.map(|it| it.offsets.end);
@@ -337,7 +337,7 @@ impl Survey {
         }
     }
 
-    /// Those that need no change, but for what a startup would cut too.
+    /// Returns the segments that need no change, apart from a tail that startup would truncate too.
     fn kept_segments(&self, log_start: Offset, holes: &[Range<Offset>]) -> Vec<KeptSegment> {
         let finished_below = self.checkpoint.as_ref().map(|it| it.segment_base);
         let mut kept: Vec<KeptSegment> = Vec::new();
@@ -381,7 +381,7 @@ impl Survey {
         if self.folder.has_compaction_checkpoint {
             let mark = CompactionMark {
                 gaps_below: self.compaction.gaps_below.min(end),
-                // Records from elsewhere may be some that compaction had removed.
+                // Records from other sources may include some that compaction had removed.
                 dirty_from: Offset::ZERO,
             };
             (layout.small_files).push((COMPACTION_CHECKPOINT, encode_compaction_mark(mark).into()));

@@ -11,7 +11,7 @@ use ringmain_base::limits::DISK_BLOCK_BYTES;
 #[derive(Default)]
 pub(super) struct Group {
     pub sequence: u64,
-    /// Of a damaged group, they may contain damaged batches.
+    /// In a damaged group, the entries may contain damaged batches.
     pub entries: Vec<Entry>,
     pub is_intact: bool,
     /// No entry is left out.
@@ -43,7 +43,7 @@ pub(super) fn groups_in(file: &Bytes, log_id: u64) -> Vec<Group> {
         if whole.is_some() {
             position += known.padded_len() - DISK_BLOCK_BYTES;
         } else if is_complete && !entries.iter().any(has_damaged_batch) {
-            // Then the damage may be where an entry names its partition.
+            // No batch is damaged, so the damage may be in an entry's partition id.
             (entries, is_complete) = (Vec::new(), false);
         } else {
             // Only batches have a checksum of their own.

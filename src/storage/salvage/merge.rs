@@ -11,12 +11,13 @@ use ringmain_base::{LeaderEpoch, Offset};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Epochs(pub Vec<(LeaderEpoch, Offset)>);
 
-/// The pieces that cover `offsets`, cut so that none overlaps an earlier one, and the offsets that none has. Both ascending.
+/// Returns the pieces that cover `offsets`, trimmed so that none overlaps an earlier piece, and the offsets that no
+/// piece has. Both are ascending.
 pub(super) fn merge<'a>(
     pieces: impl Iterator<Item = &'a Piece>,
     offsets: Range<Offset>,
 ) -> (Vec<Piece>, Vec<Range<Offset>>) {
-    // Their starts by their ends.
+    // Maps the end of each hole to its start.
     let mut holes = BTreeMap::new();
     holes.extend((!offsets.is_empty()).then_some((offsets.end, offsets.start)));
     let mut parts = Vec::new();
@@ -51,7 +52,8 @@ impl Epochs {
         self.0.get(above).map_or(Offset(i64::MAX), |it| it.1)
     }
 
-    /// Cuts a piece from elsewhere to what belongs to this history: another replica may have a tail that was never committed.
+    /// Trims a piece from another source to the part that belongs to this epoch history. Another replica may have a
+    /// tail that was never committed.
     pub fn confine(&self, piece: &mut Piece) {
         let nth = self.0.partition_point(|(epoch, _)| *epoch < piece.epoch);
         let start_of = |nth: usize| self.0.get(nth).map_or(Offset(i64::MAX), |it| it.1);
@@ -67,10 +69,11 @@ impl Epochs {
         piece.offsets = piece.offsets.start.max(allowed.start)..piece.offsets.end.min(allowed.end);
     }
 
-    /// The right epoch of a piece in a segment, if its own is damaged. `before` and `after` are those of the records around it.
+    /// Returns the correct epoch of a piece in a segment, if its own is damaged. `before` and `after` are the epochs of
+    /// the adjacent records.
     ///
-    /// Neither that field nor the entries' file has a checksum, so the piece must contradict the entries, and a neighbour
-    /// must contradict the piece or confirm the entries.
+    /// Neither the epoch field nor the leader epoch checkpoint has a checksum. So the piece must contradict the
+    /// checkpoint's entries, and a neighbour must contradict the piece or confirm the entries.
     pub fn correction(
         &self,
         piece: &Piece,

@@ -29,7 +29,7 @@ use ringmain_protocol::compaction::filler;
 
 /// A new segment is larger only if it has a single part, which is from one segment.
 const SEGMENT_BYTES: u64 = 1 << 30;
-/// Of an empty batch for offsets that compaction has removed.
+/// The base sequence of an empty batch for offsets that compaction has removed.
 const NO_SEQUENCE: i32 = -1;
 
 /// A replica's new contents.
@@ -39,7 +39,7 @@ pub(super) struct Layout {
     /// Where its first segment begins, which may be below the log start.
     pub from: Offset,
     pub log_start: Offset,
-    /// The parts and the holes cover the offsets from there to the end. Both are ascending.
+    /// The parts and the holes together cover the offsets from `from` to the end. Both are ascending.
     pub parts: Vec<Piece>,
     pub holes: Vec<Hole>,
     pub kept: Vec<KeptSegment>,
@@ -48,7 +48,7 @@ pub(super) struct Layout {
     pub replaced: Vec<String>,
     /// The names and contents of new files other than segments.
     pub small_files: Vec<(&'static str, Vec<u8>)>,
-    /// The most truncations that any file knows of.
+    /// The highest truncation count in any file.
     pub truncations: u32,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Layout {
 pub(super) struct KeptSegment {
     pub offsets: Range<Offset>,
     pub size_bytes: u64,
-    /// It was written since the checkpoint, or its file has another size.
+    /// The segment was written since the checkpoint, or its file has another size.
     pub is_unfinished: bool,
 }
 
@@ -149,7 +149,7 @@ impl Layout {
 }
 
 impl<D: Disk> Salvage<D> {
-    /// Shows `visit` the replica's readable batches in order, and changes nothing.
+    /// Calls `visit` with the replica's readable batches in order, and changes nothing.
     pub async fn visit(&self, replica: &Replica, mut visit: impl FnMut(&Bytes)) -> io::Result<()> {
         let Ok(survey) = self.survey(replica).await? else {
             return Ok(());
@@ -169,7 +169,7 @@ impl<D: Disk> Salvage<D> {
         Ok(())
     }
 
-    /// Shows `visit` the batches that lie within the part's offsets.
+    /// Calls `visit` with the batches that lie within the part's offsets.
     pub(super) async fn visit_part(
         &self,
         layout: &Layout,
@@ -206,7 +206,7 @@ impl<D: Disk> Salvage<D> {
             let _ = self.remove_unfinished(dir).await;
         }
         let (last_base, last_size_bytes) = staged?;
-        // As recovery would: it cuts what follows the last batch, and rebuilds indexes.
+        // Do what recovery would: truncate after the last batch, and let the indexes be rebuilt.
         for kept in layout.kept.iter().filter(|it| it.is_unfinished) {
             let path = |kind| dir.join(file_name(kept.offsets.start, kind));
             let indexes = [FileKind::OffsetIndex, FileKind::TimeIndex];
@@ -249,8 +249,9 @@ impl<D: Disk> Salvage<D> {
             let base = items[0].offsets().start;
             let staged = path(&file_name(base, FileKind::Log));
             last = last.max((base, self.write_segment(&staged, layout, &items).await?));
-            // Without timestamps, retention goes by a file's time. It must not keep the segments behind this one. Nor must
-            // it pass these offsets early: a group that has committed one of them would be reset.
+            // Without timestamps, retention uses the file's modification time. This file must not delay the expiry of
+            // later segments. Nor must it expire early, because a group that has committed one of its offsets would be
+            // reset.
             let next = layout.kept.iter().find(|it| it.offsets.start > base);
             if let Some(next) = next.filter(|_| items.iter().all(|it| matches!(it, Item::Empty(_))))
             {

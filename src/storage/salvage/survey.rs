@@ -1,4 +1,5 @@
-//! Reads all that may have records of one replica: its folder, its commit log entries, its runs and its copies.
+//! Reads every source that may have records of one replica: its folder, its commit log entries, its runs and its
+//! copies.
 
 use std::io;
 use std::ops::Range;
@@ -30,7 +31,7 @@ use ringmain_io::disk::Disk;
 pub(super) struct Survey {
     pub dir: PathBuf,
     pub names: Vec<String>,
-    /// With an interrupted compaction finished.
+    /// The listing as it is after finishing an interrupted compaction.
     pub folder: Folder,
     pub is_compacting: bool,
     pub compaction: CompactionMark,
@@ -39,16 +40,16 @@ pub(super) struct Survey {
     pub checkpoint: Option<PartitionCheckpoint>,
     pub truncations: u32,
     pub log_start: Offset,
-    /// A startup requires the records below it.
+    /// Startup requires the records below this offset.
     pub acknowledged: Offset,
-    /// Those that are not wholly below the log start. They are the first sources.
+    /// The segments that are not entirely below the log start. They are the first sources.
     pub segments: Vec<SegmentFile>,
     pub sources: Vec<Source>,
     /// The sources from this one on are in copies of the folder.
     pub first_copied_source: usize,
-    /// In the order of their sources, which is that of preference.
+    /// Sorted by source, which is the order of preference.
     pub pieces: Vec<Piece>,
-    /// So many of them are in what a startup reads.
+    /// How many of the pieces are in sources that startup reads.
     pub own_piece_count: usize,
     pub damaged: Vec<DamagedBatch>,
     pub has_transactions: bool,
@@ -59,7 +60,7 @@ pub(super) struct Survey {
     pub has_lost_checkpoint: bool,
     pub is_end_uncertain: bool,
     pub has_bad_file: bool,
-    /// Small files that go, and those that take their place.
+    /// The small files to set aside, and their replacements.
     pub replaced: Vec<String>,
     pub small_files: Vec<(&'static str, Vec<u8>)>,
 }
@@ -85,7 +86,7 @@ impl Survey {
         self.names.iter().any(|it| it == name)
     }
 
-    /// For the pieces from number `first` on.
+    /// Confines the pieces from index `first` on to this replica's epoch history.
     fn confine_to_history(&mut self, first: usize) {
         let pieces = self.pieces[first..].iter_mut();
         pieces.for_each(|it| self.epochs.confine(it));
@@ -193,7 +194,8 @@ impl<D: Disk> Salvage<D> {
         Ok(true)
     }
 
-    /// Finds the checkpoint that applies. Returns the entries that do: those that a startup reads, and the others.
+    /// Finds the checkpoint that applies. Returns the applicable entries, split into those that startup reads and the
+    /// rest.
     async fn read_entries(
         &self,
         survey: &mut Survey,
@@ -270,7 +272,7 @@ impl<D: Disk> Salvage<D> {
         Ok((logged, rescued))
     }
 
-    /// For what may have had the last records.
+    /// Checks for missing files that may have held the last records.
     fn check_absent_files(&self, survey: &mut Survey, logged: &[Entry], has_folder: bool) {
         let (folder, checkpoint) = (&survey.folder, survey.checkpoint.as_ref());
         let last = folder.logs.keys().next_back().copied();
@@ -322,7 +324,7 @@ impl<D: Disk> Salvage<D> {
             let name = replacement.map_or(file_name(base, FileKind::Log), |it| it.complete_name());
             let marker = survey.folder.markers.iter().find(|it| it.0 == base);
             let runs = marker.map(|(_, id)| {
-                // Only a truncation can have voided those beyond the file's end.
+                // Only a truncation can have invalidated runs beyond the file's end.
                 let is_whole = next_base.is_none() || id.follows(survey.truncations);
                 let found =
                     SegmentBacklog::found(*id, self.evidence.node.found(*id), size_bytes, is_whole);
@@ -350,7 +352,7 @@ impl<D: Disk> Salvage<D> {
             let scanned = self.scan_source(survey, source, &expected).await?;
             survey.damaged.extend(scanned.damaged.iter().cloned());
             if mark.is_none() && !self.evidence.has_all_checkpoints {
-                // Nothing tells damage from a torn tail.
+                // Without a checkpoint, damage cannot be distinguished from a torn tail.
                 survey.acknowledged = survey.acknowledged.max(scanned.end());
             }
             survey.segments.push(SegmentFile {
@@ -373,7 +375,7 @@ impl<D: Disk> Salvage<D> {
                     let source = Source::Memory(batches.clone());
                     let scanned = self.scan_source(survey, source, &expected).await?;
                     let end = scanned.end();
-                    // Its last batches may be beyond recognition.
+                    // The entry's last batches may be damaged beyond recognition.
                     let intact = scanned.pieces.iter().map(|it| it.bytes.end);
                     let mut ends = intact.chain(scanned.damaged.iter().map(|it| it.end_position));
                     survey.is_end_uncertain |= ends.all(|it| it != expected.bytes.end);
@@ -381,7 +383,7 @@ impl<D: Disk> Salvage<D> {
                     end
                 }
                 EntryKind::Reference(reference) => reference.end,
-                // No release writes the first, and the second has ended its predecessors.
+                // No release writes truncation entries, and a deletion has already removed the entries before it.
                 EntryKind::Truncation { .. } | EntryKind::Deletion => continue,
             };
             survey.acknowledged = survey.acknowledged.max(end);
@@ -389,7 +391,7 @@ impl<D: Disk> Salvage<D> {
         Ok(())
     }
 
-    /// They count as far as another file says that they were acknowledged.
+    /// Torn entries count only as far as another file shows that they were acknowledged.
     async fn scan_torn_entries(&self, survey: &mut Survey, key: PartitionKey) -> io::Result<()> {
         let torn = (self.evidence.torn.partitions).get(&(key.topic_id, key.partition));
         let first = survey.pieces.len();
@@ -407,7 +409,7 @@ impl<D: Disk> Salvage<D> {
         Ok(())
     }
 
-    /// The runs whose marker or segment is missing, and those in damaged groups.
+    /// Scans the runs whose backlog marker or segment is missing, and the runs in damaged commit groups.
     async fn scan_loose_runs(&self, survey: &mut Survey, key: PartitionKey) -> io::Result<()> {
         let (node, first) = (&self.evidence.node, survey.pieces.len());
         let (gaps_below, truncations) = (survey.compaction.gaps_below, survey.truncations);
@@ -429,7 +431,7 @@ impl<D: Disk> Salvage<D> {
                 .await?;
             }
             if !is_valid(base, id) {
-                // What a truncation has cut must not come back at the end.
+                // Truncated records must not reappear at the end of the log.
                 let pieces = survey.pieces[own..].iter_mut();
                 pieces.for_each(|it| it.offsets.end = it.offsets.end.min(survey.acknowledged));
             }
@@ -478,7 +480,7 @@ impl<D: Disk> Salvage<D> {
     }
 }
 
-/// Reads nothing of the file at `path` as the segment's own.
+/// Returns a source that reads only the span's runs, and nothing from the segment file at `path`.
 fn only_runs(path: PathBuf, id: MarkerId, span: Span) -> Source {
     Source::File {
         path,
@@ -487,7 +489,7 @@ fn only_runs(path: PathBuf, id: MarkerId, span: Span) -> Source {
     }
 }
 
-/// For batches from anywhere in a segment.
+/// Returns the expectations for batches from an arbitrary position in a segment.
 fn within(segment_base: Offset, bytes: Range<u64>) -> Expected {
     Expected {
         bytes,

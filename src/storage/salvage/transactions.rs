@@ -11,7 +11,7 @@ use ringmain_base::{Offset, ProducerId, ProducerSession, TimestampMs};
 use ringmain_protocol::batch::Attributes;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
-/// What a producer snapshot says.
+/// The transactions in a producer snapshot.
 #[derive(Debug, Default)]
 pub struct SnapshotTransactions {
     pub aborted: Vec<AbortedTransaction>,
@@ -22,22 +22,22 @@ pub struct SnapshotTransactions {
 /// `None` if the snapshot is damaged.
 pub type ReadSnapshot = fn(&[u8]) -> Option<SnapshotTransactions>;
 
-/// Lost offsets, and the markers that take the first of them.
+/// Lost offsets, and the restored transaction markers that occupy the first of them.
 #[derive(Debug, Clone)]
 pub(super) struct Hole {
     pub offsets: Range<Offset>,
     pub may_have_markers: bool,
-    /// Only the end of the log can.
+    /// Only a hole at the end of the log can grow.
     pub can_grow: bool,
     pub markers: Vec<(EndMarker, TimestampMs)>,
 }
 
-/// A producer's last batch, without a marker since.
+/// A producer's last batch, with no transaction marker after it.
 struct Open {
     producer: ProducerSession,
     offset: Offset,
     timestamp: TimestampMs,
-    /// `None` if it was undecided at the snapshot.
+    /// `None` if the transaction was still open at the snapshot.
     result: Option<TransactionResult>,
 }
 
@@ -90,7 +90,7 @@ impl<'a> MarkerSearch<'a> {
             },
             false => self.result_of(id, offset),
         };
-        // Two transactions with the same result may as well be one.
+        // Two transactions with the same result can be treated as one.
         if let Some(open) = self.open.remove(&id)
             && (open.result.is_none() || open.result != result)
         {
@@ -129,7 +129,7 @@ impl<'a> MarkerSearch<'a> {
         }
     }
 
-    /// Puts a marker into a hole below `before`, if one there can have had it.
+    /// Puts a transaction marker into a hole below `before`, if one of those holes could have contained it.
     fn end(&mut self, open: &Open, before: Offset) {
         let first = (self.holes).partition_point(|it| it.offsets.start <= open.offset);
         let between = self.holes[first..].iter_mut();
@@ -161,7 +161,8 @@ mod tests {
     use ringmain_protocol::batch::{Compression, assign};
     use ringmain_protocol::builder::BatchBuilder;
 
-    /// One producer's log: `d` is a record, `C` and `A` are markers, `_` is lost. Returns what the hole gets.
+    /// Builds one producer's log: `d` is a record, `C` and `A` are transaction markers, and `_` is lost. Returns the
+    /// markers restored in the hole.
     fn restored(
         log: &str,
         snapshot_end: i64,

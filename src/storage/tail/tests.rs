@@ -3,7 +3,7 @@ use super::*;
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 const BASE: Offset = Offset(0);
 
-/// A chunk with one batch of a log of its own.
+/// Inserts one batch of a new log, and returns its chunk.
 fn insert(cache: &TailCache, len: usize) -> Rc<Chunk> {
     cache.insert(None, BASE, 0, &vec![7; len], CHUNK_BYTES_MAX)
 }

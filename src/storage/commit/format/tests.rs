@@ -40,10 +40,10 @@ fn entries_of_all_kinds() -> Vec<Entry> {
         .collect()
 }
 
-/// A group in as many blocks as it takes.
+/// Encodes a commit group, padded to whole blocks.
 fn encoded(entries: &[Entry]) -> Vec<u8> {
     let group = encode_group(LOG_ID, SEQUENCE, FLUSHED, entries);
-    // What a buffer held before changes nothing.
+    // The buffer's previous contents must not affect the result.
     let mut used = vec![0xaa; group.len()];
     let mut writer = GroupWriter::new(&mut used);
     assert!(entries.iter().all(|entry| writer.push(entry)));
@@ -52,7 +52,7 @@ fn encoded(entries: &[Entry]) -> Vec<u8> {
     group
 }
 
-/// The same group with other bytes at a place, and a checksum that is right.
+/// Overwrites bytes of a commit group and recomputes its checksum.
 fn resealed(mut group: Vec<u8>, at: usize, bytes: &[u8]) -> Vec<u8> {
     group[at..at + bytes.len()].copy_from_slice(bytes);
     let len = GroupHeader::decode(&group).unwrap().len;
@@ -277,7 +277,7 @@ fn the_checksum_of_headers_covers_each_header_in_order_and_no_record() {
     assert_eq!(checksum(&[]), HeadersChecksum::default().value());
 }
 
-// --- whatever comes ----------------------------------------------------------------------------
+// --- property tests ----------------------------------------------------------------------------
 
 fn any_entry() -> impl Strategy<Value = Entry> {
     let kind = prop_oneof![

@@ -1,4 +1,4 @@
-//! The files of the backlog lane: one is written and the next is ready, while the disk is overloaded.
+//! The files of the backlog lane. While the disk is overloaded, one file is being written and the next is kept ready.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use ringmain_io::disk::{Disk, local_task};
 pub(super) struct BacklogFiles<D: Disk> {
     core: Option<Rc<CoreBacklog<D>>>,
     pub pressure: Pressure,
-    /// Stands in for the pressure in simulations, whose loads are small.
+    /// Forces an overload in simulations, whose loads are too small to cause one.
     is_forced: bool,
     pub file_bytes: u64,
-    /// In the current file, with those in flight.
+    /// The number of runs in the current file, including those in flight.
     pub runs: usize,
     current: Option<(Arc<BacklogFile>, Rc<D::File>)>,
     next: Option<(Arc<BacklogFile>, Rc<D::File>)>,
     is_creating: bool,
-    /// The last file could not be had; the next attempt waits for a tick.
+    /// The last attempt to create a file failed or hit a limit. The next attempt waits for a tick.
     is_refused: bool,
     creation_failed: bool,
 }
@@ -47,7 +47,7 @@ impl<D: Disk> BacklogFiles<D> {
         self.current.is_some()
     }
 
-    /// The file and the log id for a group with so many runs.
+    /// Counts `runs` more runs, and returns the file and log id for their commit group.
     pub fn target(&mut self, runs: usize) -> Option<(Rc<D::File>, u64)> {
         self.runs += runs;
         let (file, handle) = self.current.as_ref()?;
@@ -84,14 +84,14 @@ impl<D: Disk> CommitLog<D> {
         self.state.borrow().advice.is_limited
     }
 
-    /// Whether runs of any size belong in the backlog. That is for the volume to say: changing the route of all logs is
-    /// too expensive for a passing overload.
+    /// Whether runs of any size belong in the backlog. Only the volume's limits decide this, because changing the route
+    /// of all logs is too expensive for a transient overload.
     pub(crate) fn wants_small_runs(&self) -> bool {
         let state = self.state.borrow();
         state.advice.writes_once || (state.advice.is_limited && state.backlog.is_forced)
     }
 
-    /// Whether the backlog lane takes runs. Under overload, asking has a file created where none is ready.
+    /// Whether the backlog lane accepts runs. Under overload, this also starts creating the next file if none is ready.
     pub(crate) fn takes_runs(self: &Rc<Self>) -> bool {
         let mut state = self.state.borrow_mut();
         if !state.is_overloaded() || state.is_stopping {
@@ -131,7 +131,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Without a next file, the members that wait go to the commit lane.
+    /// If no next file is ready, the waiting logs fall back to the commit lane.
     pub(super) fn change_full_backlog_file(&self) {
         if !self.has_room(&self.state.borrow(), Lane::Backlog) {
             self.finish_backlog_file();
@@ -139,7 +139,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Nothing of the lane is in flight.
+    /// The lane must have no write in flight.
     fn finish_backlog_file(&self) {
         let mut state = self.state.borrow_mut();
         let lane = state.lane_mut(Lane::Backlog);
@@ -162,8 +162,8 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Gives up the lane's files when the overload is over or the log stops, and those up to `due_through`, so that they
-    /// can be removed once they are written back.
+    /// Finishes the lane's files, so that they can be removed once they are written back. Finishes all files if the
+    /// overload is over or the commit log is stopping, and otherwise those up to `due_through`.
     pub(crate) fn tick_backlog(&self, due_through: u64) {
         let mut state = self.state.borrow_mut();
         state.backlog.pressure.advance(Instant::now());
@@ -182,7 +182,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Enters the runs of a flushed group, which ends at `end`, in the file's table, and tells their members.
+    /// Adds the runs of a flushed commit group, which ends at `end`, to the file's run table, and notifies their logs.
     pub(super) fn commit_runs(&self, runs: Vec<(Rc<dyn CommitMember>, LoggedRun)>, end: u64) {
         let Some((file, _)) = self.state.borrow().backlog.current.clone() else {
             return;

@@ -1,7 +1,8 @@
-//! Spreads a core's writes from the commit log to the segments evenly over its commits.
+//! Paces staging, which writes logged batches to their segments, so that it is spread evenly over a core's commits.
 //!
-//! Evenly loaded logs have enough for a write at the same moment, and all at once would exceed a volume's limit. So they
-//! queue for credit, which each commit earns. No clock is needed, and the cores of a disk add up to an even flow.
+//! Evenly loaded logs all fill a write at the same moment, and writing them at once would exceed a volume's limit. So
+//! the logs queue for credit, which each commit earns. This needs no clock, and the cores of a disk add up to an even
+//! flow.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -9,26 +10,27 @@ use std::rc::Rc;
 use super::{CommitLog, CommitMember};
 use ringmain_io::disk::Disk;
 
-/// The credit for ten committed bytes. The surplus shortens the queue. A release that waits gets one more.
+/// The credit for ten committed bytes. The surplus drains the queue. While a release is waiting, the credit is one
+/// higher.
 const CREDIT_PER_TEN_BYTES: i64 = 11;
 
-/// Writes that skip the queue are paid for afterwards, up to this.
+/// Writes that skip the queue are charged afterwards, up to this debt.
 const DEBT_BYTES_MAX: i64 = 1 << 20;
 
-/// Of each tick, so that the queue ends at any load.
+/// The credit per tick, so that the queue drains at any load.
 const TICK_CREDIT_BYTES: i64 = 256 << 10;
 
 #[derive(Default)]
 pub(super) struct Pace {
     /// Whether the disk has small commits or a limit, as of the last group.
     pub is_on: bool,
-    /// Nothing is saved up: it is zero or a debt between two calls.
+    /// Credit does not accumulate: between calls this is zero or negative.
     credit_bytes: i64,
     queue: VecDeque<Rc<dyn CommitMember>>,
-    /// Whether a member has queued for its marker since the queue was last empty.
+    /// Whether a log has queued to create its backlog marker since the queue was last empty.
     pub has_marker_requests: bool,
     pub has_groups_since_tick: bool,
-    /// The release of commit files waits for credit, and goes before the queue.
+    /// A release of commit files is waiting for credit, and has priority over the queue.
     pub is_release_due: bool,
 }
 
@@ -43,29 +45,29 @@ impl Pace {
 }
 
 impl<D: Disk> CommitLog<D> {
-    /// Whether members are to [queue](Self::queue_for_staging).
+    /// Whether logs must [queue](Self::queue_for_staging) before staging.
     pub(crate) fn is_paced(&self) -> bool {
         self.state.borrow().pace.is_on
     }
 
-    /// Calls [`CommitMember::stage`] when it is the member's turn.
+    /// Queues a log. [`CommitMember::stage`] is called once there is credit for it.
     pub(crate) fn queue_for_staging(&self, member: Rc<dyn CommitMember>) {
         self.state.borrow_mut().pace.queue.push_back(member);
     }
 
-    /// The same for one that will then begin to defer.
+    /// Queues a log that will create its backlog marker and start to defer writes.
     pub(crate) fn queue_for_marker(&self, member: Rc<dyn CommitMember>) {
         self.state.borrow_mut().pace.has_marker_requests = true;
         self.queue_for_staging(member);
     }
 
-    /// For a write that has not waited in the queue.
+    /// Charges a write that skipped the queue.
     pub(crate) fn charge_staging(&self, bytes: usize) {
         let credit = &mut self.state.borrow_mut().pace.credit_bytes;
         *credit = (*credit - bytes as i64).max(-DEBT_BYTES_MAX);
     }
 
-    /// For when appends wait for memory, and so earn nothing.
+    /// Stages all queued logs at once. Used when appends wait for memory, and so earn no credit.
     pub(crate) fn stage_all_queued(&self) {
         let queue = std::mem::take(&mut self.state.borrow_mut().pace.queue);
         for member in queue {
@@ -73,7 +75,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// A group of either lane is written.
+    /// Called after a commit group of either lane is written.
     pub(super) fn pace_after_group(&self, bytes: usize, has_small_commits: bool) {
         let is_on = has_small_commits || self.is_limited();
         let tenths = {
@@ -84,7 +86,7 @@ impl<D: Disk> CommitLog<D> {
         self.earn(bytes as i64 * tenths / 10);
     }
 
-    /// Due once a second.
+    /// Must be called once a second.
     pub(crate) fn tick_pace(&self) {
         {
             let state = &mut *self.state.borrow_mut();

@@ -1,4 +1,5 @@
-//! Frees the full files of a commit log: their members write back what they have in them, and a checkpoint records it.
+//! Releases the full files of a commit log for reuse. The participating logs write their entries to their segments, and
+//! a checkpoint records the release.
 
 use std::collections::HashSet;
 use std::io;
@@ -12,40 +13,42 @@ use ringmain_base::compact::SortCompact;
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::oneshot;
 
-/// So many full files are emptied together: a member writes and flushes once for what it has in all of them.
+/// This many full files are released together, so that a log writes and flushes once for all of them.
 const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
 
-/// Members that are emptied at the same time.
+/// The number of logs that release their entries concurrently.
 const RELEASED_AT_A_TIME: usize = 4;
 
-/// A release that is spread out ends when so many more files are full, of the two that are left. The rest is the time for
-/// a checkpoint, which is less of a file if that takes so many ticks to fill.
+/// A spread-out release should end by the time this many of the two remaining files are full. The rest is the time for
+/// a checkpoint, which needs a smaller fraction of a file if a file takes `SLOW_FILE_TICKS` to fill.
 const SPREAD_FILES: f64 = 1.5;
 const SLOWLY_SPREAD_FILES: f64 = 1.75;
 const SLOW_FILE_TICKS: u32 = 4;
 
-/// It waits for credit only until it is so far behind.
+/// A release waits for credit only until it is this many files behind schedule.
 const BEHIND_FILES_MAX: f64 = 0.15;
 
-/// Commits that are further ahead of it are slowed down, if it needs this much more time.
+/// Commits that are more than this many files ahead of the release are throttled, if the release needs at least
+/// `AWAITED_TIME_MIN` more.
 const AHEAD_FILES_MAX: f64 = 0.2;
 const AWAITED_TIME_MIN: Duration = Duration::from_millis(300);
 const GROUP_DELAY_MAX: Duration = Duration::from_millis(200);
 const DELAY_STEP: Duration = Duration::from_millis(2);
 
-/// It has so many steps, unless it falls behind. The members of one share a commit of the file system's journal.
+/// The number of steps of a spread-out release, unless it falls behind. The logs in one step share a commit of the file
+/// system's journal.
 const SPREAD_STEPS: usize = 400;
 const SPREAD_AT_A_TIME_MAX: usize = 32;
 
 /// The release that is in progress, or the last one.
 #[derive(Debug, Default)]
 pub(super) struct Release {
-    /// The time that its steps have taken. `None` once all members are emptied.
+    /// The time spent in the release's steps. `None` once all logs have released their entries.
     busy: Option<Duration>,
     needs_group: bool,
-    /// Of its members, those that are emptied.
+    /// The fraction of logs that have released their entries.
     part: f64,
-    /// They are emptied in step with the commits, instead of at once.
+    /// The logs release their entries in step with the commits, instead of all at once.
     is_spread: bool,
     is_slow: bool,
     /// How long the last file took to fill.
@@ -53,7 +56,7 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// A file is full after so many ticks.
+    /// Records that a file took `ticks` to fill.
     pub fn note_full_file(&mut self, ticks: u32, is_limited: bool) {
         // If two files fill within a tick, a checkpoint needs the time that spreading would take.
         let former_ticks = std::mem::replace(&mut self.file_ticks, ticks);
@@ -63,8 +66,9 @@ impl Release {
         }
     }
 
-    /// How long a group waits, so that the free files last until a slow release ends. Appends would otherwise fill them, and
-    /// then stall for all the rest of it. The arguments are what is committed since it became due, and the group, in files.
+    /// Returns how long to delay a commit group so that the free files last until a slow release ends. Otherwise
+    /// appends would fill them, and then stall for the rest of the release. `files` is the amount committed since the
+    /// release became necessary, and `group_files` the group's size, both in units of files.
     fn delay(&self, files: f64, group_files: f64) -> Duration {
         let Some(busy) = self.busy.filter(|_| self.part > 0.0) else {
             return Duration::ZERO;
@@ -86,18 +90,18 @@ impl Release {
     }
 }
 
-/// What tells the cost of recycling.
+/// The inputs for estimating the cost of recycling.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
-    /// Written to the commit files since the start.
+    /// Commit groups written to the commit files since startup.
     pub groups: u64,
-    /// Likewise, without padding.
+    /// The bytes of those groups, without padding.
     pub entry_bytes: u64,
-    /// The members in each of those groups, counted up to `COMMIT_WIDTH_MAX`.
+    /// The sum of the numbers of logs in those groups, each capped at `COMMIT_WIDTH_MAX`.
     pub widths: u64,
-    /// Each time that so much was written, every member may need an fsync.
+    /// Each time this many bytes are written, every participating log may need an fsync.
     pub recycled_bytes: u64,
-    /// Of the file in use that has the most. They may have left the core.
+    /// The largest number of logs in any file in use. Some of them may have left the core.
     pub members: usize,
 }
 
@@ -135,7 +139,7 @@ impl<D: Disk> CommitLog<D> {
                 (state.is_stopping, result.is_err() && !failed_before)
             };
             if let Err(error) = &result {
-                // Tried again by `retry`; until then appends may have to wait.
+                // `retry` tries again. Until then, appends may have to wait.
                 if is_news {
                     ringmain_base::log::warn!(%error, "a commit file cannot be used again yet");
                 }
@@ -147,8 +151,8 @@ impl<D: Disk> CommitLog<D> {
         }));
     }
 
-    /// Whether commits may come to wait for the segments, so that writes into those must not wait for the disk's scheduler.
-    /// Unless it is spread out, a release is to end before the next file is full, which leaves a whole one to spare.
+    /// Whether commits may soon block on segment writes, so that those writes must bypass the I/O scheduler. A release
+    /// that is not spread out should end before the next file is full, which leaves one whole file to spare.
     pub(crate) fn is_recycling_urgent(&self) -> bool {
         let state = self.state.borrow();
         let span = match self.is_release_spread() {
@@ -159,13 +163,13 @@ impl<D: Disk> CommitLog<D> {
         is_behind || state.is_stopping || self.is_overloaded()
     }
 
-    /// Whether members are emptied in step with the commits.
+    /// Whether logs release their entries in step with the commits.
     pub(crate) fn is_release_spread(&self) -> bool {
         let state = self.state.borrow();
         state.release.is_spread && state.pace.is_on && !state.is_stopping && !state.has_failed
     }
 
-    /// Whether such a release is in progress, or writes its checkpoint.
+    /// Whether a spread-out release is in progress or is writing its checkpoint.
     pub(crate) fn is_releasing_evenly(&self) -> bool {
         self.is_release_spread() && self.state.borrow().is_releasing
     }
@@ -174,17 +178,17 @@ impl<D: Disk> CommitLog<D> {
         self.state.borrow().release.spread_files()
     }
 
-    /// How far the commits have come since the full files became due.
+    /// The amount committed, in files, since the full files became ready for release.
     fn files_since_release(&self) -> f64 {
         let state = self.state.borrow();
-        // The end of a file stays unused, which must not count as a leap.
+        // The end of a file stays unused, which must not make the result jump.
         let usable_bytes = self.file_bytes - self.group_bytes_max as u64;
         let part = state.lane(Lane::Commit).position as f64 / usable_bytes as f64;
         (state.files.len() - 1) as f64 + part.min(1.0) - RELEASED_FILES_MIN as f64
     }
 
-    /// Whether members queue for their markers. They go first while a file is free, since a member that defers has nothing
-    /// left to release.
+    /// Whether logs are queued to create their backlog markers. They have priority while a file is free, since a log
+    /// that defers writes has nothing left to release.
     fn is_changing_route(&self) -> bool {
         let state = self.state.borrow();
         state.pace.has_marker_requests
@@ -192,12 +196,12 @@ impl<D: Disk> CommitLog<D> {
             && self.files_since_release() < 1.0
     }
 
-    /// A member's release waits for the next group, which is therefore not delayed.
+    /// Records that a log's release waits for the next commit group, so that the group is not delayed.
     pub(crate) fn note_logging_again(&self) {
         self.state.borrow_mut().release.needs_group = true;
     }
 
-    /// Before a group of the commit lane. The [delay](Release::delay) shrinks as the release goes on.
+    /// Throttles a group of the commit lane. The [delay](Release::delay) shrinks as the release progresses.
     pub(super) async fn wait_for_release(&self) {
         let must_wait = |waited: &Duration| {
             let state = self.state.borrow();
@@ -222,7 +226,8 @@ impl<D: Disk> CommitLog<D> {
         self.state.borrow_mut().release.needs_group = false;
     }
 
-    /// Resolves when the members from this part on are due, or at the next tick.
+    /// Resolves when commits have advanced enough for the release to continue beyond the fraction `part`, or at the
+    /// next tick.
     async fn wait_for_commits(&self, part: f64) {
         let ticks = self.state.borrow().ticks_in_file;
         while self.is_release_spread()
@@ -243,7 +248,7 @@ impl<D: Disk> CommitLog<D> {
         self.state.borrow_mut().pace.is_release_due = false;
     }
 
-    /// Tries again to write a group or to free files, where that failed before.
+    /// Retries a failed write of a commit group, or a failed release of files.
     pub fn retry(self: &Rc<Self>) {
         self.state.borrow_mut().is_retried = true;
         if self.is_write_stuck() {
@@ -255,7 +260,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Empties all files but the one that is written, where these are half of them.
+    /// Releases all files except the one being written, if at least half of the files are full.
     async fn release_files(self: &Rc<Self>) -> io::Result<()> {
         while let Some(full) = self.full_files() {
             let mut failure = None;
@@ -296,7 +301,8 @@ impl<D: Disk> CommitLog<D> {
             result?;
             let mut state = self.state.borrow_mut();
             if state.is_stopping {
-                // Members may have been turned away for good. With a free file, a checkpoint would wait for their group.
+                // Logs may have been rejected for good. If a file were freed, a checkpoint would wait for their commit
+                // group.
                 return Ok(());
             }
             state.files.retain(|file| file.number > full.number);
@@ -305,8 +311,8 @@ impl<D: Disk> CommitLog<D> {
         Ok(())
     }
 
-    /// The files to be emptied, as one; nothing where there is time for more of them to be filled, or where the
-    /// log stops: who found no room then is asked for nothing any more.
+    /// Returns the files to release, merged into one. Returns `None` if too few are full yet, or if the commit log is
+    /// stopping, since logs that were rejected then are never asked to fill a group again.
     fn full_files(&self) -> Option<FileInUse> {
         let state = self.state.borrow();
         let full = state.files.len().checked_sub(1)?;
@@ -317,7 +323,7 @@ impl<D: Disk> CommitLog<D> {
         let mut known = HashSet::new();
         let members = state.files.range(..full).flat_map(|file| &file.members);
         let members = members.filter(|member| known.insert(Rc::as_ptr(member).cast::<()>()));
-        // In the same order each time, so that each has a whole cycle's batches when its turn comes.
+        // Use the same order each time, so that each log has a whole cycle's batches when it is released.
         let mut members: Vec<_> = members.cloned().collect();
         members.sort_compact_by_key(|it| it.key());
         Some(FileInUse {
@@ -360,7 +366,8 @@ mod tests {
 
     const GROUP_FILES: f64 = 1.0 / 64.0;
 
-    /// The longest wait of an append, beside a release that takes so long. Without delays, a file fills in half a second.
+    /// Returns the longest wait of an append during a release that takes `release_time`. Without delays, a file fills
+    /// in half a second.
     fn longest_wait(release_time: Duration) -> Duration {
         let (mut now, mut files, mut longest) = (Duration::ZERO, 0.0, Duration::ZERO);
         while now < release_time {

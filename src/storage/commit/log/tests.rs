@@ -16,18 +16,18 @@ use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
 
 const DATA_DIR: &str = "/data";
-/// A file has a header and room for groups of a block at four places.
+/// Each file holds a header and four one-block commit groups.
 const LOG_BYTES: u64 = 4 * 8 * BLOCK;
 const GROUPS_PER_FILE: i64 = 4;
 const CONTROL_TOPIC: u128 = 1_000;
 
-/// A commit log with members that log what a test tells them to.
+/// A commit log with mock logs that a test controls.
 struct World {
     disk: SimDisk,
     executor: SimExecutor,
     log: Rc<CommitLog<SimDisk>>,
     members: Vec<Rc<Member>>,
-    /// Up to where groups were released, as each checkpoint said it.
+    /// The last released commit group, as recorded by each checkpoint.
     released: Rc<RefCell<Vec<u64>>>,
 }
 
@@ -35,20 +35,20 @@ struct Member {
     topic_id: TopicId,
     log: RefCell<Option<Rc<CommitLog<SimDisk>>>>,
     waiting: RefCell<VecDeque<Entry>>,
-    /// What was appended, acknowledged, and is in its segment.
+    /// The entries that were appended, acknowledged, and written to the segment.
     appended: Cell<i64>,
     acks: RefCell<Vec<i64>>,
     in_segment: Cell<i64>,
-    /// Where its entries end in each file.
+    /// The end of the log's entries in each file.
     ends: RefCell<BTreeMap<u64, i64>>,
-    /// What a release waits for, and whether it fails then.
+    /// A release waits for this gate, and then fails if `release_fails` is set.
     gate: Gate,
     release_fails: Cell<bool>,
     released_files: RefCell<Vec<u64>>,
     failures: RefCell<Vec<String>>,
     heard_no_room: Cell<bool>,
     heard_out_of_space: Cell<bool>,
-    /// So often it appends again when it hears of an end, and others do, too.
+    /// How many more times the log appends again when it is acknowledged.
     is_busy_for: Cell<usize>,
 }
 
@@ -133,7 +133,7 @@ impl Member {
         self.acks.borrow().last().copied().unwrap_or(0)
     }
 
-    /// Has something to log; the log hears of it when it does not wait for its `fill` already.
+    /// Queues entries, and submits the log unless it is already waiting for its `fill`.
     fn append(self: &Rc<Self>, entries: usize, entry_bytes: usize) {
         let was_idle = self.waiting.borrow().is_empty();
         for _ in 0..entries {
@@ -257,12 +257,12 @@ impl World {
         }
     }
 
-    /// Runs until nothing can go on.
+    /// Runs until no task can make progress.
     fn settle(&self) {
         assert!(self.executor.run(pending::<()>()).is_none());
     }
 
-    /// Asks for a control entry in a task of its own, and gives where its answer will be.
+    /// Logs a control entry in a new task, and returns the cell that receives the result.
     fn log_control(&self, number: i64) -> Rc<RefCell<Option<io::Result<()>>>> {
         let answer: Rc<RefCell<Option<io::Result<()>>>> = Rc::default();
         let (log, slot) = (self.log.clone(), Rc::clone(&answer));
@@ -273,7 +273,7 @@ impl World {
         answer
     }
 
-    /// Appends a group of each member's, one after the other, as often as it is told.
+    /// Appends `groups` commit groups in sequence, each with entries of all logs.
     fn append_groups(&self, groups: i64) {
         for _ in 0..groups {
             for member in &self.members {
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    /// Whether the disk has of all members what was acknowledged, in order.
+    /// Checks that the disk has every log's acknowledged entries, in order.
     fn check_promises(&self, disk: &SimDisk) -> Result<(), String> {
         let found = replayed(disk)?;
         for (nth, member) in self.members.iter().enumerate() {
@@ -363,7 +363,7 @@ fn entries_are_acknowledged_in_order_and_found_by_the_next_start() {
             for member in &world.members {
                 member.append(1, 100);
             }
-            // The next ones arrive while a write or flush is under way.
+            // The next entries arrive while a write or flush is in flight.
             world.executor.run(async {
                 for _ in 0..4 {
                     yield_now().await;
@@ -394,7 +394,7 @@ fn a_full_group_goes_on_in_the_next_one() {
     world.check_promises(&world.disk.crash(1)).unwrap();
 }
 
-/// Files of eight groups, of which the member fills six at once.
+/// Each file holds eight commit groups, and the log fills six at once.
 fn world_with_six_groups(seed: u64) -> World {
     let world = World::of_size(seed, 1, 32 * GROUP_BYTES_MAX as u64);
     world.members[0].append(12, GROUP_BYTES_MAX * 2 / 5);
@@ -477,8 +477,7 @@ fn a_control_entry_resolves_when_it_is_flushed() {
 
 // --- crashes -----------------------------------------------------------------------------------
 
-/// Members and control entries, over more files than there are. Gives the disk's operations
-/// and how often files were released.
+/// Logs batches and control entries until files must be reused. Returns the number of disk operations and of releases.
 fn busy_world(seed: u64, prepare: impl FnOnce(&SimDisk)) -> Result<(u64, usize), String> {
     let world = World::new(seed, 2);
     prepare(&world.disk);
@@ -539,7 +538,7 @@ fn a_flush_that_begins_before_its_write_is_complete_is_caught() {
     assert!(caught.count() > 5);
 }
 
-// --- files are used again ----------------------------------------------------------------------
+// --- file reuse --------------------------------------------------------------------------------
 
 #[test]
 fn half_of_the_files_are_released_at_a_time_and_used_again() {
@@ -648,7 +647,7 @@ fn a_file_whose_checkpoint_failed_is_used_again_only_after_another() {
     world.settle();
     assert!(world.log.is_out_of_space());
     assert_eq!(*world.released.borrow(), [8]);
-    // What needs the file asks for it once more.
+    // An append that needs the file retries the release.
     world.append_groups(1);
     assert!(!world.log.is_out_of_space());
     assert_eq!(*world.released.borrow(), [8, 12]);
@@ -662,7 +661,7 @@ fn a_file_whose_checkpoint_failed_is_used_again_only_after_another() {
 #[test]
 fn a_failed_write_or_flush_fails_all_members_and_acknowledges_nothing_more() {
     for seed in 0..8 {
-        // A group takes a write and a flush: both fail, of each of the groups in the first file.
+        // Each group takes a write and a flush. Fail each of them in turn, for the groups in the first file.
         for nth in 1..=6 {
             let world = World::new(seed, 3);
             let operation = world.disk.operations() + nth;
@@ -696,7 +695,7 @@ fn a_control_entry_whose_flush_fails_is_answered_with_an_error() {
     }
 }
 
-// --- the end -----------------------------------------------------------------------------------
+// --- shutdown ----------------------------------------------------------------------------------
 
 #[test]
 fn a_clean_stop_leaves_files_that_hold_nothing() {
@@ -741,7 +740,7 @@ fn a_stop_ends_groups_that_wait_for_room() {
     world.members[1].append(1, 100);
     let answer = world.log_control(0);
     world.settle();
-    // What frees space, as a deletion does, need not wait for it.
+    // An operation that frees space, such as a deletion, gets an error instead of waiting.
     assert!(matches!(*answer.borrow(), Some(Err(_))));
     let closed = world.executor.run(async {
         world.log.stop().await;

@@ -1,4 +1,4 @@
-//! Forms, writes and acknowledges the groups of a lane.
+//! Forms, writes and acknowledges the commit groups of a lane.
 //!
 //! ```text
 //!   light load   | group 1 | group 2 | group 3 |      the next group is what arrived during the last fsync
@@ -6,12 +6,12 @@
 //!                    | group 2   | group 5   |
 //!                        | group 3   |
 //! ```
-//! Each group in flight has a task. Groups are acknowledged in order, and a header counts as flushed only the groups
-//! without a gap below them, so replay takes what follows a gap for a torn tail. A lane changes its file only with nothing
+//! Each group in flight has a task. Groups are acknowledged in order, and a header reports only the gap-free prefix of
+//! groups as flushed, so replay treats whatever follows a gap as a torn tail. A lane switches files only with nothing
 //! in flight, so no gap spans files.
 //!
-//! No header counts the last group as flushed, so damage to it would pass for a torn write. An idle lane therefore writes
-//! one **seal**: a group without entries. The next group does not wait for it.
+//! No header reports the last group as flushed, so damage to it would look like a torn write. An idle lane therefore
+//! writes one **seal**: a group without entries. The next group does not wait for the seal.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,22 +30,22 @@ use ringmain_base::limits::COMMIT_WIDTH_MAX;
 use ringmain_io::disk::{Disk, DiskFile, local_task};
 use ringmain_io::scheduler::Append;
 
-/// So many times all that can run runs before a group is formed, where nothing arrived during the last flush. Its
-/// clients are answered and send their next batches within some ten microseconds: without a turn, the first few of
-/// them have a group of their own, and the others wait for its flush.
+/// If nothing arrived during the last flush, the writer yields to all runnable tasks this many times before it forms a
+/// group. The clients that were just acknowledged send their next batches within tens of microseconds. Without
+/// yielding, the first few would get a group of their own, and the others would wait for its flush.
 const GATHERING_TURNS: usize = 2;
 
-/// Groups of one lane that are written at a time.
+/// The number of a lane's groups that may be written concurrently.
 const IN_FLIGHT_MAX: usize = 4;
 
-/// A further group starts when this part of the largest one waits. Smaller ones would only add fsyncs.
+/// A concurrent group starts once 1/N of the maximum group size is waiting. Smaller groups would only add fsyncs.
 const FURTHER_GROUP_PART: usize = 4;
 
 #[derive(Default)]
 pub(super) struct LaneState {
-    /// Members that have something to log, each at most once.
+    /// Logs with entries to write, each listed at most once.
     pub waiting: VecDeque<Rc<dyn CommitMember>>,
-    /// What they got since the last group was formed.
+    /// Bytes that arrived since the last group was formed.
     pub arrived_bytes: usize,
     pub has_arrivals: bool,
     /// Where the next group goes in the lane's file.
@@ -54,7 +54,7 @@ pub(super) struct LaneState {
     pub flushed_sequence: u64,
     /// Oldest first.
     in_flight: VecDeque<InFlight>,
-    /// How many groups were acknowledged, which makes a ticket an index of `in_flight`.
+    /// The number of acknowledged groups. A ticket minus this number is an index into `in_flight`.
     acknowledged: u64,
     /// One task at a time gathers the next group.
     is_forming: bool,
@@ -69,7 +69,7 @@ pub(super) enum Seal {
     #[default]
     Done,
     Missing,
-    /// It is the next group, unless there are entries to write.
+    /// The next group is a seal, unless there are entries to write.
     Due,
 }
 
@@ -78,7 +78,7 @@ impl LaneState {
         !self.is_forming && self.in_flight.is_empty()
     }
 
-    /// Those that wait, and those of the groups in flight.
+    /// Returns the waiting logs, and the logs with entries in flight.
     fn members(&self) -> impl Iterator<Item = &Rc<dyn CommitMember>> {
         let answers = self.in_flight.iter().map(|group| &group.answers);
         answers.flat_map(Answers::members).chain(&self.waiting)
@@ -86,7 +86,7 @@ impl LaneState {
 }
 
 struct InFlight {
-    /// The lane's last sequence when it was formed, and the end of its blocks.
+    /// The lane's last sequence when the group was formed, and the end of the group's blocks.
     sequence: u64,
     end: u64,
     answers: Answers,
@@ -96,7 +96,7 @@ struct InFlight {
 /// A group as it is to be written.
 struct FormedGroup<D: Disk> {
     ticket: u64,
-    /// `None` where the answers are to what was in earlier groups.
+    /// `None` if the group only acknowledges entries of earlier groups.
     blocks: Option<Blocks<D>>,
 }
 
@@ -106,7 +106,7 @@ struct Blocks<D: Disk> {
     buffer: Rc<Buffer<D>>,
     len: usize,
     entry_count: u32,
-    /// Nobody waits for references.
+    /// False if the group has only references, which no producer waits for.
     has_batches: bool,
 }
 
@@ -124,7 +124,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Starts a task for the next group of the lane, if that is due.
+    /// Starts a task for the lane's next group, if one can be formed now.
     pub(super) fn wake(self: &Rc<Self>, lane: Lane) {
         {
             let mut state = self.state.borrow_mut();
@@ -141,7 +141,7 @@ impl<D: Disk> CommitLog<D> {
         (self.spawn)(local_task(self.clone().run(lane)));
     }
 
-    /// Makes the caller the task that forms the next group, unless there is one or that group has to wait.
+    /// Makes the caller the task that forms the next group, unless another task is forming it or the group must wait.
     fn begin_forming(&self, state: &mut State<D>, lane: Lane) -> bool {
         let own = state.lane(lane);
         let follows_seal = own.seal == Seal::Done && own.in_flight.len() == 1;
@@ -156,7 +156,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     async fn run(self: Rc<Self>, lane: Lane) {
-        // Who woke it may have more for the first group.
+        // The task that woke this writer may have more entries for the first group.
         yield_now().await;
         if let Err(error) = self.write_groups(lane).await {
             self.fail(&error);
@@ -174,7 +174,7 @@ impl<D: Disk> CommitLog<D> {
             state.has_failed = true;
             state.pace.clear();
             state.controls.clear();
-            // They stay in their files: without them a release would take those for free.
+            // The logs stay registered in their files. Otherwise a release would consider those files free.
             let in_files = state.files.iter().flat_map(|file| &file.members);
             let in_lanes = state.lanes.iter().flat_map(LaneState::members);
             let members = in_files.chain(in_lanes).cloned().collect();
@@ -194,7 +194,8 @@ impl<D: Disk> CommitLog<D> {
 
     async fn write_groups(self: &Rc<Self>, lane: Lane) -> io::Result<()> {
         loop {
-            // What arrived during the last flush is written at once: the core works on the next batches meanwhile.
+            // Write what arrived during the last flush immediately, so that the core processes the next batches during
+            // the write.
             let gathers = {
                 let state = self.state.borrow();
                 let own = state.lane(lane);
@@ -220,7 +221,8 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Near a volume's limit, a small group waits for the interval that all cores share. Any may wait for a release.
+    /// Near a volume's limit, a small group waits for the interval that all cores share. A group of any size may wait
+    /// for a release.
     async fn wait_for_turn(&self, lane: Lane) {
         if lane == Lane::Commit {
             self.wait_for_release().await;
@@ -238,7 +240,8 @@ impl<D: Disk> CommitLog<D> {
         self.state.borrow_mut().lane_mut(lane).last_turn = turn;
     }
 
-    /// Tells the members of the groups that are now flushed without a gap. Returns whether the caller forms the next one.
+    /// Notifies the logs of the groups that are now flushed without a gap. Returns whether the caller must form the
+    /// next group.
     fn acknowledge(&self, lane: Lane, ticket: u64) -> bool {
         let mut state = self.state.borrow_mut();
         let own = state.lane_mut(lane);
@@ -247,7 +250,7 @@ impl<D: Disk> CommitLog<D> {
             return false; // the log has failed
         };
         group.is_written = true;
-        // Members that submit themselves again start no further task.
+        // Keep logs that resubmit themselves from starting another task.
         let was_forming = std::mem::replace(&mut own.is_forming, true);
         while let Some(group) = (state.lane_mut(lane).in_flight).pop_front_if(|it| it.is_written) {
             let own = state.lane_mut(lane);
@@ -261,7 +264,7 @@ impl<D: Disk> CommitLog<D> {
                 member.committed(ack);
             }
             for done in group.answers.controls {
-                // Whoever asked may have gone.
+                // The receiver may have been dropped.
                 let _ = done.send(());
             }
             state = self.state.borrow_mut();
@@ -270,7 +273,7 @@ impl<D: Disk> CommitLog<D> {
         self.begin_forming(&mut state, lane)
     }
 
-    /// The next group, as soon as a file has room for it; nothing where there is none.
+    /// Returns the next group as soon as a file has space for it, or `None` if there is nothing to write.
     async fn next_group(self: &Rc<Self>, lane: Lane) -> Option<FormedGroup<D>> {
         loop {
             let is_seal_in_place = {
@@ -281,13 +284,13 @@ impl<D: Disk> CommitLog<D> {
                 !state.has_entries(lane) && self.has_room_for(&state, lane, BLOCK)
             };
             match lane {
-                // It needs no free file.
+                // A seal that fits the current file needs no free file.
                 _ if is_seal_in_place => {}
                 Lane::Commit if !self.make_room().await => return None,
                 Lane::Commit => {}
                 Lane::Backlog => self.change_full_backlog_file(),
             }
-            // Nothing where every member that waited went another way.
+            // No group is formed if every waiting log took another route.
             if let Some(group) = self.form_group(lane) {
                 return Some(group);
             }
@@ -319,7 +322,7 @@ impl<D: Disk> CommitLog<D> {
             group.answers.controls.push(done);
         }
         while let Some(member) = state.lane_mut(lane).waiting.pop_front() {
-            // A member may submit itself again meanwhile.
+            // A log may resubmit itself during `fill`.
             drop(state);
             let has_more = Rc::clone(&member).fill(&mut group);
             state = self.state.borrow_mut();
@@ -398,8 +401,8 @@ impl<D: Disk> CommitLog<D> {
         Some(FormedGroup { ticket, blocks })
     }
 
-    /// Moves on to a free file where the present one may not hold a group, and waits for one. False
-    /// where none will come: the log is being closed.
+    /// If the current file may not hold a group, switches to a free file, and waits for one if necessary. Returns false
+    /// if the commit log is stopping or has failed.
     async fn make_room(self: &Rc<Self>) -> bool {
         loop {
             let freed = self.freed.notified();
@@ -429,7 +432,7 @@ impl<D: Disk> CommitLog<D> {
                     let members = std::mem::take(&mut state.lane_mut(Lane::Commit).waiting);
                     state.controls.clear();
                     drop(state);
-                    // A release may wait for what they wanted to log once more.
+                    // A release may be waiting for the batches that these logs wanted to re-log.
                     for member in members {
                         member.no_room();
                     }
@@ -489,8 +492,8 @@ impl<D: Disk> CommitLog<D> {
         (number % self.files.len() as u64) as usize
     }
 
-    /// Repeats a write that found no space at each [`retry`](Self::retry), from the first one until the log stops. That is
-    /// safe because nothing in these blocks was acknowledged.
+    /// Retries a write that found no space at each [`retry`](Self::retry), from the first `retry` until the commit log
+    /// stops. This is safe because nothing in these blocks was acknowledged.
     async fn write_when_there_is_space(&self, blocks: &Blocks<D>) -> io::Result<()> {
         let mut was_stuck = false;
         loop {
@@ -510,7 +513,7 @@ impl<D: Disk> CommitLog<D> {
                     );
                 }
                 state.stuck_writes += 1;
-                // Deletions and checkpoints make space, so they must not wait for this group.
+                // Deletions and checkpoints free space, so they must not wait for this group.
                 for group in state.lanes.iter_mut().flat_map(|lane| &mut lane.in_flight) {
                     group.answers.controls.clear();
                 }
@@ -528,14 +531,14 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    /// Resolves when the group is on stable media.
+    /// Resolves when the group is durable.
     async fn write(&self, blocks: &Blocks<D>) -> io::Result<()> {
         let (buffer, len) = (Rc::clone(&blocks.buffer), blocks.len);
         let scheduler = self.disk.scheduler();
         let watch = scheduler.begin_append();
         let took = blocks.file.write_durably_at(buffer, len, blocks.position);
         let took = took.await?;
-        // A seal is no sign of load.
+        // A seal does not indicate load.
         if blocks.entry_count == 0 {
             return Ok(());
         }

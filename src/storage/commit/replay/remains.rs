@@ -1,4 +1,4 @@
-//! Reads whatever is whole in commit logs that are damaged.
+//! Reads whatever is intact in damaged commit logs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 #[derive(Default)]
 pub struct Remains {
-    /// Up to the first missing group of each log.
+    /// The entries up to the first missing group of each commit log.
     pub before_damage: LoggedEntries,
     pub after_damage: LoggedEntries,
 }

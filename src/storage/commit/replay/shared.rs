@@ -1,5 +1,5 @@
-//! Reads each commit log once, however many shards need it. The first to ask reads it and sorts its entries by shard;
-//! the others wait for that.
+//! Reads each commit log once, however many shards need it. The first shard to ask reads it and sorts its entries by
+//! shard, while the others wait.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -48,7 +48,7 @@ impl SharedLogs {
         })
     }
 
-    /// The entries of a shard, which calls this once.
+    /// Returns the entries of a shard. Each shard calls this once.
     pub async fn take<'a, D: Disk>(
         &'a self,
         disk: &D,
@@ -71,7 +71,7 @@ impl SharedLogs {
             read.await.as_ref().map_err(Arc::clone)
         };
         let needed = |(log, _): &&(FormerLog, _)| log.may_hold(shard);
-        // Each shard begins with a share of its own, so that the logs are read in parallel.
+        // Each shard starts with its own subset, so that the commit logs are read in parallel.
         let share = self.logs.iter().skip(shard.0.into());
         for log in share.step_by(self.shard_count.max(1).into()).filter(needed) {
             let _ = read_once(log).await;

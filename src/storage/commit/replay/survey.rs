@@ -17,10 +17,10 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// The commit logs of a data directory, unread.
 pub(crate) struct Survey {
-    /// The greatest of any file.
+    /// The greatest generation of any file.
     pub generation: u64,
-    /// What earlier startups spilled for missing partition folders, what an interrupted one kept in the cores' folders, and the
-    /// partitions in the inventory.
+    /// Entries from outside the commit logs: the spill folders of missing partitions, the spill files that an
+    /// interrupted startup left in the cores' folders, and the partitions in the inventory.
     pub carried: Vec<Entry>,
     pub logs: Vec<FormerLog>,
 }
@@ -32,7 +32,7 @@ pub struct FormerLog {
     generation: u64,
     /// The generation of the core's checkpoint, and the last group that it released.
     checkpoint: Option<(u64, u64)>,
-    /// The shards on which its partitions start; `None` where it may be any.
+    /// The initial owners of the partitions that the commit log may hold; `None` if unknown.
     shards: Option<BTreeSet<ShardId>>,
 }
 
@@ -98,19 +98,19 @@ impl FormerLog {
         }))
     }
 
-    /// Of the run that wrote it.
+    /// The shard count of the process that wrote the commit log.
     pub(crate) fn shard_count(&self) -> Option<u16> {
         let newest = self.headers.iter().max_by_key(|it| it.1.generation);
         newest.map(|it| it.1.shard_count)
     }
 
-    /// Whether it may have entries of partitions that start on the shard.
+    /// Whether the commit log may have entries of partitions whose initial owner is `shard`.
     pub fn may_hold(&self, shard: ShardId) -> bool {
         self.shards.as_ref().is_none_or(|it| it.contains(&shard))
     }
 
     /// # Errors
-    /// It is damaged where it was acknowledged, or cannot be read.
+    /// The commit log is damaged in its acknowledged part, or cannot be read.
     pub async fn read<D: Disk>(&self, disk: &D) -> Result<OneLog, ReplayError> {
         let owner = core_folders::shard_of(&self.dir);
         if let Some((file, header)) = self.headers.iter().find(|(_, it)| Some(it.shard) != owner) {
@@ -120,8 +120,8 @@ impl FormerLog {
                 reason: format!("it is of core {}", header.shard),
             });
         }
-        // Where a start was interrupted, files of the former run may stand beside those of the new
-        // one: by then all that they say was in the segments, or carried over.
+        // After an interrupted startup, files of the previous generation may exist beside the new ones. By then all
+        // their entries were in the segments or in a spill file.
         let current = self
             .headers
             .iter()
@@ -130,10 +130,11 @@ impl FormerLog {
             .map(|(file, it)| (file.clone(), it.log_id))
             .collect();
         let released = match self.checkpoint {
-            // The same.
+            // The whole commit log is of a previous generation, and obsolete for the same reason.
             Some((generation, _)) if generation > self.generation => return Ok(OneLog::default()),
             Some((generation, group)) if generation == self.generation => Some(group),
-            // A run writes its checkpoint before its headers. Only a clean stop leaves them a generation ahead.
+            // A process writes its checkpoint before its headers. Only a clean stop leaves the headers a generation
+            // ahead.
             Some((generation, _))
                 if generation + 1 == self.generation && are_unused(disk, &files).await =>
             {
@@ -156,8 +157,8 @@ impl FormerLog {
     }
 }
 
-/// After a crash, every file of every commit log must be there, and those of one log have one size. The error does not
-/// count as damage, since a repair would overwrite the other files.
+/// After a crash, every file of every commit log must exist, and the files of one commit log must have the same size.
+/// The error does not count as damage, since a repair would overwrite the other files.
 pub(crate) async fn require_listed_logs<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -193,7 +194,7 @@ pub(crate) async fn require_listed_logs<D: Disk>(
     Ok(())
 }
 
-/// Whether no file begins with a group of its log. That tells a clean stop from a checkpoint that was lost.
+/// Whether no file begins with a group of its commit log. That distinguishes a clean stop from a lost checkpoint.
 async fn are_unused<D: Disk>(disk: &D, files: &[(PathBuf, u64)]) -> bool {
     for (path, log_id) in files {
         let first: io::Result<_> = async {

@@ -20,7 +20,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     SimExecutor::new(1).run(future).expect("it goes on")
 }
 
-/// An entry that is known by its number.
+/// An entry that is identified by its number.
 fn entry(topic_id: TopicId, ownership: u64, number: u32) -> Entry {
     of_kind(
         topic_id,
@@ -69,7 +69,7 @@ fn group_of(sequence: u64, flushed: u64, entries: Vec<Entry>) -> TestGroup {
     }
 }
 
-/// The groups `first..=last`, each written when the one before it was flushed.
+/// The groups `first..=last`, each written after the previous one was flushed.
 fn groups(first: u64, last: u64) -> Vec<TestGroup> {
     (first..=last)
         .map(|sequence| group(sequence, sequence - 1))
@@ -96,7 +96,7 @@ impl Dir {
         file_path(&Self::core(shard), number)
     }
 
-    /// Gives the core a log: files of a run, all of them empty.
+    /// Creates an empty commit log of the given generation for the core.
     fn log(&self, shard: u16, shard_count: u16, generation: u64) -> &Self {
         let header = FileHeader {
             generation,
@@ -114,7 +114,7 @@ impl Dir {
         self
     }
 
-    /// Writes groups of a block each, from the front of the file on.
+    /// Writes one-block groups from the start of the file.
     fn write(&self, shard: u16, number: usize, generation: u64, groups: &[TestGroup]) -> &Self {
         run(async {
             let path = Self::file(shard, number);
@@ -198,7 +198,7 @@ fn expect_damage(found: Result<LoggedEntries, ReplayError>, file: &Path, positio
     assert!(text.contains("log salvage"), "{text}");
 }
 
-// --- what is there -----------------------------------------------------------------------------
+// --- basic replay ------------------------------------------------------------------------------
 
 #[test]
 fn a_directory_without_logs_holds_nothing() {
@@ -266,7 +266,7 @@ fn only_the_partitions_that_were_asked_for_are_given() {
 
 // --- several cores -----------------------------------------------------------------------------
 
-/// Two cores of one run; the topic was the second core's before it was the first's.
+/// Two cores of one generation. The partition has moved from the second core to the first.
 fn two_cores() -> Dir {
     let dir = Dir::new();
     let on_0 = [
@@ -404,7 +404,7 @@ fn a_torn_tail_at_the_end_of_a_file_makes_the_next_file_count_no_more() {
 
 #[test]
 fn a_gap_at_or_below_a_flushed_sequence_is_damage_with_file_and_position() {
-    // What is damaged of groups 1 to 3 and 4 to 5, and what is named.
+    // Each row has the damaged block among groups 1 to 3 and 4 to 5, and the location that the error reports.
     let rows = [
         ((1, 2), (1, 2 * BLOCK)),
         ((1, 3), (1, 3 * BLOCK)),
@@ -493,10 +493,10 @@ fn a_file_that_cannot_be_read_is_an_error() {
     assert!(matches!(error, ReplayError::Io { .. }), "{error}");
 }
 
-// --- files that are used again -----------------------------------------------------------------
+// --- file reuse --------------------------------------------------------------------------------
 
-/// Groups 1 to 12 in all four files, three each, and then the first two again from 13 on: of the
-/// second of them, a part.
+/// Groups 1 to 12 fill all four files, three each. The first two files are then reused from group 13 on, the second
+/// only partly.
 fn recycled() -> Dir {
     let dir = Dir::new();
     dir.log(0, 1, 1)
@@ -534,7 +534,7 @@ fn a_log_of_another_core_is_read_where_it_may_hold_guests() {
         [10, 11, 20, 30, 31]
     );
     assert_eq!(numbers(&dir.read_as(1, 2).unwrap(), TOPIC), [10, 11, 20]);
-    // Nobody knows.
+    // No checkpoint says which partitions the commit log holds.
     dir.checkpoints.guests_from.remove(&Dir::core(0));
     assert_eq!(
         numbers(&dir.read_as(1, 2).unwrap(), TOPIC),
@@ -544,7 +544,7 @@ fn a_log_of_another_core_is_read_where_it_may_hold_guests() {
 
 #[test]
 fn released_groups_are_skipped_even_where_they_are_damaged() {
-    // Released up to there; what is left.
+    // Each row has the last released group and the first remaining group.
     for (released, first) in [(0, 1), (3, 4), (6, 7)] {
         let mut dir = Dir::new();
         dir.log(0, 1, 1)
@@ -567,7 +567,7 @@ fn released_groups_are_skipped_even_where_they_are_damaged() {
 fn a_torn_group_over_old_ones_hides_neither_the_old_end_nor_counts_the_old() {
     let mut dir = recycled();
     dir.release(0, 1, 6);
-    // Group 16 is torn: behind it lie groups 5 and 6.
+    // Group 16 is torn, and the stale groups 5 and 6 follow it.
     dir.damage(0, 2, 1, 60);
     let found = dir.read().unwrap();
     assert_eq!(numbers(&found, TOPIC), (7..=15).collect::<Vec<u32>>());
@@ -641,7 +641,7 @@ fn a_deletion_on_another_core_hides_what_is_of_a_smaller_ownership() {
     assert_eq!(numbers(&dir.read().unwrap(), TOPIC), [3]);
 }
 
-/// A client knows the format, and can guess how often the broker has started, but no log's id.
+/// A client knows the format and can guess the generation, but cannot guess a commit log's id.
 #[test]
 fn a_record_that_looks_like_a_group_is_none() {
     let dir = Dir::new();

@@ -1,4 +1,4 @@
-//! Compaction's two passes over a batch: noting its keys, and deciding what is left of it.
+//! Compaction's two passes over a batch: collecting its keys, and deciding which records to retain.
 
 use std::collections::HashSet;
 use std::io;
@@ -13,7 +13,7 @@ use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::compaction::{Markers, Remains, compact_contents, compact_marker};
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Notes the keys of a batch. One that was aborted, or cannot be decoded, replaces nothing.
+    /// Collects the keys of a batch. An aborted or undecodable batch supersedes no records.
     pub(super) async fn note_batch(&self, keys: &mut Keys, batch: &[u8]) -> io::Result<()> {
         let header = BatchHeader::parse(batch).map_err(io::Error::other)?;
         if header.attributes.is_control() || is_aborted(&header, &*self.derived.borrow()) {
@@ -32,22 +32,22 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 }
 
-/// Decides which records stay. It sees the batches in order, from the log's first segment on.
+/// Decides which records to retain. It must see the batches in order, from the log's first segment on.
 pub(super) struct Rewriting<'a> {
     keys: Arc<Keys>,
     kept_ends: &'a HashSet<Offset>,
     markers: Markers,
-    /// Of the group that is rewritten.
+    /// The end offset of the group of segments being rewritten.
     pub end: Offset,
-    /// Producers with batches in a transaction whose marker is still to come.
+    /// Producers with batches in a transaction whose transaction marker has not been seen yet.
     writers: HashSet<ProducerId>,
-    /// Markers of this group whose transactions have nothing else in the log.
+    /// This group's transaction markers whose transactions have no records left in the log.
     pub over: HashSet<Offset>,
     /// A batch could not be decoded and stays whole. Any later tombstone may be for one of its keys.
     keeps_tombstones: bool,
-    /// Tombstones and markers expire only below it.
+    /// Tombstones and transaction markers expire only below this offset.
     removable_below: Offset,
-    /// Above the last one that has expired.
+    /// The offset after the last tombstone or transaction marker that has expired.
     pub dropped_below: Offset,
 }
 
@@ -71,7 +71,7 @@ impl<'a> Rewriting<'a> {
         }
     }
 
-    /// What is left of a batch that ends at `last_offset`.
+    /// Returns the retained part of a batch that ends at `last_offset`.
     pub(super) async fn remains<D: Disk, S: DerivedState>(
         &mut self,
         log: &LogInner<D, S>,
@@ -98,7 +98,7 @@ impl<'a> Rewriting<'a> {
         if header.attributes.is_transactional() {
             self.writers.insert(header.producer_id);
         }
-        // No key of it was noted, and a delete marker would go before what it deletes.
+        // The batch's keys were not collected, so a tombstone could expire before the record that it deletes.
         if header.base_offset >= self.keys.end {
             return Remains::All;
         }

@@ -18,10 +18,10 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 use ringmain_io::error::errno_of;
 use ringmain_io::local::{OneshotSender, Semaphore, oneshot};
 
-/// A page is a block, or less where the budget would not hold so many.
+/// A page is one block, or smaller if the budget would not hold this many pages.
 const PAGES_MIN: usize = 64;
 
-/// What a cached page takes beside its entries, in bytes.
+/// The memory overhead of a cached page.
 const PAGE_OVERHEAD_BYTES: usize = 384;
 
 /// The stored entries of one index, and the segment that they must lie in.
@@ -44,11 +44,11 @@ pub(super) struct Page {
 #[derive(Debug, Clone)]
 pub(crate) enum PageError {
     Damaged(String),
-    /// The process lacks descriptors or memory, which says nothing of the file.
+    /// The process is out of descriptors or memory, which does not indicate damage.
     Exhausted(Errno),
 }
 
-/// A last page that has grown is another page.
+/// A last page that has grown gets a different key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct PageKey {
     id: u64,
@@ -61,9 +61,9 @@ type Loaded = Result<Rc<Page>, PageError>;
 
 pub(crate) struct IndexPages {
     cached: RefCell<BTreeMap<PageKey, Rc<Slot<Page>>>>,
-    /// With so many slots, those of evicted pages are removed.
+    /// At this number of slots, the slots of evicted pages are removed.
     sweep_at: Cell<usize>,
-    /// Who waits for the pages that are being read.
+    /// The waiters for each page that is being read.
     awaited: RefCell<BTreeMap<PageKey, Vec<OneshotSender<Loaded>>>>,
     reads: Semaphore,
 }
@@ -95,7 +95,7 @@ impl<D: Disk> CoreStorage<D> {
         };
         if is_first {
             let (core, dir) = (Rc::clone(self), dir.to_owned());
-            // In a task, so that a caller that goes or stalls holds up no other.
+            // Read in a separate task, so that a cancelled or stalled caller does not block the others.
             (self.spawn)(local_task(async move {
                 let page = core.read_page(&dir, file, key.first..key.end).await;
                 if let Ok(page) = &page {
@@ -117,7 +117,7 @@ impl<D: Disk> CoreStorage<D> {
         cached.get(&self.page_key(file, entry))?.get()
     }
 
-    /// Exactly these bytes of an index file.
+    /// Reads exactly this byte range of an index file.
     pub(crate) async fn read_index(
         &self,
         path: &Path,
@@ -161,7 +161,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     async fn read_page(&self, dir: &Path, file: IndexFile, entries: Range<usize>) -> Loaded {
-        // No batch confirms a time entry, so those at a page's edges are compared with their neighbours.
+        // A time entry cannot be verified against a batch, so the entries at a page's edges are compared with their
+        // neighbours.
         let (kind, entry_bytes, margin) = match file.is_time {
             true => (FileKind::TimeIndex, TIME_ENTRY_BYTES, 1),
             false => (FileKind::OffsetIndex, OFFSET_ENTRY_BYTES, 0),

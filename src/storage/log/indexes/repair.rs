@@ -16,8 +16,9 @@ use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::oneshot;
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Runs `ask`, and once more after a rebuild if it finds the index damaged. Its argument is false if that rebuild
-    /// failed: the fault may then be a batch's, and `ask` should need as little of the index as it can.
+    /// Runs `ask`. If it finds the index damaged, rebuilds the index and runs `ask` again. The argument of `ask` is
+    /// false if the rebuild failed: a batch may then be at fault, and `ask` should rely on the index as little as
+    /// possible.
     pub(in crate::log) async fn repairing<T, F: Future<Output = Result<T, IndexError>>>(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
@@ -39,7 +40,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// Resolves when index `id` is replaced. The work goes on if the caller leaves.
+    /// Resolves when index `id` is replaced. The rebuild continues if the future is dropped.
     pub(super) async fn repair_index(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,

@@ -1,5 +1,5 @@
-//! Appends a segment's recent index entries to its files, and drops them from memory. The files only ever name
-//! batches that are flushed.
+//! Appends a segment's recent index entries to its index files, and drops them from memory. The files only ever
+//! reference flushed batches.
 
 use std::io;
 use std::path::Path;
@@ -16,18 +16,18 @@ use crate::names::FileKind;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 
-/// A save for less would add over a tenth to the writes.
+/// Saving the index for fewer bytes than this would add over a tenth to the writes.
 const RUNS_INDEX_BEHIND_BYTES_MIN: u64 = 128 << 10;
 
 /// Why the entries of a segment that still grows are saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Only readers need them: a crash may take new files.
+    /// To free memory. Only readers need the entries, so a crash may lose newly created files.
     Memory,
     Recovery,
 }
 
-/// A save that runs or waits for its turn. Meanwhile the segment's files stay, and the log is not idle.
+/// A save that is running or queued. Meanwhile the segment's files are not removed, and the log is not idle.
 struct Saving<D: Disk, S: DerivedState> {
     log: Rc<LogInner<D, S>>,
     segment: Rc<Segment<D::File>>,
@@ -72,7 +72,7 @@ impl<D: Disk, S: DerivedState> Drop for Saving<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Saves the entries of all flushed batches, unless the files are no longer this log's to change.
+    /// Saves the entries of all flushed batches, unless this log no longer owns the files.
     pub(crate) async fn save_index(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
@@ -84,8 +84,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Saving::begin(self, segment).run(purpose).await
     }
 
-    /// The active segment, if its index files are so many flushed bytes behind and nobody else is busy with them. A rebuild
-    /// has the turn for its whole scan, and saves the index itself.
+    /// Returns the active segment if its index files are `bytes` of flushed data behind and no other task is working on
+    /// them. A rebuild holds `index_turn` for its whole scan, and saves the index itself.
     pub(in crate::log) fn active_if_behind(&self, bytes: u64) -> Option<Rc<Segment<D::File>>> {
         let state = self.state.borrow();
         let (active, flushed) = (state.active(), state.flushed);
@@ -95,12 +95,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         is_behind.then(|| Rc::clone(active))
     }
 
-    /// From half of `amount` up to nearly all, by the log's own number. So evenly loaded logs do not act together.
+    /// Returns between half and nearly all of `amount`, according to the log's jitter, so that evenly loaded logs do
+    /// not act at the same time.
     fn jittered(&self, amount: u64) -> u64 {
         amount / 2 + amount / 128 * (self.state.borrow().config.jitter % 64)
     }
 
-    /// Saves what a checkpoint would soon have to, for all logs at once. That one reports a failure.
+    /// Saves the index early, since a checkpoint would soon save it for all logs at once. Failures are left for the
+    /// checkpoint to report.
     pub(crate) async fn save_index_early(self: &Rc<Self>) {
         if let Some(active) = self.active_if_behind(self.jittered(INDEX_BEHIND_BYTES_MAX)) {
             let _ = self.save_index(&active, Purpose::Recovery).await;
@@ -127,8 +129,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }));
     }
 
-    /// [`write_index`](Self::write_index) for all of a rolled segment. After a failure the entries stay in memory, and the
-    /// time index is removed: startup would take incomplete files for whole.
+    /// Calls [`write_index`](Self::write_index) for a whole rolled segment. After a failure the entries stay in memory
+    /// and the time index is removed, because startup would treat incomplete files as complete.
     pub(crate) async fn finish_index(
         &self,
         segment: &Segment<D::File>,
@@ -153,8 +155,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         written
     }
 
-    /// Brings all index files up to a place of the segment. Durable when it resolves. The caller has the segment's
-    /// `index_turn`, or the segment to itself.
+    /// Updates all index files up to a point in the segment. Durable when it resolves. The caller must hold the
+    /// segment's `index_turn`, or have exclusive access to the segment.
     pub(crate) async fn write_index(
         &self,
         segment: &Segment<D::File>,
@@ -178,8 +180,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// A save of the index, if the disk's backlog has grown by up to `period_bytes` since the last one. Recovery scans the
-    /// runs behind an index, and that is cheap only while those of all logs are in the newest few files.
+    /// Returns a future that saves the index, if the disk's backlog has grown by the jittered `period_bytes` since the
+    /// last save. Recovery scans the runs beyond the end of an index, which is cheap only while those runs of all logs
+    /// are in the newest few files.
     pub(crate) fn due_index_save(
         &self,
         deferred_bytes: u64,
@@ -197,7 +200,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk> CoreStorage<D> {
-    /// Moves the entries below a place of the segment into the files, and flushes these, but not their folder.
+    /// Moves the entries below a point in the segment into the index files. Flushes the files, but not their folder.
     pub(crate) async fn store_entries(
         &self,
         dir: &Path,
@@ -232,8 +235,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 }
 
-/// Has the file end with `bytes` at `position`, and flushes it.
-/// A file that was removed or shortened gets zeros before `position`, which readers and recovery take for damage.
+/// Writes `bytes` at `position` as the new end of the file, and flushes it. A file that was removed or shortened gets
+/// zeros before `position`, which readers and recovery treat as damage.
 async fn append<D: Disk>(disk: &D, path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
     if position == 0 {
         return disk.write_file(path, bytes).await;
@@ -242,14 +245,14 @@ async fn append<D: Disk>(disk: &D, path: &Path, position: u64, bytes: &[u8]) -> 
     if !bytes.is_empty()
         && let Err(error) = disk.write_into(&file, path, position, bytes).await
     {
-        // A disk need not have that call.
+        // Not every disk implementation supports that call.
         if error.kind() == io::ErrorKind::Unsupported {
             let mut whole = disk.read_file(path).await?;
             whole.resize(position as usize, 0);
             whole.extend_from_slice(bytes);
             return disk.write_file(path, &whole).await;
         }
-        // A full disk may have taken part of an entry.
+        // On a full disk, part of an entry may have been written.
         let _ = file.truncate(position).await;
         return Err(error);
     }

@@ -1,5 +1,5 @@
-//! Keeps the index entries that are in no file within half of a core's budget. Checkpoints and rolls usually do that by
-//! themselves; beyond it, the logs with the most entries save theirs early.
+//! Keeps the unsaved index entries within half of a core's budget. Checkpoints and rolls usually suffice for that.
+//! Otherwise the logs with the most entries save them early.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BinaryHeap;
@@ -15,10 +15,10 @@ use crate::log::{CoreStorage, Log, LogInner};
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::join_all;
 
-/// Logs that save at the same time, so that their fsyncs share cache flushes.
+/// The number of logs that save concurrently, so that their fsyncs share cache flushes.
 const SPILLED_AT_A_TIME: usize = 8;
 
-/// Less than this part of the budget is not worth a log's fsyncs.
+/// Less than 1/N of the budget is not worth a log's fsyncs.
 const SPILLED_PART_MIN: usize = 1 << 16;
 
 /// A log, without the type of its derived state.
@@ -34,7 +34,7 @@ pub(crate) struct Spilling {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Has the entries of a new log count against its core's budget.
+    /// Registers a new log, so that its index entries count against the core's budget.
     pub(crate) fn join_index_budget(self: &Rc<Self>) {
         for segment in &self.state.borrow().segments {
             segment.change_index(&self.core, |_| ());
@@ -61,7 +61,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             (state.flushed, state.written)
         };
         if segment.base < flushed.segment_base {
-            // Its last save failed, and took the time index along.
+            // The segment's last save failed, which removed its time index.
             if segment.index.borrow().stored != Counts::default() {
                 let repaired =
                     self.repair_index(segment, segment.index_id(), "it is incomplete".into());
@@ -83,7 +83,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 .await
                 .map_err(io::Error::other)?;
         }
-        // The writer saves a segment that it has finished meanwhile.
+        // If the writer has finished the segment meanwhile, it saves the index itself.
         if self.state.borrow().flushed.segment_base != flushed.segment_base {
             return Ok(());
         }
@@ -113,7 +113,7 @@ impl<D: Disk> CoreStorage<D> {
         self.indexes.pinned() > self.indexes.max() / 2
     }
 
-    /// Starts a round of saves if one is due.
+    /// Starts a round of saves if one is needed.
     pub(crate) fn spill_indexes(&self) {
         if !self.must_spill_indexes() || self.spilling.is_running.replace(true) {
             return;
@@ -130,7 +130,7 @@ impl<D: Disk> CoreStorage<D> {
         }));
     }
 
-    /// The largest first, until three eighths of the budget are left.
+    /// Picks the logs with the most entries, until three eighths of the budget remain pinned.
     fn logs_to_spill(&self) -> Vec<Weak<dyn Spill>> {
         let logs = self.spilling.logs.borrow();
         let sizes = logs

@@ -16,10 +16,11 @@ use crate::names::FileKind;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-/// Where the spans of a marker come from.
+/// Where the spans of a backlog marker come from.
 pub(in crate::log) enum Spans {
     Startup,
-    /// Of a log that is opened again after its truncation. Its saved indexes come along, by their segments' offsets.
+    /// From a log that is reopened after a truncation. Includes its saved indexes, keyed by their segments' offset
+    /// ranges.
     Inherited(
         HashMap<MarkerId, Vec<Span>>,
         HashMap<Range<Offset>, PagedIndex>,
@@ -63,8 +64,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Makes the size of the last segment's file durable if it has runs. Due before a later segment gets a file, after which
-    /// that size limits them.
+    /// Makes the size of the last segment file durable if the segment has runs. Must be called before a later segment
+    /// file is created, because that size then limits the runs.
     pub(super) async fn secure_last_size(&self) -> Result<(), OpenError> {
         let Some(base) = self.last_base().filter(|it| self.backlogs.contains_key(it)) else {
             return Ok(());
@@ -86,7 +87,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.backlogs.get(&base)?.marker.get().id()
     }
 
-    /// To be called when the segments are known to be whole.
+    /// Call this only when the segments are known to be complete.
     pub(super) async fn remove_unused_markers(&self) -> Result<(), OpenError> {
         let markers = self.folder.markers.iter();
         let unused = markers.filter(|(base, id)| self.marker_of(*base) != Some(*id));
@@ -100,7 +101,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.io(self.core.disk.sync_dir(self.dir).await)
     }
 
-    /// The log is open: it takes over the spans that it has, and the others are released.
+    /// Called once the log is open. It takes over the spans that it uses, and the others are released.
     pub(super) fn claim_runs(&self, source: Spans) {
         let Some(node) = self.core.backlog.node() else {
             return;

@@ -1,4 +1,4 @@
-//! Recovery of a log that compaction was at work on.
+//! Recovery of an interrupted compaction.
 
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
@@ -15,8 +15,8 @@ use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
-    /// Puts the file in its place that was complete, removes the one that was not, and learns below which
-    /// offset records may be missing.
+    /// Installs a complete replacement file, removes an incomplete one, and reads the offset below which records may be
+    /// missing.
     pub(super) async fn finish_compaction(&mut self) -> Result<(), OpenError> {
         let disk = &self.core.disk;
         let finished = self.folder.finish_compaction(disk, self.dir).await;
@@ -29,14 +29,14 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         match decode_compaction_mark(&String::from_utf8_lossy(&text)) {
             Ok(mark) => self.compaction = mark,
             Err(error) => {
-                // After a clean stop nobody needs it, but to know what was compacted.
+                // After a clean stop, the file is needed only to know what was already compacted.
                 ringmain_base::log::warn!(file = %path.display(), %error, "the log is compacted anew");
             }
         }
         Ok(())
     }
 
-    /// A segment that was put back, after compaction had merged its records into the one before it, gets another name.
+    /// Renames a segment that was restored after compaction had merged its records into the previous segment.
     pub(super) async fn set_superseded_aside(&mut self) -> Result<(), OpenError> {
         let (files, bases) = (self.files(), self.folder.logs.keys().copied());
         let suspects: Vec<_> = bases.filter(|it| files.may_be_superseded(*it)).collect();
@@ -62,7 +62,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Reads `dropped-below`. It is beyond the log's end if a crash took the copied batches that it was raised for.
+    /// Reads `dropped-below`. It is beyond the log end if a crash lost the replicated batches that it was raised for.
     pub(super) async fn dropped_below(&self, log_end: Offset) -> Result<Offset, OpenError> {
         if !self.folder.has_dropped_below {
             return Ok(Offset::ZERO);
@@ -80,7 +80,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(offset)
     }
 
-    /// The snapshot may be older than the last compaction, and know aborted transactions whose markers are gone.
+    /// The snapshot may predate the last compaction, and list aborted transactions whose transaction markers are gone.
     pub(super) async fn forget_removed_markers(
         &mut self,
         segments: &VecDeque<Rc<Segment<D::File>>>,

@@ -29,7 +29,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let first_base = trusted
             .front()
             .map_or(start.segment_base, |first| first.base);
-        // What is durable beyond the scan's start is in the commit log, and so in the segments by now, or carried over.
+        // Durable records beyond the scan's start were in the commit log, so they are in the segments by now, or
+        // WAL-only.
         let known_end = self.durable_offset.max(start.offset);
         let known_end = self
             .last_base()
@@ -55,7 +56,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                     position: segment.size_bytes.get(),
                     offset: end,
                 };
-                // The segment before a cut has just got its index, and may be large.
+                // The segment before a truncation point may be large, and has just been indexed, so use its index.
                 let index = match self.truncation {
                     Some(it) if it.end == end => self.saved_index(segment, whole).await,
                     _ => None,
@@ -73,8 +74,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Restores the newest snapshot that is whole, at or below `end` and not before `first_base`, where
-    /// the batches begin that follow it; says where it stands.
+    /// Restores the newest intact snapshot between `first_base`, where the remaining batches begin, and `end`. Returns
+    /// its offset.
     async fn restore_snapshot(
         &mut self,
         checkpoint: Option<&PartitionCheckpoint>,
@@ -115,7 +116,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         None
     }
 
-    /// Has the derived state take a batch that follows what it knows.
+    /// Applies a batch to the derived state, unless the state already reflects it.
     pub(super) fn learn(&self, batch: &BatchView<'_>) {
         let mut derived = self.derived.borrow_mut();
         derived.scanned(batch);
@@ -124,7 +125,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
     }
 
-    /// Brings the files up to date that list aborted transactions.
+    /// Updates the `.txnindex` files.
     pub(super) async fn mend_aborted(
         &mut self,
         segments: &VecDeque<Rc<Segment<D::File>>>,
@@ -157,7 +158,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Replays what lies between two places of a file and is not below `from`.
+    /// Replays the batches between two points of a file, skipping those below `from`.
     async fn replay(
         &mut self,
         segment: &Segment<D::File>,

@@ -1,4 +1,4 @@
-//! What the names in a partition's folder say, for recovery and salvage.
+//! Classifies the files in a partition's folder by name, for recovery and salvage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +20,7 @@ use crate::truncation::{
 use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
 
-/// A partition's folder, sorted.
+/// The files of a partition's folder, by kind.
 #[derive(Default)]
 pub(crate) struct Folder {
     /// Sizes in bytes by base offset.
@@ -33,9 +33,9 @@ pub(crate) struct Folder {
     /// Sizes of the lists of aborted transactions in bytes, by base offset.
     pub aborted: BTreeMap<Offset, u64>,
     pub markers: Vec<(Offset, MarkerId)>,
-    /// What the `.missing` files name.
+    /// The ranges named by the `.missing` files.
     pub gaps: Vec<Range<Offset>>,
-    /// [`INCOMPLETE`] lists some.
+    /// [`INCOMPLETE`] lists missing files.
     pub awaits_files: bool,
     pub has_kept_entries: bool,
     pub has_truncation: bool,
@@ -43,9 +43,9 @@ pub(crate) struct Folder {
     pub has_dropped_below: bool,
     pub has_next_dropped_below: bool,
     pub has_compaction_checkpoint: bool,
-    /// Files that compaction was about to put in the place of others, with their sizes in bytes.
+    /// Complete compaction outputs that have not replaced their segments yet, with their sizes in bytes.
     pub replacements: Vec<(Replacement, u64)>,
-    /// The same that were not complete.
+    /// Incomplete compaction outputs.
     pub unfinished: Vec<String>,
 }
 
@@ -122,13 +122,13 @@ impl Folder {
         }
     }
 
-    /// Where the log begins by its files, those of gaps included.
+    /// Returns the lowest base offset of any file, including `.missing` files.
     pub fn first_base(&self) -> Option<Offset> {
         let first = self.logs.keys().next().copied()?;
         Some(self.gaps.iter().map(|it| it.start).fold(first, Offset::min))
     }
 
-    /// Puts the files in their places that were complete, and removes those that were not.
+    /// Installs the complete replacements, and removes the incomplete ones.
     pub async fn finish_compaction<D: Disk>(&mut self, disk: &D, dir: &Path) -> io::Result<()> {
         for name in std::mem::take(&mut self.unfinished) {
             disk.remove_file(&dir.join(name)).await?;
@@ -150,7 +150,7 @@ impl Folder {
         Ok(())
     }
 
-    /// In memory only. Returns the bases of the files that go.
+    /// Applies a replacement to this listing only. Returns the base offsets of the replaced files.
     pub fn replace(&mut self, replacement: Replacement, size_bytes: u64) -> Vec<Offset> {
         let range = replacement.base..replacement.end;
         let known = self.logs.keys().chain(&self.offset_indexes);

@@ -13,7 +13,7 @@ use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
-    /// Has the segments verified that lie before or in a former gap. An emptied closed segment counts as missing.
+    /// Marks the segments before or in a former gap for verification. An emptied closed segment counts as missing.
     pub(super) fn suspect_gaps(&mut self) {
         let closed = self.folder.logs.iter().rev().skip(1);
         let emptied: Vec<Offset> = closed.filter(|it| *it.1 == 0).map(|it| *it.0).collect();
@@ -26,7 +26,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         suspects.into_iter().for_each(|base| self.suspect(base));
     }
 
-    /// For a segment whose file ends with a batch, before `gap`.
+    /// Whether `segment`, whose file ends on a batch boundary, may be followed by `gap`.
     pub(super) fn may_precede_gap(&self, segment: &Segment<D::File>, gap: Range<Offset>) -> bool {
         segment.base < gap.start && !gap.is_empty() && !self.shortened.contains(&segment.base)
     }
@@ -40,7 +40,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Err(self.corrupt(gap.start, 0, reason))
     }
 
-    /// Saves the gaps. The markers of their segments are left alone, and so are their runs.
+    /// Saves the gaps. The backlog markers and runs of their segments are left untouched.
     pub(super) async fn keep_gaps(
         &mut self,
         segments: &VecDeque<Rc<Segment<D::File>>>,

@@ -1,4 +1,4 @@
-//! Recovery of indexes: taken from their files where these are good, made anew otherwise.
+//! Recovery of indexes. They are loaded from valid files, and rebuilt otherwise.
 
 use std::rc::Rc;
 
@@ -17,8 +17,8 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::join_all;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
-    /// Learns the greatest timestamps of rolled segments, given with their ends. An index whose files end badly is
-    /// rebuilt at its first use.
+    /// Reads the max timestamps of rolled segments, which are given with their end offsets. An index whose files end
+    /// badly is rebuilt at its first use.
     pub(super) async fn read_index_ends(
         &self,
         rolled: &[(Rc<Segment<D::File>>, Offset)],
@@ -50,7 +50,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         {
             return Some(known.clone());
         }
-        // Two entries, so that zeros are out of order.
+        // Read two entries, so that zeros are detected as out of order.
         let last_two = time_bytes.saturating_sub(2 * TIME_ENTRY_BYTES)..time_bytes;
         let path = self.path(base, FileKind::TimeIndex);
         let times = self.core.read_index(&path, last_two).await.ok()?;
@@ -58,8 +58,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Some(PagedIndex::in_files(last, stored, end))
     }
 
-    /// The index of the segment in which the scan begins, for what lies before it: from its files
-    /// where they are good, made anew otherwise. Also returns how many of its entries came from the files.
+    /// Returns the index of the segment in which the scan begins, up to the scan's start. It is loaded from valid
+    /// files, and rebuilt otherwise. Also returns how many entries came from the files.
     pub(super) async fn index_up_to(
         &mut self,
         segment: &Segment<D::File>,
@@ -122,8 +122,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .ok()
     }
 
-    /// Notes the batches from `from` up to the scan's start in the index. The inner error is where
-    /// and why the batches do not lead there.
+    /// Indexes the batches from `from` up to the scan's start. The inner error gives the position and the reason if the
+    /// batches do not lead there.
     async fn walk(
         &mut self,
         segment: &Segment<D::File>,
@@ -136,7 +136,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(walked.await?.and_then(|end| check_end(end, start)))
     }
 
-    /// The same, wherever the batches end. Returns that offset.
+    /// Like [`walk`](Self::walk), but accepts any end offset, and returns it.
     async fn note_batches(
         &mut self,
         segment: &Segment<D::File>,
@@ -179,8 +179,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Makes and saves the indexes of a segment that has a successor beginning at `end`. Returns where it ends,
-    /// which is earlier if a gap follows.
+    /// Rebuilds and saves the indexes of a segment whose successor begins at `end`. Returns the segment's end offset,
+    /// which is lower if a gap follows.
     pub(super) async fn rebuild_rolled(
         &mut self,
         segment: &Segment<D::File>,

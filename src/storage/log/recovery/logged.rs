@@ -1,4 +1,4 @@
-//! What the commit log holds of a log is put into its segments, before these are scanned, or carried over.
+//! Applies a log's commit log entries to its segments before they are scanned, or keeps the batches WAL-only.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -21,7 +21,7 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
-/// What one write puts into a segment, in bytes.
+/// The size of one write to a segment.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// Consecutive bytes of a segment.
@@ -43,7 +43,7 @@ impl Patch {
         false
     }
 
-    /// Takes bytes that begin within the patch or right behind it.
+    /// Overlays bytes that begin within the patch or immediately after it.
     fn overlay(&mut self, position: u64, bytes: &[u8]) -> bool {
         let Some(at) = position.checked_sub(self.start).map(|at| at as usize) else {
             return false;
@@ -60,7 +60,7 @@ impl Patch {
     }
 }
 
-/// What former starts kept, before `logged`.
+/// Prepends the entries that earlier startups spilled to `logged`.
 pub(super) async fn with_kept<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -76,7 +76,7 @@ pub(super) async fn with_kept<D: Disk>(
 }
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
-    /// To be called when all entries are in flushed segments.
+    /// Call this only when all entries are in flushed segments.
     pub(super) async fn remove_kept(&self) -> Result<(), OpenError> {
         if !self.folder.has_kept_entries {
             return Ok(());
@@ -86,8 +86,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.io(disk.sync_dir(self.dir).await)
     }
 
-    /// Applies the entries in order. What lies below `from` is in flushed segments; segments that lie
-    /// whole below the log's start stay deleted.
+    /// Applies the entries in order. Everything below `from` is already in flushed segments. Segments that are entirely
+    /// below the log start stay deleted.
     pub(super) async fn apply_logged(
         &mut self,
         mut logged: Vec<Entry>,
@@ -149,7 +149,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                     durable_end = durable_end.min(end);
                     from = from.min(end);
                 }
-                // Those were taken out when the logs were read.
+                // Deletions were filtered out when the commit logs were read.
                 EntryKind::Deletion => {}
             }
         }
@@ -161,8 +161,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// A segment without a file is made from the commit log only if that has all of it. Otherwise the original is missing,
-    /// and its name must stay free. Returns the bases of those that are closed, and fails for any other.
+    /// A segment without a file is recreated only if the commit log has all of it. Otherwise the original is missing,
+    /// and its name must stay free. Returns the base offsets of such segments that are closed, and fails for any other.
     fn unrestorable(
         &self,
         logged: &[Entry],
@@ -219,8 +219,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(gaps)
     }
 
-    /// Whether the last batches that the commit logs have may stay out of the segments: a few, right behind all that
-    /// the last file has, so that nothing there must be cut. `flushed` is up to where the checkpoint trusts it.
+    /// Whether the last logged batches may stay WAL-only. They must be few, and start exactly at the end of the last
+    /// file, so that nothing there needs truncating. `flushed` is the offset up to which the checkpoint trusts that
+    /// file.
     fn is_carried(&self, patch: &Patch, flushed: Offset) -> bool {
         let follows = match self.folder.logs.last_key_value() {
             Some((base, size_bytes)) => patch.segment_base == *base && patch.start == *size_bytes,
@@ -228,17 +229,17 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         };
         follows
             && patch.bytes.len() <= CARRIED_BYTES_MAX
-            // All that is unwritten at a start was carried over.
+            // During startup, all unwritten bytes are WAL-only batches.
             && self.core.unwritten_bytes() + patch.bytes.len() <= CARRIED_TOGETHER_BYTES_MAX
             && self.references.is_empty()
             && self.config.flush_messages <= 1
             && !self.folder.has_kept_entries
             && !self.fencing.is_folder_behind
-            // Without timestamps, retention goes by the file's modification time, which must cover them.
+            // Without timestamps, retention uses the file's modification time, which must cover these batches.
             && !patch.has_untimed()
     }
 
-    /// The batches of a patch that follows what is written, which the derived state has afterwards.
+    /// Returns the batches of a patch that follows the written data, and applies them to the derived state.
     pub(super) fn carry(
         &mut self,
         patch: Patch,
@@ -273,7 +274,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(batches)
     }
 
-    /// Writes a patch into its segment, which is made where it is missing, and flushes it.
+    /// Writes a patch into its segment, creating the file if it is missing, and flushes it.
     async fn put(&mut self, patch: Option<Patch>) -> Result<(), OpenError> {
         let Some(patch) = patch else { return Ok(()) };
         let disk = &self.core.disk;
@@ -288,7 +289,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let first_block = patch.start - patch.start % BLOCK;
         let end_block = end.next_multiple_of(BLOCK);
         let mut blocks = vec![0; (patch.start - first_block) as usize];
-        // What is in the first block before the patch, and in the last one behind it, stays.
+        // Preserve the bytes before the patch in its first block, and after it in its last block.
         if !blocks.is_empty() && size_bytes > first_block {
             let head = self.io(file.read_at(first_block, blocks.len()).await)?;
             blocks[..head.len()].copy_from_slice(&head);
@@ -318,7 +319,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Ends the log at a position of a segment.
+    /// Truncates the log at a position in a segment.
     async fn truncate(&mut self, segment_base: Offset, position: u64) -> Result<(), OpenError> {
         let disk = &self.core.disk;
         let later: Vec<Offset> = self
@@ -344,7 +345,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 }
 
-/// The offset behind the last of whole batches.
+/// Returns the offset after the last of these complete batches.
 fn end_offset(batches: &[u8]) -> Option<Offset> {
     let mut rest = batches;
     let mut end = None;
@@ -356,7 +357,7 @@ fn end_offset(batches: &[u8]) -> Option<Offset> {
     end
 }
 
-/// Compares a scanned batch with what the commit log says of it.
+/// Verifies a scanned batch against the commit log's reference to it.
 pub(super) fn compare_reference(
     references: &mut VecDeque<Reference>,
     checksum: &mut Option<HeadersChecksum>,

@@ -11,7 +11,7 @@ pub(in crate::log) const RECOVERY_BYTES_MIN: usize = 4 << 20;
 /// The windows that a scan reads ahead, and a batch that spans several.
 const SCAN_BYTES_MAX: u64 = 2 << 20;
 
-/// The files' bytes, the decoded entries with room to grow, and a copy to compare with.
+/// Covers the files' bytes, the decoded entries with spare capacity, and a copy for comparison.
 const INDEX_COPIES: u64 = 5;
 
 /// An estimate of the peak, for the most expensive segment that recovery reads.

@@ -1,7 +1,7 @@
-//! Notices that files of a log are missing, before recovery changes anything that their return would need.
+//! Detects missing files of a log, before recovery changes anything that putting them back would need.
 //!
-//! A suspect segment loses its index, in memory. Rebuilding that verifies every batch, so a suspicion alone takes no log
-//! offline. The exception is the end of a log after a crash, which nothing can verify.
+//! A suspect segment loses its index, in memory only. Rebuilding the index verifies every batch, so a suspicion alone
+//! takes no log offline. The exception is the end of a log after a crash, which cannot be verified.
 
 use std::io;
 use std::path::Path;
@@ -20,11 +20,11 @@ use crate::partition_files::replace_file;
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_io::disk::{Disk, OpenMode};
 
-/// A message names no more missing files.
+/// The most missing files that a message names.
 const NAMED_FILES_MAX: usize = 3;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
-    /// Due before the segments get their spans.
+    /// Must be called before the segments get their spans.
     pub(super) async fn check_backlog_files(
         &mut self,
         key: PartitionKey,
@@ -70,7 +70,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 None if base >= log_start => {
                     return Err(self.corrupt(base, 0, "the file is missing"));
                 }
-                // By a truncation, or else it is damaged.
+                // The segment was either truncated or damaged.
                 Some(size_bytes) if size_bytes < end && Some(base) != last => {
                     self.shortened.push(base);
                     self.suspect(base);
@@ -81,14 +81,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Has the segment with this base verified or, if there is none, the one that would have to reach beyond it.
+    /// Marks the segment with this base offset for verification. If there is none, marks the preceding segment, which
+    /// would have to cover that offset.
     pub(super) fn suspect(&mut self, base: Offset) {
         if let Some((base, _)) = self.folder.logs.range(..=base).next_back() {
             self.folder.offset_indexes.remove(base);
         }
     }
 
-    /// The names in [`INCOMPLETE`] that have not come back.
+    /// Returns the files listed in [`INCOMPLETE`] that are still missing.
     async fn awaited_files(&self, node: &Backlog) -> Result<Vec<String>, OpenError> {
         if !self.folder.awaits_files {
             return Ok(Vec::new());
@@ -103,7 +104,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Keeps the log offline at this and later startups, unless there are no `names`.
+    /// Keeps the log offline at this and later startups, unless `names` is empty.
     async fn wait_for_files(&self, names: &[String]) -> Result<(), OpenError> {
         let disk = &self.core.disk;
         let Some(first) = names.first() else {
@@ -134,7 +135,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.files().missing_first(found_all, has_recent_writes)
     }
 
-    /// A reference is made only to a segment that is durable.
+    /// A reference is only ever logged for a durable segment.
     pub(super) fn check_any_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
         let mut references = logged
             .iter()
@@ -149,7 +150,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         })
     }
 
-    /// Due before runs and commit log entries are applied, which would create or lengthen the segment.
+    /// Must be called before runs and commit log entries are applied, which would create or lengthen the segment.
     pub(super) fn check_checkpoint_segment(
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
@@ -180,7 +181,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
     }
 
-    /// Looks at what lies before the scan: holes that no span fills, and indexes whose segment is missing.
+    /// Checks the segments before the scan's start for holes that no span fills, and for indexes whose segment is
+    /// missing.
     pub(super) async fn suspect_segments(&mut self, start: Start) -> Result<(), OpenError> {
         let is_trusted = !self.fencing.is_folder_behind
             && self
@@ -214,7 +216,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// The end of a message about damage.
+    /// Returns the ending for a message about damage.
     pub(super) fn missing_files_hint(&self) -> String {
         let named = self.missing.iter().take(NAMED_FILES_MAX);
         let named: Vec<_> = named.map(|it| it.display().to_string()).collect();

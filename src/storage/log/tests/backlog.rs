@@ -11,7 +11,7 @@ use ringmain_io::sim_executor::SimExecutor;
 
 const BACKLOG: &str = "/data/backlog";
 
-/// One life on one core.
+/// Runs one process lifetime on one core.
 fn live<T>(disk: &SimDisk, partitions: usize, life: impl AsyncFnOnce(&Node) -> T) -> T {
     live_on(1, disk, partitions, life)
 }
@@ -38,7 +38,7 @@ fn start_error(disk: &SimDisk) -> String {
     started.unwrap().err().expect("the node started")
 }
 
-/// Each partition gets so many batches that fit a run, under overload.
+/// Under overload, appends `batches` batches that each fit a run to each partition.
 pub(super) async fn load(node: &Node, batches: usize) {
     node.force_overload(true);
     for _ in 0..batches {
@@ -86,7 +86,7 @@ async fn files(disk: &SimDisk, dir: &str, suffix: &str) -> Vec<(PathBuf, u64)> {
         .collect()
 }
 
-/// Whether the segment files alone are the partition's batches, as Kafka's tools need them.
+/// Whether the segment files alone hold all of the partition's batches, as Kafka's tools require.
 async fn is_complete(disk: &SimDisk, dir: &str, partition: usize, end: Offset) -> bool {
     let (mut stored, mut expected, mut next) = (Vec::new(), Vec::new(), Offset::ZERO);
     for (path, _) in files(disk, dir, ".log").await {
@@ -119,7 +119,7 @@ fn under_overload_records_are_written_once_and_afterwards_reach_their_segments()
         load(node, 300).await;
         let storage = node.storage(0);
         let size_bytes: u64 = node.partitions.iter().map(|it| it.log().size_bytes()).sum();
-        // The others are too large for a group here, or came while a marker was created.
+        // The other batches are too large for a commit group here, or arrived while a backlog marker was being created.
         assert!(storage.backlog.deferred_bytes.get() > size_bytes / 2);
         pass_seconds(node, 5).await;
         assert_eq!(storage.backlog.written_back_bytes.get(), 0);
@@ -244,7 +244,7 @@ fn neither_a_stop_nor_a_startup_writes_the_backlog_back() {
     });
 }
 
-/// After a crash they would follow a gap.
+/// After a crash, such commit lane entries would follow a gap.
 #[test]
 fn the_commit_lane_takes_nothing_of_a_log_while_its_runs_are_in_flight() {
     let disk = SimDisk::new(1);
@@ -431,7 +431,7 @@ fn write_back_that_frees_no_file_leaves_half_of_the_reserve() {
     let disk = SimDisk::new(1);
     live(&disk, 2, async |node| {
         load(node, 300).await;
-        // It keeps its runs, as a log that cannot be written back does.
+        // The closed log keeps its runs, like a log that cannot be written back.
         node.partitions[0].log().close().await.unwrap();
         node.reserve(1 << 20);
         let storage = node.storage(0);

@@ -1,5 +1,5 @@
-//! Compaction, cut short at every operation of the disk: the newest record of each key is there
-//! afterwards, at its offset, and every other one is as it was.
+//! Crashes compaction at every disk operation. Afterwards the newest record of each key is at its offset, and every
+//! other remaining record is unchanged.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};
@@ -108,7 +108,7 @@ pub(super) fn rules(keys_max: usize) -> CompactionRules {
     }
 }
 
-/// Appends and compacts in turn, and reads meanwhile.
+/// Alternates appends and compactions, with concurrent reads.
 async fn work(life: &Life, log: &Log<SimDisk, Trace>, seed: u64) -> Result<(), String> {
     let mut random = SimRandom::new(seed);
     for step in 0..STEPS {
@@ -134,8 +134,8 @@ async fn work(life: &Life, log: &Log<SimDisk, Trace>, seed: u64) -> Result<(), S
     Ok(())
 }
 
-/// A life that ends at an operation, or goes to its end, and then another one on what it left. Returns how
-/// many operations the first took, and how many records are left of how many.
+/// Runs a process that crashes at an operation or runs to completion, and then restarts on what it left. Returns the
+/// first process's number of operations, and the remaining and total record counts.
 fn run(
     seed: u64,
     notes_keys: bool,
@@ -213,14 +213,14 @@ async fn filled_with(life: &mut Life, config: LogConfig) -> Log<SimDisk, Trace> 
     log
 }
 
-/// The writer finishes what was rolled.
+/// Lets the writer finish the rolled segments.
 async fn settle() {
     for _ in 0..200 {
         yield_now().await;
     }
 }
 
-/// Several of the small ones fit into one.
+/// Several small segments fit into one of these.
 fn large_segments() -> LogConfig {
     LogConfig {
         segment_bytes: 40_000,
@@ -228,7 +228,7 @@ fn large_segments() -> LogConfig {
     }
 }
 
-/// Whatever compaction was at when they went, the rest of the log is compacted afterwards.
+/// Wherever compaction was when the segments were removed, the rest of the log is compacted afterwards.
 #[test]
 fn old_segments_go_while_the_log_is_compacted() {
     for wait in 0.. {
@@ -315,14 +315,14 @@ fn a_segment_whose_keys_were_noted_is_read_once() {
     );
 }
 
-/// The checkpoint's last segment becomes a part of the one before, of which it says that it is deleted.
+/// The checkpoint's last segment is merged into the previous segment, which the checkpoint considers deleted.
 #[test]
 #[ignore = "gate"]
 fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
     for batches in 1..40 {
         let disk = SimDisk::new(5);
         let mut life = Life::new(disk.clone(), 5);
-        // So large that no file of it is used again, which would take another checkpoint.
+        // Large enough that no commit file is reused, which would write another checkpoint.
         life.commit_log_bytes = Some(4 << 20);
         let executor = life.take_executor();
         let end = executor.run(async {
@@ -353,7 +353,7 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
     }
 }
 
-/// Few keys are noted at a time, and delete markers go at the next turn.
+/// Each pass collects few keys, and tombstones expire in the next pass.
 #[test]
 fn a_delete_marker_goes_after_what_it_deletes() {
     let mut life = Life::new(SimDisk::new(3), 3);

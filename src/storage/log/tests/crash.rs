@@ -1,5 +1,5 @@
-//! Power losses and kills at every operation of the disk: what was acknowledged is there
-//! afterwards, at the same offsets, and nothing follows a gap.
+//! Power losses and kills at every disk operation. Afterwards all acknowledged records are at the same offsets, and
+//! nothing follows a gap.
 
 use super::simulated::*;
 use super::*;
@@ -10,18 +10,17 @@ use ringmain_io::sim_disk::{SimDisk, SimRandom};
 #[derive(Debug, Clone, Copy)]
 struct Scenario {
     seed: u64,
-    /// The operation at which the first life ends, counted from its start; nothing where it runs
-    /// to its end.
+    /// The disk operation at which the first process crashes; `None` if it runs to completion.
     crash_at: Option<u64>,
-    /// How many lives end by a kill, the power staying on, before a power loss ends one.
+    /// How many processes are killed, with the power staying on, before a power loss.
     kills: u64,
     flushes_lie: bool,
     flush_messages: u64,
-    /// The size of the commit log, where there is one.
+    /// The size of the commit log, if there is one.
     commit_log_bytes: Option<u64>,
 }
 
-/// Appends, waits, makes checkpoints and deletes, by the seed.
+/// Appends, waits, checkpoints and deletes, as the seed dictates.
 async fn work(life: &Life, opened: &Opened, seed: u64, steps: usize) {
     let mut random = SimRandom::new(seed);
     for _ in 0..steps {
@@ -53,8 +52,8 @@ async fn work(life: &Life, opened: &Opened, seed: u64, steps: usize) {
     }
 }
 
-/// One life until its end, then two more on what it left. Returns how many operations the first
-/// life took; the error says what was wrong.
+/// Runs one process until it ends, and then two more on what it left. Returns the first process's number of operations,
+/// or a description of the violation.
 fn run(scenario: Scenario) -> Result<u64, String> {
     let Scenario { seed, .. } = scenario;
     let config = LogConfig {
@@ -125,7 +124,7 @@ fn run(scenario: Scenario) -> Result<u64, String> {
     Ok(operations.unwrap_or_default())
 }
 
-/// Runs the first life whole, and then cut short at each of its operations.
+/// Runs the first process to completion, and then crashes it at each of its operations.
 fn every_operation(scenario: Scenario) -> Result<(), String> {
     let describe = |scenario: Scenario, error| format!("{scenario:?}: {error}");
     let operations = run(scenario).map_err(|error| describe(scenario, error))?;
@@ -153,7 +152,7 @@ const STRICT: Scenario = Scenario {
     commit_log_bytes: None,
 };
 
-/// Four files of five blocks: they are used again all the time.
+/// Four files of five blocks, so that they are reused constantly.
 const WITH_COMMIT_LOG: Scenario = Scenario {
     commit_log_bytes: Some(80 << 10),
     ..STRICT

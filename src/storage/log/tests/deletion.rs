@@ -33,7 +33,7 @@ fn a_deletion_that_waits_for_a_full_commit_log_does_not_block_the_checkpoint() {
         }
 
         let mut deletion = pin!(deleted.retire());
-        // Until the deletion has gone as far as it can.
+        // Poll until the deletion is blocked.
         for _ in 0..1_000 {
             assert!(poll_once(&mut deletion).await.is_none());
             yield_now().await;

@@ -22,15 +22,15 @@ use ringmain_io::sim_executor::SimExecutor;
 const MOVED: usize = 0;
 const MOVES: usize = 2;
 const CORES: usize = 2;
-/// On disk 0: the number of the moved partition's disk.
+/// A file on disk 0 with the number of the moved partition's disk.
 const MAP: &str = "map";
 
-/// Of the moved partition, in all lives so far.
+/// What was acknowledged for the moved partition, across all restarts so far.
 #[derive(Default)]
 struct Promised {
     promises: RefCell<Vec<Rc<Promise>>>,
     log_start: Cell<Offset>,
-    /// Then only the newest record of each key is promised.
+    /// If set, only the newest record of each key must survive.
     is_compacted: bool,
     /// Compactions that ended during a copy.
     compactions: Cell<usize>,
@@ -66,7 +66,7 @@ async fn read_map(disks: &[SimDisk; 2]) -> usize {
     map.map_or(0, |bytes| bytes[0].into())
 }
 
-/// Both disks have their directory at the same path, so the plan knows them by their numbers.
+/// Both disks have their directory at the same path, so the plan identifies them by number.
 async fn repair(disks: &[SimDisk; 2], home: usize) {
     let data_dir = Path::new(DATA_DIR);
     let mut listings = Vec::new();
@@ -144,7 +144,7 @@ impl<'a> Machine<'a> {
         })
     }
 
-    /// Waits as the upkeep of the shards goes on. Never resolves after a crash.
+    /// Awaits a future while ticking the shards. Never resolves after a crash.
     async fn patiently<T>(&self, waited_for: impl Future<Output = T>) -> T {
         let mut waited_for = std::pin::pin!(waited_for);
         for turn in 0..100_000 {
@@ -197,7 +197,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// A compaction that has begun goes on, and replaces segments that are being copied.
+    /// A running compaction continues, and replaces segments that are being copied.
     async fn begin_copy(
         &self,
         target: &SimDisk,
@@ -224,7 +224,7 @@ impl<'a> Machine<'a> {
         copy
     }
 
-    /// As a shard does it, without its messages. Returns whether the original had runs in the backlog.
+    /// Moves the partition as a shard does, without the messages. Returns whether the original had runs in the backlog.
     async fn move_over(&self, random: &mut SimRandom, promised: &Promised) -> bool {
         let (from, to) = (self.home.get(), 1 - self.home.get());
         let (source, target) = (&self.disks[from], &self.disks[to]);
@@ -233,7 +233,7 @@ impl<'a> Machine<'a> {
         for _ in 0..3 {
             self.work(random, promised).await;
         }
-        // One that cannot migrate stays where it is.
+        // A partition that cannot change cores stays where it is.
         self.patiently(self.nodes[from].move_partitions(&[&self.moved], core))
             .await;
         let data_dir = Path::new(DATA_DIR);
@@ -277,16 +277,17 @@ impl<'a> Machine<'a> {
     }
 }
 
-/// What the first life came to.
+/// What the first process reached.
 #[derive(Default)]
 struct Reached {
-    /// Of each disk, after the startup.
+    /// The operations of each disk after startup.
     operations: [u64; 2],
     had_runs: bool,
     compactions: usize,
 }
 
-/// The first life crashes at an operation of one disk. The second one moves once more, and crashes somewhere.
+/// The first process crashes at an operation of one disk. The second moves the partition again, and crashes at some
+/// point.
 fn run(seed: u64, crash: Option<(usize, u64)>) -> Result<Reached, String> {
     let mut disks = [SimDisk::new(seed), SimDisk::new(!seed)];
     let mut ends = SimRandom::new(seed ^ crash.map_or(0, |it| it.1 << 8));

@@ -1,4 +1,4 @@
-//! What look-ups read, what indexes keep in memory, and what becomes of damaged index files.
+//! Tests the reads of index lookups, the memory of indexes, and the repair of damaged index files.
 
 use futures_lite::future::yield_now;
 
@@ -136,7 +136,7 @@ fn an_index_with_a_larger_interval_than_the_present_one_is_not_rebuilt() {
         log.set_config(dense);
         let log = reopened(life, log).await;
         let read = log.read_records(Offset(9_990), 1, log.log_end_offset(), true.into(), true);
-        // The 31 blocks behind the last entry. The segment has 313.
+        // The 31 blocks after the last entry. The segment has 313.
         assert!(blocks_read(life, read).await < 40);
     });
 }
@@ -211,7 +211,7 @@ fn the_index_of_an_active_segment_stays_within_the_budget() {
             (log.recovery_report().rebuilt_indexes, budget.pinned()),
             (0, 0)
         );
-        // Without a checkpoint, recovery makes all entries anew.
+        // Without a checkpoint, recovery rebuilds all entries.
         let log = life.open_from(log.config(), None).await.unwrap().log;
         assert_eq!(budget.pinned(), 0);
         read_through(&log, 3_000).await;

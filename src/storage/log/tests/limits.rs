@@ -22,7 +22,7 @@ async fn open<D: Disk>(core: &Rc<CoreStorage<D>>, dir: PathBuf, config: LogConfi
     opened.await.unwrap()
 }
 
-/// Each batch lies alone in memory, as those that a follower has fetched may.
+/// Each batch is in its own chunk, as batches fetched by a follower may be.
 async fn write_more_pieces_than_one_call_takes<D: Disk>(core: Rc<CoreStorage<D>>, dir: PathBuf) {
     let config = LogConfig {
         chunk_bytes_max: 8 << 10,

@@ -17,7 +17,7 @@ pub(super) fn now<T>(work: impl Future<Output = io::Result<T>>) -> T {
     SimExecutor::new(0).run(work).unwrap().unwrap()
 }
 
-/// One life on two cores, in which partitions may be offline.
+/// Runs one process lifetime on two cores, in which partitions may be offline.
 pub(super) fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Result<T, String> {
     let executor = SimExecutor::new(1);
     let spawn = executor.spawn();
@@ -41,7 +41,7 @@ pub(super) enum Ending {
     Stopped,
     /// The last records are in the backlog.
     KilledInOverload,
-    /// They are in the commit logs.
+    /// The last records are in the commit logs.
     KilledAfterOverload,
 }
 

@@ -1,6 +1,5 @@
-//! A node on the simulated disk: several partitions on one or more cores, each core with a commit
-//! log, and what was promised of every partition. Startup, checkpoints and shutdown are the broker's own
-//! [`LogManager`].
+//! A node on the simulated disk: several partitions on one or more cores, each core with a commit log, and a record of
+//! what was acknowledged for each partition. Startup, checkpoints and shutdown use the broker's own [`LogManager`].
 
 use std::cell::Cell;
 
@@ -63,14 +62,14 @@ pub fn placement(topic: TopicId, _: PartitionIndex, shard_count: u16) -> ShardId
     ShardId((topic.0.as_u128() as u16 - 1) % shard_count)
 }
 
-/// The batch that `partition` has at `base`, in every run.
+/// Returns the batch that `partition` has at `base`, in every simulation.
 pub fn batch_of(partition: usize, base: Offset) -> AppendBatch {
     let mut random = SimRandom::new(base.0 as u64 ^ ((partition as u64) << 40));
     let records = 1 + random.below(9) as i32;
     let payload_bytes = match random.below(12) {
         0..8 => random.below(300),
         8..10 => 500 + random.below(2_500),
-        // Beyond what an inline entry takes, now and then.
+        // Occasionally too large for an inline entry.
         _ => 3_000 + random.below(6_000),
     };
     let timestamp = TimestampMs(1_000_000 + base.0);
@@ -91,7 +90,7 @@ pub fn batch_of(partition: usize, base: Offset) -> AppendBatch {
     }
 }
 
-/// Small appends wait for company, larger ones and many go directly, and segments roll often.
+/// Small appends are group-committed, large appends and bursts are written directly, and segments roll often.
 pub fn config() -> LogConfig {
     LogConfig {
         direct_bytes_min: 9_000,
@@ -104,19 +103,19 @@ pub fn config() -> LogConfig {
 /// An open partition.
 pub struct Held {
     pub partition: usize,
-    /// Another one after each move.
+    /// Replaced after each move.
     log: RefCell<Log<SimDisk, Trace>>,
     core: Cell<usize>,
     trace: Rc<RefCell<Trace>>,
     promise: Rc<Promise>,
 }
 
-/// Up to where a partition's records were acknowledged.
+/// The offsets up to which a partition's records were acknowledged.
 #[derive(Debug, Default)]
 pub struct Promise {
     /// Survives the end of the process.
     pub acknowledged: Cell<Offset>,
-    /// Survives a power loss too: acknowledged while the flush rule was strict.
+    /// Survives a power loss too, because it was acknowledged under a strict flush policy.
     pub flushed: Cell<Offset>,
     is_relaxed: Cell<bool>,
 }
@@ -155,7 +154,7 @@ pub struct Core {
     manager: Rc<LogManager<SimDisk, Opened>>,
 }
 
-/// One life of a node.
+/// One process lifetime of a node.
 pub struct Node {
     pub cores: Vec<Core>,
     pub partitions: Vec<Held>,
@@ -163,8 +162,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Recovers what the disk holds, and then begins the commit logs. `announce` is called with the
-    /// promise of each partition as soon as that holds. Partitions that meet an injected fault are offline.
+    /// Recovers the disk, and then starts the commit logs. `announce` is called with each partition's promise as soon
+    /// as it holds. Partitions that hit an injected fault are offline.
     pub async fn start(
         disk: &SimDisk,
         spawn: &Spawn,
@@ -177,7 +176,7 @@ impl Node {
         Self::start_with(disk, spawn, core_count, &partitions, flaw, announce).await
     }
 
-    /// The same with these partitions. Without partition 0, that is on another disk.
+    /// Like `start`, with the given partitions. If partition 0 is not among them, it is on another disk.
     pub async fn start_with(
         disk: &SimDisk,
         spawn: &Spawn,
@@ -199,7 +198,7 @@ impl Node {
         .await
     }
 
-    /// The same. It goes on without the partitions that are offline for a reason that `is_tolerated`.
+    /// Like `start_with`, but continues without the partitions that are offline for a reason that `is_tolerated`.
     pub async fn start_tolerating(
         disk: &SimDisk,
         spawn: &Spawn,
@@ -281,7 +280,7 @@ impl Node {
                         trace,
                         promise,
                     }) => {
-                        // Only now: what was carried over may not have been flushed before.
+                        // Announce only now, because the WAL-only batches may not have been flushed earlier.
                         announce(partition, promise.clone());
                         let (log, core) = (RefCell::new(log), Cell::new(shard));
                         node.partitions.push(Held {
@@ -332,7 +331,7 @@ impl Node {
         self.cores[core].manager.write_checkpoint().await
     }
 
-    /// Begins a checkpoint that nobody waits for: it meets appends, moves and other checkpoints.
+    /// Starts a checkpoint in the background, so that it races with appends, moves and other checkpoints.
     pub fn checkpoint_in_background(&self, core: usize) {
         let Core { storage, manager } = &self.cores[core];
         let manager = manager.clone();
@@ -341,7 +340,7 @@ impl Node {
         ));
     }
 
-    /// As the shards do it, without their messages. A partition that cannot move stays where it is.
+    /// Moves partitions as the shards do, without the messages. A partition that cannot move stays where it is.
     pub async fn move_partitions(&self, set: &[&Held], to: usize) {
         let set = || set.iter().filter(|held| held.core.get() != to);
         let host = &self.cores[to];
@@ -426,7 +425,7 @@ impl Node {
             .remove(key(held.partition));
     }
 
-    /// As the deletion of its topic does.
+    /// Drops an offline partition, as the deletion of its topic does.
     pub fn give_up_offline(&self, partition: usize) {
         let core = &self.cores[partition % self.cores.len()];
         assert!(matches!(
@@ -440,7 +439,7 @@ impl Node {
         held.log().retire().await.unwrap();
     }
 
-    /// What a shard does now and then.
+    /// Runs a shard's periodic work.
     pub fn tick(&self) {
         self.ticks.update(|ticks| ticks + 1);
         for core in &self.cores {
@@ -467,7 +466,7 @@ impl Core {
     ) -> Result<Self, String> {
         let data_dir = PathBuf::from(DATA_DIR);
         let mut found = reader.read(&storage.disk, shard, None).await?;
-        // A crash during a startup may leave a core's folder without any.
+        // A crash during startup may leave a core's folder without a checkpoint.
         let is_file = |path: &PathBuf| path.parent() != Some(&data_dir);
         if found.checkpoints.damaged.iter().any(|it| is_file(&it.0)) {
             return Err(format!(
@@ -512,8 +511,8 @@ impl Core {
 }
 
 impl Drop for Core {
-    /// The logs hold their core's storage, which holds the commit log, which holds its members and
-    /// makes checkpoints of them: lives would add up.
+    /// Breaks the reference cycle from the logs to their core's storage, its commit log and back. Otherwise each
+    /// simulated process would leak.
     fn drop(&mut self) {
         self.storage.commit_log.take();
     }
@@ -584,7 +583,7 @@ impl Held {
         self.log.borrow().clone()
     }
 
-    /// How the log stands, for a run that does not go on.
+    /// Describes the log's state, for diagnosing a stuck simulation.
     pub fn describe(&self) -> String {
         let log = self.log();
         let state = log.inner.state.borrow();
@@ -647,8 +646,8 @@ impl Held {
         Ok(last.next())
     }
 
-    /// Whether the log is what was appended, from its start to its durable end, and its derived
-    /// state with it.
+    /// Checks that the log matches what was appended, from its start to its durable offset, and that the derived state
+    /// matches the log.
     pub async fn check(&self) -> Result<(), String> {
         let (log, partition) = (self.log(), self.partition);
         check_batches(&log, 6_000, |it| batch_of(partition, it.base_offset()))
@@ -657,7 +656,8 @@ impl Held {
         Ok(())
     }
 
-    /// Reads as a follower does, which has small runs written back. A read may fail, but gives no wrong bytes.
+    /// Reads as a follower does, which triggers the write-back of small runs. A read may fail, but must not return
+    /// wrong bytes.
     pub async fn catch_up(&self) {
         let log = self.log();
         let (mut next, end) = (log.log_start_offset(), log.durable_offset());

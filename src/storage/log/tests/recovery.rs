@@ -1,5 +1,5 @@
-//! The decision table of recovery, a row a test case: a log of several segments is left in some
-//! way, damaged in some way, and opened.
+//! Recovery's decision table, with one test case per row. A log of several segments is stopped, damaged and then
+//! opened.
 
 use super::simulated::*;
 use super::*;
@@ -9,14 +9,14 @@ use ringmain_io::sim_disk::SimDisk;
 const BATCHES: usize = 60;
 const BATCHES_AT_CHECKPOINT: usize = 45;
 
-/// How the first life ended.
+/// How the first process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     CleanStop,
     Kill,
 }
 
-/// What a log was when its life ended.
+/// The state of a log when its process ended.
 struct Left {
     disk: SimDisk,
     checkpoint: PartitionCheckpoint,
@@ -67,7 +67,7 @@ impl Left {
     }
 }
 
-/// Lives once: appends, makes a checkpoint on the way, and ends.
+/// Runs one process that appends, writes a checkpoint midway, and ends.
 fn leave(end: End) -> Left {
     let disk = SimDisk::new(9);
     let mut life = Life::new(disk.clone(), 9);
@@ -112,13 +112,13 @@ fn leave(end: End) -> Left {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
-    /// All is there.
+    /// All records are present.
     Whole,
-    /// The last batch was cut.
+    /// The last batch was truncated.
     CutBeforeLast,
-    /// The partition is offline, and the message has this part.
+    /// The partition is offline, and the message contains this text.
     Offline(&'static str),
-    /// Nothing is wrong at the start; reading everything shows the damage.
+    /// Startup succeeds, but reading the whole log reveals the damage.
     ReadFails,
     /// The segment with this number is missing, and the others are there.
     Gap(usize),
@@ -186,7 +186,7 @@ fn check(row: &Row) -> Result<(), String> {
             }
             opened.check().await?;
             opened.check_trace()?;
-            // It goes on, is durable, and the next start finds all in order.
+            // The log accepts durable appends, and the next startup finds it intact.
             let end = opened.append_durably(20).await;
             opened.check().await?;
             let closed = opened.log.close().await.unwrap();

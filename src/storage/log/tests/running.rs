@@ -1,4 +1,4 @@
-//! A log at work: full and failing devices, rolls, deletion, look-ups by time.
+//! Tests of a running log: full and failing devices, rolls, deletion, and lookups by time.
 
 use futures_lite::future::{poll_once, yield_now, zip};
 
@@ -76,7 +76,7 @@ fn a_full_device_is_survived_and_what_was_pending_is_written_when_there_is_space
         assert_eq!(opened.log.wait_for_room().await, Err(LogError::StorageFull));
         assert!(opened.failures.borrow().is_empty());
         opened.check().await.unwrap();
-        // An attempt that is under way fails before there is room.
+        // Let an attempt in flight fail before space is freed.
         for _ in 0..1_000 {
             yield_now().await;
         }
@@ -211,7 +211,7 @@ fn deleted_records_are_gone_and_their_segments_are_removed() {
         let error = opened.log.read(Offset::ZERO, 100, end, true).await;
         assert!(matches!(error, Err(ReadError::OffsetOutOfRange { .. })));
         opened.check().await.unwrap();
-        // All of it: the active segment stays.
+        // Delete all records. The active segment stays.
         assert_eq!(opened.log.advance_log_start(end.plus(1_000)), end);
         life.checkpoint(&opened.log).await;
         opened
@@ -258,7 +258,7 @@ fn records_expire_by_size_and_age_up_to_the_whole_log() {
         let kept_bytes = log.size_bytes() - segments[0].size_bytes;
         assert_eq!(expired(by_size(kept_bytes), end).await, segments[1].base);
         assert_eq!(expired(by_size(kept_bytes + 1), end).await, Offset::ZERO);
-        // Timestamps grow here: as old as the second segment is one too many.
+        // Timestamps increase here. A segment expires only if it is strictly older than the cutoff.
         assert_eq!(
             expired(by_age(&segments[1], 0), end).await,
             segments[1].base
@@ -270,7 +270,8 @@ fn records_expire_by_size_and_age_up_to_the_whole_log() {
         assert_eq!(expired(by_size(0), segments[2].end).await, segments[3].base);
         assert_eq!(log.segments(), segments, "nothing was removed");
 
-        // All of it: the log goes on in a new segment, whose file says where, and without a checkpoint.
+        // Everything expires. The log continues in a new segment, whose file name records the offset without a
+        // checkpoint.
         assert_eq!(
             expired(by_age(segments.last().unwrap(), -1), end).await,
             end
@@ -296,7 +297,7 @@ fn records_expire_by_size_and_age_up_to_the_whole_log() {
 
 #[test]
 fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_from() {
-    // The segments go before the process ends, or when the next one starts.
+    // The segments are removed either before the process ends or at the next startup.
     for is_removed in [true, false] {
         let mut life = Life::new(SimDisk::new(11), 11);
         let executor = life.take_executor();
@@ -310,7 +311,7 @@ fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_f
             opened.append_durably(30).await;
             life.checkpoint(&opened.log).await;
             opened.append_durably(60).await;
-            // Nothing new can be flushed, so that the checkpoint is the former one.
+            // Nothing new can be flushed, so the previous checkpoint is reused.
             let disk = &life.core.disk;
             disk.set_capacity(Some(disk.used_bytes() + 3_000));
             loop {
@@ -319,7 +320,7 @@ fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_f
                     break;
                 }
             }
-            // Behind the snapshot of the checkpoint, and before those of the last segments.
+            // Start after the checkpoint's snapshot, and before the snapshots of the last segments.
             let segments = opened.log.segments();
             let start = segments[segments.len() - 4].base;
             assert_eq!(opened.log.advance_log_start(start), start);
@@ -618,7 +619,7 @@ fn a_small_partition_stays_small() {
     });
 }
 
-/// What follows from the batches is not known any more, such as the transactions that were aborted.
+/// The derived state of those batches, such as their aborted transactions, is no longer known.
 #[test]
 fn a_read_whose_offset_goes_meanwhile_finds_nothing() {
     live(|life| async move {
@@ -635,7 +636,7 @@ fn a_read_whose_offset_goes_meanwhile_finds_nothing() {
     });
 }
 
-/// A life with a commit log of so many bytes; a group takes an eighth of them.
+/// Runs a process with a commit log of the given size. A commit group takes at most an eighth of it.
 fn live_with_commit_log<F: Future<Output = ()>>(
     bytes: u64,
     config: LogConfig,

@@ -1,4 +1,4 @@
-//! Files that are lost or damaged for good, and the salvage that follows.
+//! Files that are permanently lost or damaged, and the salvage that follows.
 
 use std::ops::Range;
 
@@ -24,7 +24,7 @@ enum Harm {
     Overwritten,
 }
 
-/// What was shown of one partition, in all attempts.
+/// What was reported for one partition, across all attempts.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Shown {
     lost: Vec<Range<Offset>>,
@@ -82,7 +82,8 @@ fn salvage_all(disk: &SimDisk) -> [Shown; 3] {
     shown
 }
 
-/// All partitions open, have each record that was not shown as lost, use no offset again, and take appends.
+/// Asserts that all partitions open, have every record that was not reported as lost, reuse no offset, and accept
+/// appends.
 fn assert_salvaged(disk: &SimDisk, expected: &[Offset], shown: &[Shown; 3]) {
     let lived = live(disk, async |node| {
         assert_eq!(node.partitions.len(), PARTITIONS.len());

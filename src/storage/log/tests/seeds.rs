@@ -1,7 +1,7 @@
-//! Whole nodes through several lives, drawn from a seed: partitions, cores, appends, faults, and
-//! how each life ends. What was acknowledged is there in the next life, at the same offsets.
+//! Runs whole nodes through several restarts. A seed determines the partitions, cores, appends, faults, and how each
+//! process ends. Acknowledged records must be at the same offsets after the restart.
 //!
-//! `RINGMAIN_CRASH_SEEDS=10000` runs so many seeds; `RINGMAIN_CRASH_SEED=17` runs that one.
+//! `RINGMAIN_CRASH_SEEDS=10000` sets the number of seeds, and `RINGMAIN_CRASH_SEED=17` runs a single seed.
 
 use futures_lite::future::{poll_once, yield_now};
 
@@ -15,7 +15,7 @@ use ringmain_io::sim_executor::SimExecutor;
 const PARTITIONS_MAX: u64 = 6;
 const CORES_MAX: u64 = 3;
 
-/// How the disk breaks its word, for tests of the tests.
+/// How the disk violates its guarantees, to test that the tests detect it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Lie {
     #[default]
@@ -33,9 +33,9 @@ enum End {
 
 type Promises = RefCell<Vec<Option<Rc<Promise>>>>;
 
-/// What happens in a life, step by step.
+/// The workload of one process.
 async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
-    // Some lives append much at once, others little and wait for it.
+    // Some processes append in bursts. Others append little and wait for it.
     let burst_max = [1, 3, 12][random.below(3) as usize];
     let overload_percent = [0, 60, 90, 100][random.below(4) as usize];
     for step in 0..steps {
@@ -64,7 +64,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                 if random.percent(30) {
                     continue;
                 }
-                // A failed checkpoint leaves the former one.
+                // A failed checkpoint leaves the previous one in place.
                 let _ = patiently(node, disk, node.checkpoint(core)).await;
             }
             33..34 => {
@@ -79,7 +79,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                     };
                     let expired =
                         log.expired_below(retention, log.durable_offset(), TimestampMs(2_000));
-                    // A full device may not take what ends a segment.
+                    // On a full device, rolling the segment may fail.
                     start = patiently(node, disk, expired).await.unwrap_or(start);
                 }
                 log.advance_log_start(start);
@@ -117,7 +117,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
     disk.set_capacity(None);
     for held in &node.partitions {
         let end = held.log().log_end_offset();
-        // What waited for space is written now.
+        // Batches that waited for space are written now.
         while patiently(node, disk, held.log().wait_durable(end)).await
             == Err(LogError::StorageFull)
         {
@@ -127,7 +127,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
     }
 }
 
-/// Waits as the upkeep of a shard goes on; a full device gets space after a while.
+/// Awaits a future while ticking the shards. A full device gets space after a while.
 async fn patiently<T>(node: &Node, disk: &SimDisk, waited_for: impl Future<Output = T>) -> T {
     const TURNS: usize = 20_000;
     let mut waited_for = std::pin::pin!(waited_for);
@@ -162,7 +162,7 @@ fn append_some(held: &Held, count: u64) {
     }
 }
 
-/// Several lives; the error says what was wrong.
+/// Runs several process lifetimes. The error describes the violation.
 fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
     let mut random = SimRandom::new(seed ^ 0x5eed);
     let partition_count = 1 + random.below(PARTITIONS_MAX) as usize;
@@ -181,14 +181,14 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
             Lie::Flushes => disk.lie_about_flushes(),
             Lie::Writes => disk.complete_writes_early(),
         }
-        // A flaw is to be caught on the disk that keeps more.
+        // An injected bug must be caught even on the disk model that loses less data.
         if flaw == Flaw::None && random.percent(50) {
             disk.flush_each_file_alone();
         }
         let is_last = life + 1 == life_count;
         let crash_at = (!is_last && random.percent(70)).then(|| 1 + random.below(600));
         if let Some(crash_at) = crash_at {
-            // Many a crash hits the start, which is where the commit logs change hands.
+            // Many crashes hit startup, where the old commit logs are replaced.
             let crash_at = if random.percent(30) {
                 crash_at / 10 + 1
             } else {
@@ -281,7 +281,7 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                         if error != LogError::StorageFull {
                             return Err(error.to_string());
                         }
-                        // There is space again, and what waits for it is on its way.
+                        // There is space again, so the writes that waited for it can proceed.
                         node.tick();
                         yield_now().await;
                     }

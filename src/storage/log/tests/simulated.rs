@@ -1,4 +1,4 @@
-//! A log on the simulated disk, with what the tests know of it.
+//! A log on the simulated disk, with the state that the tests expect of it.
 
 use std::cell::Cell;
 
@@ -17,17 +17,17 @@ use ringmain_io::sim_executor::SimExecutor;
 pub const DATA_DIR: &str = "/data";
 pub const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
 
-/// One life of a process: an executor and its storage on a disk that outlives it.
+/// One process lifetime: an executor and its storage, on a disk that outlives it.
 pub struct Life {
     pub executor: SimExecutor,
     pub core: Rc<CoreStorage<SimDisk>>,
-    /// The size of the commit log, where there is one.
+    /// The size of the commit log, if there is one.
     pub commit_log_bytes: Option<u64>,
     checkpoints: Checkpoints,
 }
 
 impl Drop for Life {
-    /// The logs hold the core's storage, which holds the commit log, which holds the logs.
+    /// Breaks the reference cycle from the logs to the core's storage, its commit log and back.
     fn drop(&mut self) {
         self.core.commit_log.take();
     }
@@ -68,7 +68,7 @@ impl Checkpoints {
     }
 }
 
-/// A log and what was promised of it.
+/// A log and what it has acknowledged.
 pub struct Opened {
     pub log: Log<SimDisk, Trace>,
     pub trace: Rc<RefCell<Trace>>,
@@ -102,7 +102,7 @@ pub fn expected_batch(base: Offset) -> AppendBatch {
     batch_at(base, records, payload_bytes as usize)
 }
 
-/// The trace of the batches from `start`, where one begins, to `end`.
+/// Returns the trace of the batches from `start`, which must be a batch boundary, to `end`.
 pub fn expected_trace(start: Offset, end: Offset) -> Trace {
     expected_trace_of(start, end, |base| {
         let batch = expected_batch(base);
@@ -110,7 +110,7 @@ pub fn expected_trace(start: Offset, end: Offset) -> Trace {
     })
 }
 
-/// The same of other batches: `batch_at` says where the one at an offset begins and ends.
+/// Like `expected_trace`, for other batches. `batch_at` returns the bounds of the batch at an offset.
 pub fn expected_trace_of(
     start: Offset,
     end: Offset,
@@ -155,7 +155,7 @@ impl Life {
         std::mem::replace(&mut self.executor, SimExecutor::new(0))
     }
 
-    /// Makes the folders durable that a start makes durable; the partition's own is not.
+    /// Makes the same folders durable as startup does, which excludes the partition's own.
     pub async fn make_dirs(&self) {
         let disk = &self.core.disk;
         let core_dir = checkpoint::core_dir(Path::new(DATA_DIR), ShardId(0));
@@ -349,7 +349,7 @@ impl Opened {
         if trace == expected_trace(Offset::ZERO, end) {
             return Ok(());
         }
-        // Without any snapshot, what was deleted cannot be known.
+        // Without a snapshot, the state of the deleted batches cannot be recovered.
         let first = self.log.segments()[0].base;
         if first > Offset::ZERO && trace == expected_trace(first, end) {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Reads that fail at a start, or find damage: it is refused, a partition is offline, or what was to be read is
-//! made anew; nothing is lost.
+//! Reads that fail or find damage during startup. Startup is refused, a partition goes offline, or the file is rebuilt,
+//! but nothing is lost.
 
 use futures_lite::future::yield_now;
 
@@ -34,7 +34,7 @@ async fn append_durably(held: &Held, batches: usize) -> Offset {
     held.log().log_end_offset()
 }
 
-/// What a node leaves that is killed after so many batches, and where its logs ended.
+/// Returns the disk of a node that was killed after `batches` batches, and its logs' end offsets.
 fn leave(batches: usize) -> (SimDisk, Vec<Offset>) {
     let disk = SimDisk::new(7);
     let executor = SimExecutor::new(7);
@@ -55,7 +55,7 @@ fn a_read_that_fails_at_a_start_loses_nothing_whichever_it_is() {
     let (left, ends) = leave(9);
     let (refused, offline, _) = fail_each_read(&left, &ends);
     assert!(refused > 0 && offline > 0, "{refused} and {offline}");
-    // Without a checkpoint, what followed from the batches is in snapshots.
+    // Without a checkpoint, the derived state is in the snapshot files.
     let (left, ends) = leave(50);
     let core_dir = checkpoint::core_dir(Path::new(DATA_DIR), ShardId(0));
     let file = core_dir.join("checkpoint");
@@ -65,11 +65,11 @@ fn a_read_that_fails_at_a_start_loses_nothing_whichever_it_is() {
     assert!(mended > 0, "no snapshot was done without");
 }
 
-/// How many starts are refused, how many partitions are offline, and how often neither is so.
+/// Returns how many startups are refused, how many partitions are offline, and how often neither happens.
 fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
     let (mut refused, mut offline, mut mended) = (0, 0, 0);
     for read in 1.. {
-        // The same schedule each time, so that no read is left out.
+        // Use the same schedule each time, so that no read is skipped.
         let disk = left.kill(0);
         disk.fail_reads(read, 1);
         let executor = SimExecutor::new(0);
@@ -89,7 +89,7 @@ fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
                 missing => offline += missing,
             }
             for held in &node.partitions {
-                // The commit log is used again from end to end, and more than once.
+                // Enough to reuse the whole commit log more than once.
                 append_durably(held, 60).await;
             }
             has_failed
@@ -113,8 +113,8 @@ fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
     (refused, offline, mended)
 }
 
-/// Damages a batch that was written directly, and starts; returns whether the log ends before it now.
-/// `is_referenced` where the commit log had heard of it.
+/// Damages a directly written batch and restarts. Returns whether the log now ends before that batch. If
+/// `is_referenced`, the commit log has a reference to the batch.
 fn damage_a_direct_write(is_referenced: bool) -> Result<bool, String> {
     let disk = SimDisk::new(7);
     let executor = SimExecutor::new(7);

@@ -14,7 +14,7 @@ use ringmain_io::sim_executor::SimExecutor;
 const PAYLOAD_BYTES: usize = 2_000;
 const BATCHES_PER_REQUEST: usize = 25;
 
-/// What a volume allows for each operation.
+/// A volume's bandwidth limit divided by its IOPS limit.
 const OPERATION_BYTES: u64 = 40_000;
 
 fn volume() -> SimDisk {
@@ -63,7 +63,7 @@ fn live_on<T>(
     lived.expect("the run stalled")
 }
 
-/// Requests that go round the partitions, one after the other. `first` counts those before.
+/// Sends sequential requests that rotate through the partitions. `first` is the number of earlier requests.
 async fn produce(node: &Node, first: usize, count: usize) {
     for request in first..first + count {
         let all = node.partitions.iter().cycle();
@@ -83,7 +83,7 @@ async fn produce(node: &Node, first: usize, count: usize) {
     }
 }
 
-/// Under overload, with a tick after each MiB.
+/// Produces under overload, with a tick after each MiB.
 async fn defer(node: &Node, mebibytes: usize) {
     node.force_overload(true);
     for nth in 0..mebibytes {
@@ -101,7 +101,7 @@ fn stored_bytes(node: &Node) -> u64 {
     node.partitions.iter().map(|it| it.log().size_bytes()).sum()
 }
 
-/// As a follower does. Checks what it gets.
+/// Reads as a follower does, and verifies the result.
 async fn read_all(node: &Node, partition: usize, fetch_bytes: u64) {
     let (log, mut next) = (node.partitions[partition].log(), Offset::ZERO);
     while next < log.log_end_offset() {
@@ -121,7 +121,7 @@ async fn read_all(node: &Node, partition: usize, fetch_bytes: u64) {
     }
 }
 
-/// The operations and bytes of its reads.
+/// Returns the operations and bytes that `work` reads.
 async fn reads_of(disk: &SimDisk, work: impl Future<Output = ()>) -> (u64, u64) {
     let before = (disk.reads(), disk.read_bytes());
     work.await;
@@ -202,7 +202,7 @@ fn write_back_reads_each_file_once_in_large_blocks() {
 #[test]
 #[ignore = "gate"]
 fn readers_in_any_order_have_each_file_read_once() {
-    // The most bytes that are read for each one stored, with one more for each pass over the segments.
+    // The maximum read amplification, which rises by one for each pass over the segments.
     for (is_in_step, tenths_max) in [(true, 13), (false, 23)] {
         let disk = volume();
         live(&disk, 25, 16 << 20, async |node| {
@@ -223,7 +223,7 @@ fn readers_in_any_order_have_each_file_read_once() {
                 bytes < stored * tenths_max / 10,
                 "{is_in_step}: {bytes} of {stored}"
             );
-            // With no more operations, they get 0.45 of the volume.
+            // Within this number of operations, the readers get 0.45 of the volume's bandwidth.
             assert!(
                 reads * 45 / 100 < stored / OPERATION_BYTES,
                 "{is_in_step}: {reads}"

@@ -26,13 +26,13 @@ use ringmain_protocol::compaction::gap_filler;
 
 const COPIED_BYTES_AT_A_TIME: u64 = 256 << 10;
 
-/// The part of a segment below a cut.
+/// The part of a segment below the truncation offset.
 struct Kept {
     size_bytes: u64,
-    /// Behind its last batch.
+    /// The offset after the last retained batch.
     end: Offset,
     index: SegmentIndex,
-    /// The cut lies inside a batch with records.
+    /// The truncation offset lies inside a batch with records.
     splits_batch: bool,
 }
 
@@ -45,7 +45,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             )));
         }
         self.remove_staged().await?;
-        // Otherwise recovery would take the first file for the log start.
+        // Otherwise recovery would treat the first file as the log start.
         self.inner.find_missing().await?;
         let empty_at = |start| Truncation {
             count,
@@ -158,7 +158,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .iter()
             .rfind(|(_, start)| *start < plan.end)
             .map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
-        // Each segment ends with a batch, so that one which lost its end is noticed.
+        // Each segment ends with a batch, so that a segment that has lost its end is detected.
         let filler = match kept.end < plan.end {
             true => gap_filler(plan.end.plus(-1), 0, epoch),
             false => Bytes::new(),
@@ -196,7 +196,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let mut scanner = open.look(segment.size_bytes.get());
         let base_max = end.max(self.gaps_below());
         while kept.end < end {
-            // Whole batches, since a damaged header would move the cut. The CRC does not cover the base offset.
+            // Verify whole batches, since a damaged header would move the truncation point. The CRC does not cover the
+            // base offset.
             match inner.looked_at(segment, scanner.batch_at(kept.size_bytes, None).await)? {
                 Found::Batch(batch) if !(kept.end..=base_max).contains(&batch.base_offset()) => {
                     let reason = format!("base offset {} is out of order", batch.base_offset());
@@ -252,7 +253,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         output.finish().await.map(drop)
     }
 
-    /// A staged file keeps the marker of the segment that it replaces, so that must go first.
+    /// A staged file would inherit the backlog marker of the segment that it replaces, so that must be removed first.
     async fn write_back_replaced(&self, base: Offset) -> io::Result<()> {
         self.inner.write_back_segments(base, base).await?;
         let state = self.inner.state.borrow();
@@ -289,7 +290,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         .await?;
         self.stage_file(&name(FileKind::TimeIndex), &index.encode_times(plan.end))
             .await?;
-        // Recovery would write this one, but too late to report a full device.
+        // Recovery would write this file too, but too late to report a full device.
         let aborted = self
             .inner
             .derived
@@ -304,7 +305,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Keeps the last checkpoint's snapshot, which usually leaves little to replay.
     async fn stage_snapshot(&self, plan: &mut Truncation) -> io::Result<()> {
-        // An older one may have a transaction open whose marker is gone.
+        // An older snapshot may list an open transaction whose transaction marker is gone.
         plan.snapshots_from = self.dropped_below().min(plan.end);
         let embedded = self.inner.state.borrow().last_checkpoint.snapshot.clone();
         let recovered = self.inner.state.borrow().recovered_snapshot.clone();

@@ -15,7 +15,8 @@ use crate::log::segment::Segment;
 use crate::log::{Condition, Log};
 use ringmain_io::disk::Disk;
 
-/// The spans that one segment has in a file. The log may change between two calls, so each checks what is left of them.
+/// The spans that one segment has in a backlog file. The log may change between calls, so each call checks which spans
+/// remain.
 pub(crate) struct SegmentCopy<D: Disk, S: DerivedState> {
     log: Log<D, S>,
     segment: Rc<Segment<D::File>>,
@@ -48,7 +49,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     pub(crate) fn copies_from(&self, file: &BacklogFile) -> Vec<SegmentCopy<D, S>> {
-        // Otherwise it is among the oldest, and a span that is far out of order waits for a later pass.
+        // Unless readers requested the file, it is among the oldest, and a span that is far out of order waits for a
+        // later pass.
         let is_wanted = self.inner.core.backlog.is_wanted(file);
         let copy_of = |segment: Rc<Segment<D::File>>| {
             let (mut spans, mut later_count) = (Vec::new(), 0);
@@ -84,7 +86,7 @@ impl<D: Disk, S: DerivedState> SegmentCopy<D, S> {
             && !self.segment.is_missing.get()
     }
 
-    /// Nothing more is copied.
+    /// Marks the copy as failed, so that nothing more is copied.
     pub fn fail(&self, error: &io::Error) {
         self.has_failed.set(true);
         if !is_full(error) {
@@ -121,7 +123,7 @@ impl<D: Disk, S: DerivedState> SegmentCopy<D, S> {
         result
     }
 
-    /// Flushes what was copied, and gives its runs up.
+    /// Flushes the copied ranges, and releases their runs.
     pub async fn finish(&self, copying: Copying) -> io::Result<()> {
         let (inner, segment) = (&self.log.inner, &self.segment);
         let mut copied = self.copied.take();

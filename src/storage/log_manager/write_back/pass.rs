@@ -27,17 +27,17 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::{Gate, Semaphore};
 use ringmain_io::scheduler::IoClass;
 
-/// Reads of blocks, and writes and flushes of segments, in flight.
+/// The concurrency of block reads, and of segment writes and flushes.
 const AT_A_TIME: usize = 16;
 const WRITTEN_BYTES_AT_A_TIME: usize = 2 << 20;
 
-/// A window has so much for each segment, within the bounds below.
+/// A window has this many bytes per segment, within the bounds below.
 const WINDOW_BYTES_PER_SEGMENT: u64 = 128 << 10;
 const WINDOW_BYTES_MIN: u64 = 4 << 20;
-/// Of a full file. Three windows are in memory.
+/// A window is at most 1/N of a full file. Three windows are in memory at a time.
 const WINDOW_PART_MAX: u64 = 4;
 
-/// A pass ends after so many files, so that the next one tries again what has failed.
+/// A pass ends after this many files, so that the next pass retries failures.
 const FILES_MAX: usize = 256;
 
 /// What is known of a file before it is read.
@@ -45,15 +45,15 @@ struct Plan<D: Disk, L: ManagedLog<D>> {
     file: Arc<BacklogFile>,
     handle: Option<Rc<D::File>>,
     copies: Vec<SegmentCopy<D, L::Derived>>,
-    /// If the core has spans in the file, and operations may be scarce.
+    /// Set if the core has spans in the file and I/O operations may be scarce.
     participant: Option<Participant>,
 }
 
 struct Window<D: Disk, L: ManagedLog<D>> {
     plan: Rc<Plan<D, L>>,
-    /// In the file.
+    /// The window's range in the backlog file.
     positions: Range<u64>,
-    /// Where the window before it begins.
+    /// The start of the previous window.
     former_start: Option<u64>,
     /// Ranges of segments, by their index in the plan.
     parts: Vec<(usize, Range<u32>)>,
@@ -64,7 +64,7 @@ struct Window<D: Disk, L: ManagedLog<D>> {
 
 pub(super) struct Pass<'a, D: Disk, L: ManagedLog<D>> {
     manager: &'a LogManager<D, L>,
-    /// The last file that was taken for being the oldest.
+    /// The number of the last file that was picked by age.
     after: u64,
     /// The files that have windows in memory or to come.
     begun: Vec<u64>,
@@ -74,7 +74,7 @@ pub(super) struct Pass<'a, D: Disk, L: ManagedLog<D>> {
 }
 
 impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
-    /// What fails is passed over, so that it keeps only its own files.
+    /// Failures are skipped, so that they pin only their own files.
     pub async fn run(manager: &'a LogManager<D, L>) -> io::Result<()> {
         let mut pass = Self {
             manager,
@@ -118,7 +118,8 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         }
     }
 
-    /// A reader asks for the next file only when it has read the last window of this one.
+    /// Waits for more demand until `end` opens, because a reader requests the next file only after reading the last
+    /// window of the current file.
     async fn load_next_until(&mut self, end: &Gate) -> Option<Window<D, L>> {
         loop {
             let added = self.manager.storage.backlog.demand_added();
@@ -185,7 +186,7 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
             }
             let loads =
                 stream::iter(indexes).map(|it| plan.file.load_block(&**handle, it, &account));
-            // A failed read is repeated for each run, which tells whose it is.
+            // A failed block read is retried per run, which identifies the affected log.
             let blocks: Vec<_> = loads.buffer_unordered(AT_A_TIME).collect().await;
             window.blocks = blocks.into_iter().flatten().collect();
         }
@@ -204,7 +205,7 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
     fn next_file(&mut self) -> Option<Arc<BacklogFile>> {
         let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
         backlog.follow_invitations();
-        // On a full disk, each file has to make room for the next.
+        // On a full disk, each file must free space for the next.
         let is_short = manager.storage.is_short_of_space();
         if is_short {
             backlog
@@ -240,7 +241,7 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
     async fn plan(&mut self, file: Arc<BacklogFile>) {
         let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
         let (mut copies, mut handle) = (Vec::new(), None);
-        // Each with its copy, and its position in the segment.
+        // Each run has the index of its copy, and its position in the segment.
         let mut runs: Vec<(usize, u32, Place)> = Vec::new();
         for (_, owner) in manager.online() {
             let own = owner.log().copies_from(&file);
@@ -309,7 +310,7 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
     }
 }
 
-/// While readers wait, for this file or the next, writes are not held to the disk's spare time.
+/// While readers wait for this file or the next, writes are not limited to the disk's idle time.
 fn class_of<D: Disk, L: ManagedLog<D>>(manager: &LogManager<D, L>) -> IoClass {
     match manager.storage.backlog.has_demand() {
         true => IoClass::CatchUp,
@@ -354,7 +355,7 @@ async fn write<D: Disk, L: ManagedLog<D>>(
     result
 }
 
-/// Returns a lack of space before any other failure.
+/// An out-of-space error takes precedence over other failures.
 async fn run_all(
     steps: impl Iterator<Item = impl Future<Output = io::Result<()>>>,
 ) -> io::Result<()> {
