@@ -1,7 +1,7 @@
-//! What `ringmain topic analyze` finds out about a topic.
+//! The measurements of `ringmain topic analyze`.
 //!
-//! Reading order: [`window`] (exact offsets and times, from ListOffsets), `sample` (which batches are fetched),
-//! `tally` (what is measured of each), [`report`] (the figures), [`advice`] (what follows from them).
+//! Reading order: [`window`] (exact offsets and times, from ListOffsets), `sample` (which batches are fetched), `tally`
+//! (what is measured of each batch), [`report`] (the figures), [`advice`] (the recommendations).
 
 pub mod advice;
 pub mod report;
@@ -20,7 +20,7 @@ use ringmain_client::{ClientError, Cluster, TopicInfo};
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     pub range: TimeRange,
-    /// Fetching stops with the response that reaches it. The pilot batch is not counted.
+    /// Fetching stops with the response that reaches this limit. The pilot batch is not counted.
     pub bytes_max: u64,
     /// Fetching also stops after this time.
     pub time_max: Duration,
@@ -40,7 +40,7 @@ pub fn analyze(
     Ok(Report::new(&topic.name, &window, &sample, settings))
 }
 
-/// The defaults, if the user may not describe the topic's settings.
+/// Returns the defaults if the user may not describe the topic's settings.
 fn topic_settings(cluster: &mut Cluster, topic: &str) -> TopicSettings {
     let names = ["compression.type", "max.message.bytes"];
     let configs = cluster.home().topic_configs(topic, Some(&names));

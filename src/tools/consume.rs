@@ -145,7 +145,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let (names, mut watch) = select(&args, selection, &mut cluster)?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
-    // A member of a share group works on the partitions that have a leader.
+    // A share group member needs no particular partition to have a leader; it consumes those that have one.
     let wanted: Option<&[i32]> = match args.share_group {
         Some(_) => Some(&[]),
         None => wanted,
@@ -193,7 +193,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     ))
 }
 
-/// The topics to begin with, and a watch if they can change.
+/// Returns the initial topics, and a watch if they can change.
 fn select(
     args: &ConsumeArgs,
     selection: TopicSelection,
@@ -242,7 +242,7 @@ fn unreadable_partition(args: &ConsumeArgs, error: &dyn std::fmt::Display) -> Fa
     ))
 }
 
-/// `from` is the start where it says nothing.
+/// Returns the offset range to read in each partition. `from` defaults to the log start.
 fn stretches_of(
     args: &ConsumeArgs,
     from: Option<When>,

@@ -1,4 +1,4 @@
-//! What commands print: lines for people, JSON for programs, and what happens when nobody reads.
+//! Command output: text lines, JSON, and the handling of a closed pipe.
 //!
 //! Ids, names and messages come from other clients and from brokers, so every function here that takes
 //! text escapes its control characters. Only [`Output`], which carries record data, and a redirected [`print_document`] do not.
@@ -58,7 +58,8 @@ pub(super) fn append_json(out: &mut Vec<u8>, value: &impl Serialize) -> serde_js
     if out[start..].iter().all(|byte| *byte < 0x7f) {
         return Ok(());
     }
-    // serde_json escapes only C0. The others can occur only in strings, where `\uXXXX` is equivalent.
+    // serde_json escapes only C0 control characters. The others can occur only in strings, where `\uXXXX` is
+    // equivalent.
     for character in String::from_utf8_lossy(&out.split_off(start)).chars() {
         match needs_escape(character) {
             true => out.extend(format!("\\u{:04x}", u32::from(character)).bytes()),
@@ -75,7 +76,7 @@ fn write_line(text: &str) -> Result<(), Failure> {
     output.flush()
 }
 
-/// Standard output, written when enough is there. What is written ends where a record does.
+/// Buffered standard output. Each write ends at a record boundary.
 #[derive(Debug)]
 pub struct Output {
     stdout: Stdout,
@@ -92,7 +93,7 @@ impl Output {
         }
     }
 
-    /// Where the next record goes.
+    /// Returns the buffer to append the next record to.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
@@ -115,8 +116,8 @@ impl Output {
         })
     }
 
-    /// Whether the other end of a pipe was closed, which a write would only tell when there is
-    /// something to write.
+    /// Returns false if the pipe's read end was closed. A write would detect that only when there is something to
+    /// write.
     pub fn has_reader(&self) -> bool {
         let mut stdout = [PollFd::new(&self.stdout, PollFlags::empty())];
         let at_once = Timespec {
@@ -130,14 +131,14 @@ impl Output {
     }
 }
 
-/// Whether [`confirm`] asks, and what it does without a terminal.
+/// Whether [`confirm`] prompts, and what it does without a terminal.
 #[derive(Debug, Clone, Copy)]
 pub enum Consent {
-    /// By `--yes`.
+    /// `--yes` was given.
     Given,
-    /// Without a terminal, what was asked for is meant.
+    /// Without a terminal, the command proceeds.
     Implied,
-    /// Without a terminal, it takes `--yes`.
+    /// Without a terminal, the command requires `--yes`.
     Required,
 }
 
@@ -155,7 +156,7 @@ impl From<bool> for Consent {
 }
 
 impl Target {
-    /// [`confirm`], with the target above the question. Where that does not ask, this announces the target.
+    /// Like [`confirm`], with the target above the prompt. If there is no prompt, announces the target instead.
     pub fn confirm(
         &self,
         consent: impl Into<Consent>,
@@ -180,7 +181,7 @@ impl Target {
         Ok(())
     }
 
-    /// Names the target on standard error if a profile is used, or a variable has set it aside.
+    /// Names the target on standard error if a profile is in use, or a variable has overridden it.
     pub fn announce(&self) {
         if self.is_announced {
             tell(&format!("changing {}", self.description));
@@ -188,7 +189,7 @@ impl Target {
     }
 }
 
-/// Asks a person at a terminal, and takes only a clear yes. Any other answer fails with the message `declined`.
+/// Prompts the user at a terminal, and accepts only an explicit yes. Any other reply fails with the message `declined`.
 /// For a change to a running cluster, use [`Target::confirm`].
 pub fn confirm(
     consent: impl Into<Consent>,

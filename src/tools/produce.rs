@@ -113,7 +113,7 @@ enum FormatArg {
     Json,
 }
 
-/// What ends the waiting.
+/// The event that ends [`wait`].
 enum End {
     Input(Result<(), InputError>),
     Signal(i32),
@@ -197,7 +197,7 @@ fn line_format(args: &ProduceArgs) -> Result<LineFormat, Failure> {
     }
 }
 
-/// Until the input ends or the producer has failed, with progress for whoever watches.
+/// Waits until the input ends or the producer fails, and shows progress on a terminal.
 fn wait(ended: &Receiver<End>, producer: &Producer, read_bytes: &AtomicU64) -> End {
     const DRAW_EVERY: Duration = Duration::from_millis(200);
     let bar = progress_bar();
@@ -207,7 +207,7 @@ fn wait(ended: &Receiver<End>, producer: &Producer, read_bytes: &AtomicU64) -> E
                 bar.finish_and_clear();
                 return end;
             }
-            // Its input may be silent for long.
+            // The input may be idle for a long time, so check the producer here.
             Err(RecvTimeoutError::Timeout) if producer.has_failed() => {
                 bar.finish_and_clear();
                 return End::Input(Err(InputError::Stopped));
@@ -216,13 +216,13 @@ fn wait(ended: &Receiver<End>, producer: &Producer, read_bytes: &AtomicU64) -> E
                 bar.set_position(read_bytes.load(Ordering::Relaxed));
                 bar.set_message(counted(producer.acknowledged(), "record"));
             }
-            // Both senders ended without a word: the input's thread panicked.
+            // Both senders were dropped without sending, so the input thread has panicked.
             Err(RecvTimeoutError::Disconnected) => return End::Input(Err(InputError::Stopped)),
         }
     }
 }
 
-/// Hidden unless a person watches and does not type the input.
+/// The bar is shown only if standard error is a terminal and standard input is not.
 fn progress_bar() -> ProgressBar {
     if !is_watched() || io::stdin().is_terminal() {
         return ProgressBar::hidden();
@@ -245,21 +245,20 @@ fn progress_bar() -> ProgressBar {
     bar.with_style(style(template))
 }
 
-/// All that is known when the command ends.
+/// The final state of the command.
 struct Outcome {
     topic: String,
     acks: i16,
     report: Report,
 }
 
-/// The report for programs.
 #[derive(Debug, Serialize)]
 struct JsonReport<'a> {
     topic: &'a str,
-    /// With acks 0: sent.
+    /// With acks=0, the number of records sent.
     acknowledged: u64,
     unacknowledged: usize,
-    /// First and last line of each stretch of the input that was read and not acknowledged.
+    /// The first and last line of each range of input lines that was read but not acknowledged.
     unacknowledged_lines: Vec<(u64, u64)>,
     partitions: Vec<JsonPartition>,
 }
@@ -340,7 +339,7 @@ impl Outcome {
         }
     }
 
-    /// What arrived and what did not, so that a person can send the rest.
+    /// Describes which lines were acknowledged and which were not, so that the user can send the rest.
     fn loss(&self, is_read_whole: bool) -> String {
         const STRETCHES_SHOWN: usize = 5;
         let mut text = format!(
@@ -371,7 +370,7 @@ impl Outcome {
     }
 }
 
-/// Ascending numbers as first and last of each unbroken stretch.
+/// Groups ascending numbers into ranges of consecutive ones, as (first, last).
 fn stretches(numbers: &[u64]) -> Vec<(u64, u64)> {
     numbers
         .chunk_by(|a, b| a + 1 == *b)

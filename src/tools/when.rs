@@ -1,4 +1,4 @@
-//! Places in a partition as people name them: offsets, and times such as `-1h`.
+//! Parses positions in a partition: offsets, and times such as `-1h`.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
@@ -9,7 +9,7 @@ use ringmain_base::TimestampMs;
 use ringmain_client::positions::PlaceError;
 pub use ringmain_client::positions::{When, offsets_at, ranges};
 
-/// For clap: the error is shown behind the option's name.
+/// A parser for clap, which shows the error after the option's name.
 pub fn parse_when(text: &str) -> Result<When, String> {
     let text = text.trim();
     let number = text.strip_prefix('-').unwrap_or(text);
@@ -32,8 +32,8 @@ pub fn parse_when(text: &str) -> Result<When, String> {
     }
 }
 
-/// A moment: `-1h`, `2026-12-01`, `2026-12-01T10:00`, `10:30` (today), `now`, or `@` and
-/// milliseconds since 1970. In the machine's time zone where none is named.
+/// Parses a time: `-1h`, `2026-12-01`, `2026-12-01T10:00`, `10:30` (today), `now`, or `@` and milliseconds since 1970.
+/// Uses the machine's time zone if none is named.
 pub fn parse_time(text: &str) -> Result<TimestampMs, String> {
     read_time(text.trim(), &ZonedDateTime::now()).ok_or_else(|| {
         "give a time such as -1h, 10:30, 2026-12-01T10:00 or @1796119200000".to_owned()
@@ -50,7 +50,7 @@ fn read_time(text: &str, now: &ZonedDateTime) -> Option<TimestampMs> {
         now.clone()
     } else if let Some(ago) = text.strip_prefix('-') {
         let span: Span = ago.trim().parse().ok()?;
-        // Two signs would be the future.
+        // A double negative would be a time in the future.
         (!span.is_negative()).then(|| now.checked_sub(span).ok())??
     } else if let Ok(timestamp) = text.parse::<Timestamp>() {
         timestamp.to_zoned_datetime(zone.clone())
@@ -69,7 +69,7 @@ fn read_time(text: &str, now: &ZonedDateTime) -> Option<TimestampMs> {
     (milliseconds >= 0).then_some(TimestampMs(milliseconds))
 }
 
-/// A record's time for people, in the machine's time zone.
+/// Formats a record's timestamp for display, in the machine's time zone.
 pub fn show_time(timestamp: TimestampMs, zone: &TimeZone) -> String {
     match Timestamp::from_millisecond(timestamp.0) {
         Ok(moment) if timestamp.0 >= 0 => moment

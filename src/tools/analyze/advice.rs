@@ -1,4 +1,4 @@
-//! Which producer settings the figures support. A rule stops applying once its advice is followed.
+//! Recommends producer settings from the figures. A rule stops applying once its advice is followed.
 
 use serde::Serialize;
 
@@ -26,24 +26,25 @@ pub(super) const BATCH_LIMITS: [u64; 10] = [
 ];
 
 const SAMPLED_RECORDS_MIN: u64 = 100;
-/// Fewer batches cost a broker nothing worth added latency.
+/// Below this rate, batches cost a broker too little to justify added latency.
 const BATCHES_PER_SECOND_MIN: f64 = 10.0;
 /// Bursts can have a low mean rate, or none. Saving this many batches is worthwhile at any rate.
 const SAVED_BATCHES_MIN: f64 = 1000.0;
 const SMALL_BATCH_BYTES: f64 = 8192.0;
-/// By what factor the number of batches must fall.
+/// The factor by which the number of batches must fall.
 const BATCH_GAIN_MIN: f64 = 2.0;
-/// The shortest linger that has this share of the longest one's gain is chosen.
+/// The shortest linger that achieves this fraction of the longest linger's gain is chosen.
 const GAIN_SHARE_MIN: f64 = 0.8;
-/// Compression is suggested if it saves the first share of the bytes, and dropped if it saves less than the second.
+/// Compression is suggested if it saves `SAVING_MIN` of the bytes, and advised against if it saves less than
+/// `USELESS_SAVING_MAX`.
 const SAVING_MIN: f64 = 0.2;
 const USELESS_SAVING_MAX: f64 = 0.05;
-/// zstd costs more CPU time than lz4, so its output must be this much smaller.
+/// zstd costs more CPU time than lz4, so its output must be at most this fraction of lz4's.
 const ZSTD_SIZE_MAX: f64 = 0.75;
 const SKEW_RATIO_MIN: f64 = 2.0;
 /// How often the busiest partition must have been chosen before its lead is more than chance.
 const SKEW_DRAWS_MIN: f64 = 50.0;
-/// By librdkafka's default `sticky.partitioning.linger.ms`.
+/// Derived from librdkafka's default `sticky.partitioning.linger.ms`.
 const STICKY_CHOICES_PER_SECOND: f64 = 100.0;
 
 /// Sizes are means of stored bytes.
@@ -53,15 +54,16 @@ pub(super) struct Evidence {
     pub records: u64,
     pub records_per_batch: f64,
     pub batch_bytes: f64,
-    /// In the range. `None` if the timing of batches is not known.
+    /// The number of batches in the range. `None` if their timing is unknown.
     pub timed_batches: Option<f64>,
     /// Also `None` if the range is too short.
     pub batches_per_second: Option<f64>,
-    /// Batches whose producers cannot be told apart.
+    /// The fraction of batches without a producer id, whose producers cannot be distinguished.
     pub anonymous_share: f64,
-    /// How many times fewer batches there would be: for the default and the large batch size, and each of [`LINGERS_MS`].
+    /// The factor by which the number of batches would fall: for the default and the large batch size, and each of
+    /// [`LINGERS_MS`].
     pub batch_gains: [[f64; LINGERS_MS.len()]; 2],
-    /// The limit that most batches sit at, and their share.
+    /// The `batch.size` that most batches appear to fill, and the fraction of batches that fill it.
     pub limit_bytes: u64,
     pub full_share: f64,
     /// The topic's `max.message.bytes`.
@@ -69,12 +71,12 @@ pub(super) struct Evidence {
     pub is_recompressed: bool,
     pub uncompressed_share: f64,
     pub compression_ratio: Option<f64>,
-    /// With lz4 and with zstd, relative to the stored size.
+    /// The size with lz4 and with zstd, relative to the stored size.
     pub trial_sizes: Option<[f64; 2]>,
     pub partitions: usize,
     pub skew: Option<Skew>,
     pub keyed_share: f64,
-    /// Of the hottest key in the busiest partition.
+    /// The fraction of all records that have the busiest partition's hottest key.
     pub hot_key_share: f64,
 }
 
@@ -114,14 +116,14 @@ pub(super) fn advise(evidence: &Evidence) -> Option<Vec<Advice>> {
     let batching = batch_size(evidence).or_else(|| linger(evidence));
     let compression = match evidence.is_recompressed {
         true => None,
-        // Larger batches may compress where these do not.
+        // Larger batches may compress although the current ones do not.
         false => compress(evidence).or_else(|| decompress(evidence).filter(|_| batching.is_none())),
     };
     let all = [batching, compression, spread(evidence)];
     Some(all.into_iter().flatten().collect())
 }
 
-/// The linger to suggest, and the gain in words.
+/// Returns the linger to suggest, and a description of the gain.
 fn best_linger(evidence: &Evidence, gains: [f64; LINGERS_MS.len()]) -> Option<(i64, String)> {
     let batches = evidence.timed_batches?;
     let wanted = (gains.into_iter().fold(0.0, f64::max) * GAIN_SHARE_MIN).max(BATCH_GAIN_MIN);
@@ -182,7 +184,7 @@ fn linger(evidence: &Evidence) -> Option<Advice> {
     Some(Advice::for_both("linger.ms", reason, change, gain))
 }
 
-/// The share that compression saves now, if most bytes are compressed in vain.
+/// Returns the fraction that compression currently saves, if most bytes are compressed to little effect.
 fn useless_saving(evidence: &Evidence) -> Option<f64> {
     let saving = 1.0 - 1.0 / evidence.compression_ratio?;
     (evidence.uncompressed_share < 0.5 && saving < USELESS_SAVING_MAX).then_some(saving.max(0.0))
@@ -222,7 +224,7 @@ fn decompress(evidence: &Evidence) -> Option<Advice> {
 }
 
 fn high_skew(evidence: &Evidence) -> Option<Skew> {
-    // Of two partitions, neither can have more than twice the mean.
+    // With two partitions, neither can have more than twice the mean.
     let ratio_min = SKEW_RATIO_MIN.min(0.8 * evidence.partitions as f64);
     evidence.skew.filter(|it| it.ratio >= ratio_min)
 }

@@ -17,7 +17,7 @@ use ringmain_base::units::show_bytes;
 const CODEC_NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// Records that span less time have no rate.
 const SPAN_MS_MIN: i64 = 1000;
-/// The share of wrong timestamps, or of records that compaction removed, above which figures are not trusted.
+/// The fraction of wrong timestamps, or of records that compaction removed, above which figures are not trusted.
 const DISTORTION_MAX: f64 = 0.05;
 /// Batches that a stratum needs on average to show whether they could be merged.
 const RUN_BATCHES_MIN: f64 = 3.0;
@@ -35,15 +35,15 @@ pub(super) struct TopicSettings {
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub topic: String,
-    /// In the range, and in the whole topic. Exact.
+    /// The exact number of offsets in the range, and in the whole topic.
     pub offsets: u64,
     pub retained_offsets: u64,
-    /// Those after the range.
+    /// The number of offsets after the range.
     pub later_offsets: u64,
     /// The times of the first and last record in the range.
     pub from_ms: Option<i64>,
     pub until_ms: Option<i64>,
-    /// Offsets without transaction markers.
+    /// `offsets` minus the transaction markers.
     pub records: u64,
     pub batches: Option<u64>,
     pub bytes: Option<u64>,
@@ -58,7 +58,7 @@ pub struct Report {
     pub tombstone_share: f64,
     /// Each codec's share of the stored bytes.
     pub codecs: BTreeMap<&'static str, f64>,
-    /// Of the compressed batches.
+    /// Measured over the compressed batches only.
     pub compression_ratio: Option<f64>,
     pub skew: Option<Skew>,
     pub keyed_share: f64,
@@ -95,7 +95,7 @@ pub struct Percentiles {
 pub struct Skew {
     pub busiest_partition: i32,
     pub busiest_share: f64,
-    /// The busiest partition's offsets over the mean.
+    /// The busiest partition's offset count divided by the mean.
     pub ratio: f64,
     pub idle_partitions: usize,
 }
@@ -104,7 +104,7 @@ pub struct Skew {
 pub struct HotKey {
     pub share: f64,
     pub partition: i32,
-    /// Its start, with escapes for all but printable ASCII. `None` unless keys are shown.
+    /// The key's first bytes, with all but printable ASCII escaped. `None` unless keys are shown.
     pub key: Option<String>,
 }
 
@@ -203,7 +203,7 @@ impl Report {
     }
 
     fn evidence(&self, tally: &Tally, settings: &TopicSettings) -> Evidence {
-        // Of equal shares, the first wins.
+        // On a tie, the first wins.
         let full = BATCH_LIMITS.into_iter().zip(tally.full_batches).rev();
         let (limit, full) = full.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or_default();
         let [tried, lz4, zstd] = tally.trial_bytes;
@@ -261,7 +261,7 @@ fn lacks_runs(window: &Window, sample: &Sample) -> bool {
         && sample.bytes < sample.batches * BATCH_BYTES_LARGE as f64 / 2.0
 }
 
-/// The sample fills in where a leader's first or highest timestamp is not plausible.
+/// Returns the range's first and last time. Uses the sample where a leader's first or highest timestamp is implausible.
 fn times_ms(window: &Window, tally: &Tally) -> Option<(i64, i64)> {
     let (all, sampled) = (|| window.partitions.iter(), tally.times_ms);
     let first = all().filter_map(|it| it.first_ms).min();
@@ -271,7 +271,7 @@ fn times_ms(window: &Window, tally: &Tally) -> Option<(i64, i64)> {
     Some((first, last.max(first)))
 }
 
-/// The time over which rates are taken, or why there is none.
+/// Returns the duration over which rates are computed, or the reason why there is none.
 fn seconds(
     times_ms: Option<(i64, i64)>,
     batches: Option<f64>,

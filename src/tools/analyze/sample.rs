@@ -5,9 +5,10 @@
 //! partition 1  |##....|
 //! ```
 //!
-//! The offsets are cut into strata of about equal length, and each is read from its start until its share of the byte
-//! limit is used. What was read counts for the whole stratum, so neither busy partitions nor large records are over- or
-//! underrepresented. Strata are taken in random order, because large batches can use up the limit before the last one.
+//! The offsets are divided into strata of about equal length, and each is read from its start until its part of the
+//! byte limit is used. The data read represents the whole stratum, so neither busy partitions nor large records are
+//! over- or underrepresented. Strata are read in random order, because large batches can use up the limit before the
+//! last one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -26,15 +27,15 @@ use ringmain_client::retry::BACKOFF;
 use ringmain_client::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap};
 use ringmain_protocol::batch::BatchHeader;
 
-/// A window that exceeds the byte limit has at least so many strata, and more where each would get over a MiB.
+/// A window that exceeds the byte limit has at least this many strata, and more if each would get over a MiB.
 const STRATA_MIN: u64 = 64;
 const STRATA_MAX: u64 = 1 << 16;
 const ALLOWANCE_BYTES_MIN: u64 = 4 << 10;
-/// Strata that are read at a time. Each has a tally in memory.
+/// The most strata that are read concurrently. Each has a tally in memory.
 const ACTIVE_MAX: usize = 256;
-/// Batches of one topic that are compressed on trial; but one of each stratum.
+/// The most batches per topic that are test-compressed, except that each stratum gets at least one.
 const TRIALS_MAX: usize = 1024;
-/// How long a leader may send nothing, as it does while it loads from an object store.
+/// How long a leader may return no records, as it does while it loads from an object store.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub(super) type Fetch<'a> = dyn FnMut(&[FetchPosition]) -> Vec<Found<Fetched>> + 'a;
@@ -43,7 +44,7 @@ pub(super) type Fetch<'a> = dyn FnMut(&[FetchPosition]) -> Vec<Found<Fetched>> +
 pub(super) struct Sample {
     /// Estimates for the strata that were read, which have `tally.offsets`.
     pub tally: Tally,
-    /// What was really looked at.
+    /// The remaining fields count what was actually read.
     pub strata: u64,
     pub offsets: u64,
     pub records: f64,
@@ -93,7 +94,7 @@ impl Probe {
     }
 }
 
-/// Rough sizes from one batch, which shape the strata and the fetches but no result.
+/// Rough sizes from one batch, which determine the strata and fetch sizes but affect no result.
 #[derive(Debug, Clone, Copy, Default)]
 struct Pilot {
     batch_bytes: u64,
@@ -214,7 +215,7 @@ impl Plan {
                 ..*partition
             }));
         }
-        // The same records give the same report.
+        // A fixed seed, so that the same records give the same report.
         strata.shuffle(&mut StdRng::seed_from_u64(0));
         Self {
             waiting: strata.into(),
@@ -223,7 +224,7 @@ impl Plan {
         }
     }
 
-    /// Starts strata until they fill a response. A request can name each partition only once.
+    /// Activates strata until they would fill a response. A request can name each partition only once.
     fn activate(
         &mut self,
         active: &mut Vec<Probe>,
@@ -260,7 +261,7 @@ impl Plan {
         }
     }
 
-    /// Asks for little more than the rest of the stratum, and for at least a batch.
+    /// Requests little more than the rest of the stratum, and at least one batch.
     fn position(&self, probe: &Probe) -> FetchPosition {
         let (meter, batch_bytes) = (&probe.meter, self.pilot.batch_bytes);
         let rest = self

@@ -13,16 +13,16 @@ use ringmain_protocol::batch::{BatchHeader, Compression};
 use ringmain_protocol::compression::{compress, decompressor};
 use ringmain_protocol::contents::{BatchContents, ContentsError};
 
-/// Of a batch that expands further, only the header is measured.
+/// If a batch decompresses to more than this, only its header is measured.
 pub(super) const EXPANDED_BYTES_MAX: u64 = 32 << 20;
-/// So many decompressed bytes cost as much of the byte limit as one fetched byte.
+/// This many decompressed bytes count as one fetched byte towards the byte limit.
 const EXPANSION_PER_COST: u64 = 16;
-/// What is compressed on trial of one batch, and of one stratum before it stops.
+/// The most bytes that are test-compressed per batch, and the total after which a stratum's trials stop.
 const TRIAL_BYTES_MAX: u64 = 256 << 10;
-/// Keys that are counted at a time. A key's share is too low by at most 2 / this.
+/// The most keys counted at a time. A key's fraction is underestimated by at most `2 / KEYS_MAX`.
 const KEYS_MAX: usize = 2048;
 const KEY_BYTES_SHOWN_MAX: usize = 100;
-/// Producers in one stratum whose batches are replayed. Those of others count as not mergeable.
+/// The most producers per stratum whose batching is simulated. The batches of others count as not mergeable.
 const PRODUCERS_MAX: usize = 256;
 
 /// Weighted values: exact below 2,048, and rounded down by at most 0.1 % above.
@@ -105,11 +105,11 @@ pub(super) struct Tally {
     pub anonymous_batches: f64,
     /// Stored bytes, in the order of `Compression::ALL`.
     pub codec_bytes: [f64; 5],
-    /// Stored and decompressed size of the compressed batches that were opened.
+    /// The stored and decompressed size of the compressed batches that were decoded.
     pub compressed_bytes: [f64; 2],
-    /// The stored size of the batches on trial, then their size with lz4 and with zstd.
+    /// The stored size of the test-compressed batches, then their size with lz4 and with zstd.
     pub trial_bytes: [f64; 3],
-    /// Records of the batches that were opened, and those among them with a property.
+    /// The records of the decoded batches. The next three fields count subsets of these.
     pub opened: f64,
     pub keyed: f64,
     pub tombstones: f64,
@@ -148,7 +148,7 @@ impl Tally {
         add(&mut self.full_batches, &other.full_batches, weight);
         let merged = other.merged_batches.as_flattened();
         add(self.merged_batches.as_flattened_mut(), merged, weight);
-        // The trial stands for all of the stratum's bytes.
+        // Extrapolate the trial to all of the stratum's bytes.
         let trial_weight = weight * other.bytes / other.trial_bytes[0].max(1.0);
         add(&mut self.trial_bytes, &other.trial_bytes, trial_weight);
         if let Some(times) = other.times_ms {
@@ -174,11 +174,11 @@ struct OpenBatch {
     bytes: u64,
 }
 
-/// Measures consecutive batches within some offsets of a partition.
+/// Measures consecutive batches within an offset range of a partition.
 pub(super) struct Meter {
     pub tally: Tally,
     pub next: i64,
-    /// The work so far, in bytes of the limit.
+    /// The work so far, in bytes charged to the byte limit.
     pub cost_bytes: u64,
     pub damaged_batches: u64,
     pub oversized_batches: u64,
@@ -214,7 +214,7 @@ impl Meter {
         }
     }
 
-    /// Takes the next batch of the log. False if no other should follow.
+    /// Measures the next batch of the log. Returns false if the caller should stop.
     pub fn add(&mut self, batch: &[u8]) -> bool {
         let Ok(header) = BatchHeader::parse_whole(batch) else {
             self.damaged_batches += 1;
@@ -237,10 +237,11 @@ impl Meter {
         self.tally.offsets += length(&passed) as f64;
         if header.attributes.is_control() {
             self.tally.markers += length(&own) as f64;
-            // A commit sends what has been collected.
+            // A commit flushes the producer's pending batch.
             self.open.remove(&header.producer_id.0);
         } else if !own.is_empty() && header.record_count > 0 {
-            // A fetch is more likely to start in a batch with many offsets. Counting only our part makes up for that.
+            // A fetch is more likely to start in a batch with many offsets. Counting only the part within the range
+            // compensates for that.
             let part = length(&own) as f64 / (f64::from(count) + 1.0);
             self.add_data(batch, &header, own, part);
         }
@@ -273,7 +274,7 @@ impl Meter {
                     ContentsError::TooLarge(_) => self.oversized_batches += 1,
                     _ => self.damaged_batches += 1,
                 }
-                // It may have failed at the very end.
+                // Decompression may have failed at the very end, so charge the maximum.
                 if codec != Some(Compression::None) {
                     self.cost_bytes += EXPANDED_BYTES_MAX / EXPANSION_PER_COST;
                 }
@@ -358,7 +359,7 @@ impl Meter {
         }
     }
 
-    /// Compresses the batch by itself, as its producer would.
+    /// Compresses the batch on its own, as its producer would.
     fn try_codecs(&mut self, batch: &[u8], codec: Compression, plain_bytes: u64) {
         let mut plain = Vec::new();
         let read = decompressor(codec, &batch[BATCH_HEADER_BYTES..])

@@ -8,14 +8,14 @@ use ringmain_client::TopicInfo;
 use ringmain_client::survey::{Found, Gap, Survey};
 use ringmain_client::topics::LATEST;
 
-/// The time of ListOffsets that finds the highest timestamp (KIP-734).
+/// The ListOffsets timestamp that selects the record with the highest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 /// The year 2000. Earlier timestamps are missing, or not in milliseconds.
 const PLAUSIBLE_FROM_MS: i64 = 946_684_800_000;
-/// How far clocks may differ, and records be out of order.
+/// The tolerance for clock skew and out-of-order records.
 const CLOCK_SLACK_MS: i64 = 60_000;
 
-/// In Unix time. `None` is the start, or the end, of the topic.
+/// Unix times. `None` means the start or the end of the topic.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TimeRange {
     pub from_ms: Option<i64>,
@@ -27,16 +27,16 @@ pub(super) struct PartitionWindow {
     pub partition: i32,
     pub leader: i32,
     pub offsets: Range<i64>,
-    /// Records from here on wait for an open transaction, and cannot be fetched.
+    /// The last stable offset. Records from here on wait for an open transaction, and cannot be fetched.
     pub stable_end: i64,
     /// Offsets in the whole partition.
     pub retained: u64,
-    /// Those after the range.
+    /// Offsets after the range.
     pub later: u64,
     /// Whether records of the range may have been deleted.
     pub is_truncated: bool,
-    /// Of the range's first and last record, where they are plausible.
-    /// Where the range ends before the partition does, only the highest `last_ms` of the window is exact.
+    /// The timestamps of the range's first and last record, if plausible. If the range ends before the partition does,
+    /// only the window's highest `last_ms` is exact.
     pub first_ms: Option<i64>,
     pub last_ms: Option<i64>,
 }
@@ -53,7 +53,7 @@ pub(super) struct Window {
     pub unavailable: BTreeMap<i32, Gap>,
     /// The timestamps that records in these offsets should have.
     pub plausible_ms: RangeInclusive<i64>,
-    /// Whether it starts later than was asked, because of retention.
+    /// Whether the window starts later than requested, because of retention.
     pub is_shortened: bool,
 }
 
@@ -98,7 +98,7 @@ impl Window {
                 (listed.get(&info.index).cloned()).unwrap_or(Err(Gap::Omitted))
             };
             let found = of(&ranges).and_then(|(start, end)| {
-                // The offset is -1 where no record is as new.
+                // The offset is -1 if no record is that recent.
                 let within = |offset: i64| if offset < 0 { end } else { offset.min(end) };
                 let (first_ms, first) = of(&firsts)?;
                 let from = range.from_ms.map_or(start, |_| within(first));
@@ -135,8 +135,9 @@ impl Window {
         }
     }
 
-    /// Retention by size leaves the busiest partitions the shortest history, which would hide skew and lower the rate.
-    /// This is the time from which they are all complete, if that cuts more than a tenth off the range.
+    /// Returns the time from which all busy partitions still have their records, if that cuts more than a tenth off the
+    /// range. Retention by size leaves the busiest partitions the shortest history, which would hide skew and lower the
+    /// rate.
     fn complete_from_ms(&self) -> Option<i64> {
         let all = || self.partitions.iter();
         let busy_from = self.count() / (2 * self.partitions.len().max(1) as u64);
@@ -148,9 +149,9 @@ impl Window {
     }
 }
 
-/// Sets `last_ms` of the partition with the newest record among those that the range cuts off.
-/// ListOffsets finds only the first record from a time on, so this is a search. It starts near the end, where busy
-/// topics have their answer.
+/// Among the partitions that extend beyond the range, sets `last_ms` of the one with the newest record. ListOffsets
+/// finds only the first record at or after a time, so this takes a search. It starts near the range's end, where a busy
+/// topic's last record is.
 fn find_last_time(
     partitions: &mut [PartitionWindow],
     mut before_ms: i64,

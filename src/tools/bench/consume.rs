@@ -1,8 +1,8 @@
-//! `bench consume`: reads a topic and throws the records away, looking only at the framing and at
-//! the headers of batches to learn the next offsets.
+//! `bench consume`: reads a topic and discards the records. It parses only the framing and the batch headers, to find
+//! the next offsets.
 //!
-//! The partitions of a connection are dealt to `--in-flight` lanes, each with one
-//! fetch at a time, so that the broker has the next request while we look at a response.
+//! A connection's partitions are spread over `--in-flight` lanes, each with one fetch in flight, so that the broker
+//! already has the next request while a response is parsed.
 
 use clap::Args;
 use hdrhistogram::Histogram;
@@ -21,7 +21,7 @@ use ringmain_base::units::{parse_bytes, parse_seconds, show_bytes};
 use ringmain_client::topics::{EARLIEST, LATEST};
 use ringmain_io::bench_disk::new_histogram;
 
-/// Empty responses of a lane in a row before we believe that nothing comes any more.
+/// The run fails if a lane gets more consecutive empty responses than this.
 const EMPTY_RESPONSES_MAX: u32 = 60;
 
 #[derive(Debug, Clone, Args)]
@@ -53,7 +53,7 @@ pub struct ConsumeArgs {
     warm_up_seconds: f64,
 }
 
-/// `network_limit` is what the network can do, in MB/s, if that was measured.
+/// `network_limit` is the network's capacity in MB/s, if it was measured.
 pub fn run(args: &ConsumeArgs, network_limit: Option<f64>) -> Result<Report, Failure> {
     if !(1..=1 << 30).contains(&args.fetch_bytes) {
         return Err(Failure::usage("--fetch-bytes must be from 1 to 1GiB"));
@@ -83,7 +83,7 @@ pub fn run(args: &ConsumeArgs, network_limit: Option<f64>) -> Result<Report, Fai
     report.add_throughput(outcome.records, outcome.bytes, &outcome.usage);
     let mut latency = new_histogram();
     for histogram in &outcome.results {
-        // The bounds are the same, so that nothing is out of range.
+        // The histograms have the same bounds, so this cannot fail.
         let _ = latency.add(histogram);
     }
     report.add_latency("latency of a fetch", "latency_ms", &latency);

@@ -1,4 +1,4 @@
-//! `bench disk`: what the device under a data directory does with the calls that the storage makes.
+//! `bench disk`: measures the device under a data directory, with the system calls that the storage layer uses.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -29,15 +29,15 @@ use ringmain_io::blocks::allow_advised_huge_pages;
 use ringmain_io::disk::Space;
 use ringmain_io::mounts;
 
-/// Of the scratch file, in bytes, unless the disk has too little space.
+/// The scratch file's size, unless the disk has too little space.
 pub const FILE_BYTES_DEFAULT: u64 = 2 << 30;
-/// Of each timed test, and of the long write.
+/// The longest duration of each timed test, and of the long write.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Shorter trials measure chance.
+/// Shorter trials are dominated by noise.
 const TRIAL_TIME_SURE_MIN: Duration = Duration::from_millis(100);
-/// A smaller file may fit a controller's cache, in bytes.
+/// A smaller file may fit in a disk controller's cache.
 const FILE_BYTES_SURE_MIN: u64 = 512 << 20;
-/// Others disturb a measurement from these shares on: of the device's bytes, and of all CPU time.
+/// Other programs disturb a measurement from these fractions on: of the device's bytes, and of all CPU time.
 const FOREIGN_BYTES_SHARE: f64 = 0.1;
 const FOREIGN_CPU_SHARE: f64 = 0.5;
 
@@ -182,7 +182,7 @@ fn configured_dirs(file: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(loaded.map_err(one_line)?.0.log_dirs())
 }
 
-/// Refuses a wrong directory before the first is measured.
+/// Validates all directories before the first is measured.
 fn check_all(dirs: &[PathBuf], plan: &Plan, is_saved: bool) -> Result<(), Failure> {
     let mut seen: Vec<(&Path, u64, u64)> = Vec::new();
     for dir in dirs {
@@ -210,9 +210,9 @@ fn check_all(dirs: &[PathBuf], plan: &Plan, is_saved: bool) -> Result<(), Failur
     Ok(())
 }
 
-/// The limits of the disk under `dir`, and the report of `bench disk`, in about `budget`; 15 seconds
-/// are enough. The scratch file has at most `file_bytes`, and at most half of the free space.
-/// `on_progress` gets the share that is done, from 0 to 1.
+/// Measures the limits of the disk under `dir` in about `budget`, and also returns the report of `bench disk`; 15
+/// seconds are enough. The scratch file takes at most `file_bytes`, and at most half of the free space. `on_progress`
+/// receives the completed fraction, from 0 to 1.
 pub fn find_limit(
     dir: &Path,
     file_bytes: u64,
@@ -244,27 +244,27 @@ struct Plan {
     file_bytes: u64,
     /// Whether the file may be smaller on a disk with little space.
     may_shrink: bool,
-    /// Measured besides the sweep.
+    /// The I/O sizes and depths to measure in addition to the sweep.
     pieces: Vec<Pieces>,
     test_time: Duration,
-    /// The most that filling the file may take.
+    /// The time limit for filling the file.
     pass_time: Option<Duration>,
     sweep: SweepPlan,
 }
 
-/// An empty scratch file, and the size for it.
+/// Returns an empty scratch file, and the size to fill it to.
 fn prepare(dir: &Path, plan: &Plan) -> Result<(Scratch, u64), Failure> {
     if plan.file_bytes > 1 << 44 {
         return Err(Failure::usage("--bytes: give at most 16TiB"));
     }
     if open_unnamed(dir).is_err() {
-        // The measurement will need a directory entry.
+        // Without unnamed files, the measurement needs a directory entry.
         check_directory(dir).map_err(Failure::run)?;
     }
     let scratch = Scratch::create(dir).map_err(|error| failed(dir, &error))?;
     let space = Space::of(dir).map_err(|error| failed(dir, &error))?;
     let free_bytes = match space.total_bytes {
-        // The file system does not tell.
+        // The file system does not report its size.
         0 => u64::MAX,
         _ => space.free_bytes,
     };
@@ -348,7 +348,7 @@ fn measure(
     Ok((limit, report))
 }
 
-/// What the block device under `dir` has read and written since boot.
+/// Returns the bytes that the block device under `dir` has read and written since boot.
 fn device_bytes(dir: &Path) -> Option<u64> {
     let counts = ringmain_io::block_device::BlockCounters::below(dir)?.read()?;
     Some(counts.read_bytes + counts.written_bytes)
@@ -362,7 +362,6 @@ fn own_bytes(figures: &DiskFigures, sweep: &Sweep) -> u64 {
     sweep.total_bytes + transfers.map(|it| it.bytes).chain(flushed).sum::<u64>()
 }
 
-/// The circumstances of a measurement.
 struct Conditions {
     not_durable: Option<&'static str>,
     file_bytes: u64,

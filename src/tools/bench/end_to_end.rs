@@ -1,8 +1,7 @@
 //! `bench end-to-end`: producers at a fixed rate and consumers of the same topic, in one process.
 //!
-//! What counts is the time from the moment at which a batch was due to the moment at which its
-//! consumer has the whole response that it is in. A late producer, a full queue and a slow consumer
-//! are all in it.
+//! Latency is measured from a batch's scheduled send time until its consumer has received the whole response that
+//! contains it. It thus includes a late producer, a full queue and a slow consumer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,13 +22,13 @@ use ringmain_base::time::nanoseconds;
 use ringmain_client::TopicInfo;
 use ringmain_client::topics::LATEST;
 
-/// Most bytes of a response to a consumer.
+/// The maximum size of a fetch response.
 const FETCH_BYTES: i32 = 8 << 20;
 
-/// How often a consumer that gets nothing looks whether all is over.
+/// How often an idle consumer checks whether the run is over.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long what was acknowledged may be on its way to a consumer that gets nothing else.
+/// How long an idle consumer waits for batches that have been acknowledged.
 const DELIVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Args)]
@@ -67,7 +66,7 @@ pub struct EndToEndArgs {
     consumers: u16,
 }
 
-/// `network_limit` is what the network can do, in MB/s, if that was measured.
+/// `network_limit` is the network's capacity in MB/s, if it was measured.
 pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Failure> {
     let mut produce = args.produce.clone();
     if produce.acks == 0 {
@@ -107,7 +106,7 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
     Ok(report)
 }
 
-/// Takes the producers of `prepared`, and adds up to `consumers` that together read all that those write.
+/// Takes the producers of `prepared`, and adds up to `consumers` consumers that together read everything produced.
 pub fn add_consumers(prepared: &mut Prepared, consumers: usize) -> Result<Vec<Worker>, String> {
     let consumers = connect_consumers(&prepared.target, &prepared.topic, consumers)?;
     let mut senders = std::mem::take(&mut prepared.senders);
@@ -124,7 +123,7 @@ pub fn add_consumers(prepared: &mut Prepared, consumers: usize) -> Result<Vec<Wo
     Ok(consumers.chain(producers).map(worker).collect())
 }
 
-/// A connection for each consumer, which begins behind what is there now.
+/// Connects each consumer, starting at the current end of its partitions.
 fn connect_consumers(
     target: &Arc<Target>,
     topic: &TopicInfo,
@@ -179,14 +178,14 @@ impl Worker {
     }
 }
 
-/// One fetch at a time per leader, for all of its partitions: as clients do it.
+/// Like a real client, keeps one fetch in flight per leader, for all of that leader's partitions.
 struct Consumer {
     receiver: Receiver,
     delivery_wait_max: Duration,
 }
 
 impl Consumer {
-    /// Receives until all that the producers had acknowledged is there.
+    /// Receives until all acknowledged batches have arrived.
     fn receive_until_over(mut self, load: &Load, flights: &Flights) -> Result<Timing, String> {
         let mut timing = Timing::new();
         let mut idle_since = None;

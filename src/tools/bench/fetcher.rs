@@ -1,4 +1,4 @@
-//! One connection that fetches from a leader: whole requests out, whole frames in.
+//! One connection that fetches from a leader. It writes whole requests and reads whole frames.
 //!
 //! Its partitions are spread over lanes, each with at most one fetch in flight.
 
@@ -17,14 +17,14 @@ use ringmain_client::fetched::LEADER_FETCH_VERSION;
 use ringmain_client::{Client, ClientError};
 use ringmain_protocol::frame::patch_length;
 
-/// What a response may be beyond the bytes asked for: its headers, and a first batch that is
-/// larger than what was asked for, which brokers send whole (KIP-74).
+/// How far a response may exceed the requested size: by its headers, and by an oversized first batch, which brokers
+/// send whole (KIP-74).
 const RESPONSE_SLACK_BYTES: usize = 128 << 20;
 
 #[derive(Debug)]
 pub struct FetchShape {
     pub topic: String,
-    /// The most that a response should have, up to 1 GiB.
+    /// The requested maximum size of a response, up to 1 GiB.
     pub fetch_bytes: i32,
     /// Lanes per connection.
     pub lanes_max: usize,
@@ -118,7 +118,7 @@ impl Fetcher {
         }
     }
 
-    /// Sends a fetch for each idle lane. `admit` says whether it is measured; none ends the lane.
+    /// Sends a fetch for each idle lane. `admit` returns whether the fetch is measured, or `None` to end the lane.
     pub fn send(
         &mut self,
         shape: &FetchShape,
@@ -208,7 +208,7 @@ impl Fetcher {
             }
         }
         let empty_responses = match fetched.records {
-            // A throttled response is empty whatever there is to read.
+            // A throttled response is empty even if there are records to read.
             0 if failed.is_empty() && fetched.throttle_ms <= 0 => {
                 lane.empty_responses.saturating_add(1)
             }
@@ -259,7 +259,7 @@ impl Fetcher {
         let mut filled = 0;
         while filled < length {
             if frame.len() < length && filled == frame.len() {
-                // In steps: the announcement alone does not decide how much is allocated.
+                // Grow in steps, so that the length prefix alone cannot force a large allocation.
                 frame.resize(length.min(filled + GROWTH_BYTES), 0);
             }
             let end = length.min(frame.len());

@@ -1,4 +1,4 @@
-//! Fetch requests without sessions, and the reading of their responses down to batch headers.
+//! Encodes sessionless fetch requests, and parses their responses down to the batch headers.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +13,19 @@ use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 const FLEXIBLE_FROM: i16 = 12;
 
-/// How far a partition was read.
+/// The read position in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
     pub partition: i32,
     first_offset: i64,
-    /// Behind the last offset that was there at the start.
+    /// The partition's end offset when the run started.
     end_offset: i64,
     next_offset: i64,
     loops_left: u32,
 }
 
 impl Cursor {
-    /// For what comes to a partition from an offset on, without an end.
+    /// Returns a cursor that follows the partition from `offset` on, without an end.
     pub fn behind(partition: i32, offset: i64) -> Self {
         Self {
             partition,
@@ -47,7 +47,7 @@ impl Cursor {
         })
     }
 
-    /// Goes on behind a batch; at the end, from the start again.
+    /// Advances past a batch, and wraps around at the end.
     fn advance(&mut self, next_offset: i64) {
         if next_offset <= self.next_offset || self.is_done() {
             return;
@@ -66,7 +66,7 @@ impl Cursor {
     }
 }
 
-/// Header and body of a request for all cursors, versions 4 to 12.
+/// Encodes the header and body of a request for all cursors, in versions 4 to 12.
 pub fn put_fetch_request(
     buffer: &mut BytesMut,
     version: i16,
@@ -83,7 +83,7 @@ pub fn put_fetch_request(
     buffer[correlation_at..correlation_at + 4].copy_from_slice(&correlation_id.to_be_bytes());
     buffer.put_i32(-1); // replica id of a consumer
     buffer.put_i32(WAIT_MS_MAX);
-    buffer.put_i32(1); // least bytes to answer with
+    buffer.put_i32(1); // min bytes
     buffer.put_i32(fetch_bytes);
     buffer.put_i8(0); // read uncommitted
     if version >= 7 {
@@ -118,12 +118,12 @@ pub fn put_fetch_request(
     buffer.put_no_tags(flexible);
 }
 
-/// What a response brought.
+/// The summary of a fetch response.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Fetched {
     pub correlation_id: i32,
     pub throttle_ms: i32,
-    /// Of whole batches; a batch that begins before the wanted offset counts whole.
+    /// Counts only complete batches. A batch that begins before the fetch offset counts in full.
     pub records: u64,
     pub bytes: u64,
     /// The first error that is not retriable.
@@ -132,8 +132,8 @@ pub struct Fetched {
     pub retriable: BTreeMap<Option<i32>, i16>,
 }
 
-/// Reads a response frame (without its length) and moves the cursors on. `on_batch` is told partition
-/// and first offset of each whole batch.
+/// Parses a response frame (without its length) and advances the cursors. Calls `on_batch` with the partition and base
+/// offset of each complete batch.
 pub fn read_fetch_response(
     frame: &[u8],
     version: i16,
@@ -179,8 +179,8 @@ impl Fetched {
     }
 }
 
-/// Counts records and bytes of whole batches, and gives the offset behind the last. A batch that is
-/// cut off at the end is none: brokers may send one (KIP-74).
+/// Counts the records and bytes of complete batches, and returns the offset after the last. Ignores a truncated final
+/// batch, which brokers may send (KIP-74).
 fn walk_batches(
     batches: &[u8],
     mut on_batch: impl FnMut(i64),

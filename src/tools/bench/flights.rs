@@ -1,22 +1,22 @@
-//! Batches between a producer and the consumer of its topic.
+//! Matches produced batches with consumed ones, to measure end-to-end latency.
 //!
-//! Both sides are in this process and both learn where a batch lies in its partition: the producer
-//! from the answer, the consumer from the batch's header. Whoever is second has the time from the one
-//! moment to the other. So the bytes need no mark, and any broker and any compression can be measured.
+//! Producer and consumer are both in this process, and both learn a batch's offset: the producer from the response, the
+//! consumer from the batch header. The side that reports second computes the latency. So the records need no embedded
+//! timestamp, and any broker and any compression can be measured.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// When a batch was due to be sent, and whether it is of the warm-up.
+/// A batch's scheduled send time, and whether it is measured, which it is not during the warm-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Departure {
     pub due: Instant,
     pub counts: bool,
 }
 
-/// What one side knows before the other does.
+/// The report of whichever side saw the batch first.
 #[derive(Debug, Clone, Copy)]
 enum Half {
     Sent(Departure),
@@ -35,7 +35,7 @@ pub struct Flights {
 }
 
 impl Flights {
-    /// `partitions` are those of the topic, numbered from 0 on.
+    /// `partitions` is the topic's partition count.
     pub fn new(partitions: usize, producers: usize) -> Self {
         Self {
             partitions: (0..partitions).map(|_| Mutex::default()).collect(),
@@ -45,14 +45,13 @@ impl Flights {
         }
     }
 
-    /// A batch was acknowledged. Gives how long it took to the consumer if it is there already and
-    /// counts.
+    /// Records that a batch was acknowledged. Returns its latency if it has already been received and is measured.
     pub fn sent(&self, partition: i32, offset: i64, departure: Departure) -> Option<Duration> {
         self.meet(partition, offset, Half::Sent(departure))
     }
 
-    /// A batch came to the consumer. Gives how long it took if the producer knows it already and it
-    /// counts.
+    /// Records that a consumer received a batch. Returns its latency if it has already been acknowledged and is
+    /// measured.
     pub fn received(&self, partition: i32, offset: i64, at: Instant) -> Option<Duration> {
         self.meet(partition, offset, Half::Received(at))
     }
@@ -78,7 +77,7 @@ impl Flights {
         departure.counts.then_some(took)
     }
 
-    /// A producer has all of its answers, or failed.
+    /// Called when a producer has received all its responses, or has failed.
     pub fn producer_ended(&self) {
         self.producers.fetch_sub(1, Ordering::Release);
     }
@@ -87,7 +86,7 @@ impl Flights {
         self.unreceived.load(Ordering::Relaxed)
     }
 
-    /// A worker failed: nobody waits for what it was to bring.
+    /// Called when a worker fails, so that the others stop waiting for its batches.
     pub fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
@@ -96,7 +95,7 @@ impl Flights {
         self.producers.load(Ordering::Acquire) == 0
     }
 
-    /// Whether nothing more is to come.
+    /// Whether no further batches are expected.
     pub fn are_over(&self) -> bool {
         let all_received = self.producers_ended() && self.unreceived() == 0;
         all_received || self.abandoned.load(Ordering::Relaxed)

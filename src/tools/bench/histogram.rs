@@ -13,8 +13,8 @@ pub const QUANTILES: [(&str, f64); 5] = [
     ("p99.99", 0.9999),
 ];
 
-/// A histogram of nanoseconds as `outputPercentileDistribution` of Java's HdrHistogram writes it, in
-/// milliseconds, with five lines for each halving of the distance to 100 %.
+/// Formats a histogram of nanoseconds like `outputPercentileDistribution` of Java's HdrHistogram: in milliseconds, with
+/// five lines for each halving of the distance to 100 %.
 pub fn percentile_text(histogram: &Histogram<u64>) -> String {
     const LINES_PER_HALF: u32 = 5;
     const NANOSECONDS_PER_UNIT: f64 = 1e6;

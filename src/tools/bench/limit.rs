@@ -1,4 +1,4 @@
-//! The limits of a disk and of the network, and when to doubt them. [`super::disk::find_limit`] and
+//! The limits of a disk and of the network, and when they are unreliable. [`super::disk::find_limit`] and
 //! [`super::net::find_limit`] measure them. Rates are in MB/s.
 
 use serde::Serialize;
@@ -7,14 +7,14 @@ use ringmain_io::bench_disk::Transfer;
 use ringmain_io::bench_disk::sweep::{Sweep, WINDOWS};
 use ringmain_io::link::Link;
 
-/// Beyond this share of a limit, the limit was measured too low.
+/// Usage beyond this multiple of a limit means that the limit was measured too low.
 pub const SHARE_MAX: f64 = 1.05;
-/// A write rate that ends below this share of its peak, and stays there, was a burst.
+/// A write rate that falls below this fraction of its peak, and stays there, was a burst.
 const BURST_SHARE: f64 = 0.7;
-/// Two measurements of one limit agree at least so well.
+/// The lower of two measurements of a steady limit is at least this fraction of the higher.
 const STEADY_SHARE: f64 = 0.75;
 
-/// The warning that goes with a share of a limit, where 1 is all of it.
+/// Returns a warning if `share`, the used fraction of a limit, is implausibly high.
 pub fn share_warning(share: f64) -> Option<String> {
     (share > SHARE_MAX).then(|| {
         format!(
@@ -29,20 +29,20 @@ pub fn share_warning(share: f64) -> Option<String> {
 pub struct DiskLimit {
     #[serde(rename = "read_megabytes_per_second")]
     pub read: f64,
-    /// Without fsync, so a volatile cache may flatter it. It is at least `durable_write`.
+    /// Measured without fsync, so a volatile cache may inflate it. It is at least `durable_write`.
     #[serde(rename = "write_megabytes_per_second")]
     pub write: f64,
     /// With an fsync after each queue depth of writes: the limit of a broker's writes.
     #[serde(rename = "durable_write_megabytes_per_second")]
     pub durable_write: f64,
-    /// Of 4 KiB writes with an fsync each, by the best number of writers.
+    /// For 4 KiB writes with one fsync each, at the best number of writers.
     pub fsyncs_per_second: f64,
-    /// Of 4 KiB writes.
+    /// For 4 KiB writes.
     pub write_iops: f64,
     /// The fastest short write.
     #[serde(rename = "burst_write_megabytes_per_second")]
     pub burst_write: f64,
-    /// What a node can write all day: `durable_write`, or the last third of its run if a burst ended in it.
+    /// The rate that a node can sustain: `durable_write`, or the last third of that run if a burst ended during it.
     #[serde(rename = "sustained_write_megabytes_per_second")]
     pub sustained_write: f64,
     /// Whether the rate fell well below the burst and stayed there.
@@ -52,12 +52,12 @@ pub struct DiskLimit {
     pub huge_page_durable_write: f64,
     #[serde(rename = "huge_page_read_megabytes_per_second")]
     pub huge_page_read: f64,
-    /// Why the figures are unsure; empty if they are not.
+    /// Why the figures are unreliable; empty if they are reliable.
     pub unsure: Vec<String>,
 }
 
 impl DiskLimit {
-    /// `first_write` filled the file, and so met the device while it was rested.
+    /// `first_write` is the write that filled the file, and so started on an idle device.
     pub fn new(first_write: Transfer, sweep: &Sweep) -> Self {
         let rate = |transfer: &Transfer| transfer.bytes_per_second() / 1e6;
         let thirds = sweep.windows.chunks(WINDOWS / 3);
@@ -72,7 +72,7 @@ impl DiskLimit {
             .chain([&first_write, &sweep.early_write]);
         let burst_write = short_writes.map(rate).fold(write, f64::max);
         let mut last = sweep.windows[WINDOWS * 2 / 3..].iter();
-        // Fsyncs alone may cost as much as the end of a burst, so plain writes must have slowed too.
+        // Fsyncs alone may lower the rate as much as the end of a burst, so plain writes must have slowed too.
         let has_burst = last.all(|it| rate(it) < burst_write * BURST_SHARE)
             && rate(&sweep.write.transfer) < burst_write * BURST_SHARE;
         let (low, high) = (middle.min(end), middle.max(end));
@@ -115,20 +115,20 @@ pub enum NetworkSource {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NetworkLimit {
     pub source: NetworkSource,
-    /// Of this host; `None` for loopback.
+    /// This host's interface; `None` for loopback.
     pub interface: Option<String>,
-    /// From this host, as a producer here sends.
+    /// The outbound rate, which limits a producer on this host.
     #[serde(rename = "send_megabytes_per_second")]
     pub send: f64,
-    /// To this host, as a consumer here receives.
+    /// The inbound rate, which limits a consumer on this host.
     #[serde(rename = "receive_megabytes_per_second")]
     pub receive: f64,
-    /// Why the figures are unsure; empty if they are not.
+    /// Why the figures are unreliable; empty if they are reliable.
     pub unsure: Vec<String>,
 }
 
 impl NetworkLimit {
-    /// `None` if the interface has no speed that can be believed.
+    /// Returns `None` if the interface reports no credible speed.
     pub fn of_link(link: &Link) -> Option<Self> {
         let rate = link.bytes_per_second()? / 1e6;
         Some(Self {
@@ -140,7 +140,7 @@ impl NetworkLimit {
         })
     }
 
-    /// What to call the limit: only a real network is called one.
+    /// Returns the limit's label. Loopback is not labelled as a network.
     pub fn label(&self) -> &'static str {
         match self.source {
             NetworkSource::SecondHost => "network",
@@ -186,8 +186,8 @@ mod tests {
         let credits_end = [900, 900, 900, 300, 300, 300, 300, 300, 300];
         let still_falling = [900, 900, 900, 900, 900, 900, 300, 300, 300];
         let one_stall = [900, 900, 900, 900, 900, 900, 900, 450, 900];
-        // The first, the early and the long plain write; and the long durable write. Then the limits of plain writes,
-        // the burst and sustained writes, and whether they are unsure.
+        // Columns: the first, early and long plain write; the long durable write; then the expected plain, burst and
+        // sustained write limits, and whether they are unreliable.
         #[rustfmt::skip]
         let rows = [
             ([500, 850, 850], [840; WINDOWS], (850.0, 850.0, 840.0, false)),

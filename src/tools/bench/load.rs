@@ -1,4 +1,4 @@
-//! Runs workers side by side for a given amount of work, with a warm-up that does not count.
+//! Runs workers concurrently for a given amount of work, after an unmeasured warm-up.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,10 +11,10 @@ use super::resources::Bottleneck;
 use crate::command::progress;
 use ringmain_io::executor::thread_cpu_time;
 
-/// How often the main thread looks at the clock and draws.
+/// How often the main thread checks the clock and redraws the progress bar.
 const TICK: Duration = Duration::from_millis(50);
 
-/// When a run ends: at whichever comes first.
+/// The limits of a run, which ends at the first one reached.
 #[derive(Debug, Clone, Default)]
 pub struct Goal {
     pub bytes: Option<u64>,
@@ -23,7 +23,7 @@ pub struct Goal {
     pub warm_up: Duration,
 }
 
-/// What all workers share.
+/// The state shared by all workers.
 #[derive(Debug)]
 pub struct Load {
     measuring: AtomicBool,
@@ -32,7 +32,7 @@ pub struct Load {
     bytes_wanted: u64,
     records: AtomicU64,
     bytes: AtomicU64,
-    /// Of a run whose `bytes` are produced: those that its consumers have received, warm-up included.
+    /// In a run that both produces and consumes, the bytes that consumers have received, including the warm-up.
     delivered_bytes: AtomicU64,
     retries: AtomicU64,
     lost_connections: AtomicU64,
@@ -57,7 +57,7 @@ impl Load {
         }
     }
 
-    /// Asks for one more request: none when the run is over, otherwise whether it counts.
+    /// Claims another request. Returns `None` if the run is over, and otherwise whether the request is measured.
     pub fn next_request(&self) -> Option<bool> {
         if self.is_over() {
             return None;
@@ -72,7 +72,7 @@ impl Load {
             .map(|_| true)
     }
 
-    /// Whether the time is up or the bytes are there. Requests that were sent are waited for.
+    /// Whether the time or byte limit has been reached. Requests in flight are still awaited.
     pub fn is_over(&self) -> bool {
         self.stopping.load(Ordering::Relaxed) || self.bytes() >= self.bytes_wanted
     }
@@ -82,7 +82,7 @@ impl Load {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Takes the throttle time of a response.
+    /// Records the throttle time of a response.
     pub fn note_throttle(&self, throttle_ms: i32) {
         if throttle_ms > 0 {
             self.throttled.store(true, Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl Load {
         self.throttled.load(Ordering::Relaxed)
     }
 
-    /// Adds what a counted request brought.
+    /// Adds the records and bytes of a measured request.
     pub fn add(&self, records: u64, bytes: u64) {
         self.records.fetch_add(records, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -135,7 +135,7 @@ impl Load {
     }
 }
 
-/// What a run brought: each worker's result, and all that was counted.
+/// Each worker's result, and the run's totals.
 #[derive(Debug)]
 pub struct Outcome<R> {
     pub results: Vec<R>,
@@ -147,10 +147,9 @@ pub struct Outcome<R> {
 }
 
 impl<R> Outcome<R> {
-    /// What held the run back. `rate` is what was asked for, in records a second, and
-    /// `network_limit` in MB/s.
+    /// Returns the run's bottleneck. `rate` is the target in records per second; `network_limit` is in MB/s.
     pub fn bottleneck(&self, rate: Option<f64>, network_limit: Option<f64>) -> Bottleneck {
-        /// A run ends with its last answers, a little after the last sending.
+        /// A run ends with its last responses, shortly after the last send, so the measured rate is slightly low.
         const KEPT_SHARE: f64 = 0.98;
         let seconds = self.usage.seconds.max(1e-9);
         let found = self.records as f64 / seconds;
@@ -184,7 +183,7 @@ where
     drive_with(&progress, workers, goal, broker, work)
 }
 
-/// The same with a given progress bar, which may be a hidden one.
+/// Like [`drive`], with a given progress bar, which may be hidden.
 pub fn drive_with<W, R>(
     progress: &ProgressBar,
     workers: Vec<W>,
@@ -201,7 +200,7 @@ where
     let running = AtomicU64::new(workers.len() as u64);
     let busiest = Mutex::new(0.0_f64);
     let warm_up_end = Instant::now() + goal.warm_up;
-    // Without a warm-up the first request counts.
+    // Without a warm-up, the first request is already measured.
     let mut meter = goal.warm_up.is_zero().then(|| Meter::start(broker));
     load.measuring.store(meter.is_some(), Ordering::Relaxed);
     let (results, mut usage) = std::thread::scope(|scope| {

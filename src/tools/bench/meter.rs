@@ -1,5 +1,4 @@
-//! Processor time and memory of the broker, of ourselves and of the rest of the machine, from
-//! `/proc` (proc(5)).
+//! CPU time and memory of the broker, of this process and of the rest of the machine, from `/proc` (proc(5)).
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -12,7 +11,7 @@ use super::resources::{Counters, Resources};
 /// What the kernel calls USER_HZ: the unit of all times in `/proc`, fixed on Linux.
 pub const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Marks the begin of a measurement.
+/// The counters at the start of a measurement.
 #[derive(Debug)]
 pub struct Meter {
     broker: Option<u32>,
@@ -23,16 +22,16 @@ pub struct Meter {
     counters: Counters,
 }
 
-/// What happened between the begin and the end.
+/// The resource usage during a measurement.
 #[derive(Debug, Clone, Serialize)]
 pub struct Usage {
     pub seconds: f64,
     /// User and system time of this process, all threads.
     pub client_cpu_seconds: f64,
     pub broker: Option<BrokerUsage>,
-    /// Time of others, out of all cores' time: over 0.1 the figures are doubtful.
+    /// Other programs' fraction of all cores' time. Above 0.1, the figures are unreliable.
     pub foreign_cpu_share: f64,
-    /// Time that the hypervisor gave to others, out of all cores' time: over 0.01 likewise.
+    /// The hypervisor's steal time as a fraction of all cores' time. Above 0.01, the figures are unreliable.
     pub steal_share: f64,
     pub resources: Resources,
 }
@@ -96,7 +95,7 @@ impl Meter {
     }
 }
 
-/// Seconds of all cores since boot.
+/// Seconds since boot, summed over all cores.
 #[derive(Debug, Clone, Copy)]
 struct Machine {
     busy: f64,
@@ -135,7 +134,7 @@ pub fn process_cpu_seconds(pid: u32) -> Option<f64> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// Fields 14 and 15, counted behind the name, which may hold anything.
+/// Sums fields 14 and 15. They are counted from the end of the command name, which may contain any character.
 pub(super) fn parse_stat(text: &str) -> Option<f64> {
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
@@ -155,7 +154,7 @@ fn process_memory(pid: u32) -> Option<(u64, u64)> {
     Some((field("VmRSS:")?, field("VmHWM:")?))
 }
 
-/// The process of this machine that listens at an address, if it is one that we may look at.
+/// Returns the local process that listens at an address, if this user may inspect it.
 pub fn find_listener(address: &str) -> Option<u32> {
     let mut local = address.to_socket_addrs().ok()?.filter(|it| is_local(*it));
     local.find_map(listener_at)
@@ -185,12 +184,12 @@ fn listener_at(address: SocketAddr) -> Option<u32> {
     })
 }
 
-/// An address is ours if we can bind to it.
+/// An address is local if it can be bound.
 fn is_local(address: SocketAddr) -> bool {
     std::net::UdpSocket::bind((address.ip(), 0)).is_ok()
 }
 
-/// Rows of `/proc/net/tcp`: number, local address, remote address, state, ..., inode as tenth.
+/// The columns of `/proc/net/tcp` are: number, local address, remote address, state, ..., and the inode as the tenth.
 pub(super) fn listening_inodes(table: &str, address: SocketAddr) -> Vec<String> {
     const LISTENING: &str = "0A";
     let suffix = format!(":{:04X}", address.port());

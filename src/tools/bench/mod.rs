@@ -1,14 +1,14 @@
-//! `ringmain bench`: what this machine's disk and network can do, and what a broker makes of it.
+//! `ringmain bench`: measures this machine's disk and network, and a broker's performance on them.
 //!
-//! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
-//! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
-//! and [`net`] (each measures a [`limit`], which [`save`] stores), then what they share: [`load`] (duration and progress),
-//! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
-//! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
-//! [`target`] topic through a [`router`].
+//! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often),
+//! [`consume`] with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`] and
+//! [`net`] (each measures a [`limit`], which [`save`] stores), then what they share: [`load`] (duration and progress),
+//! [`meter`] (CPU time of both sides), [`resources`] (utilisation), [`histogram`] and [`report`]. Producers (over a
+//! [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the [`target`] topic through a
+//! [`router`].
 //!
-//! Deliberately absent: the ordinary client's batching. The generator sends the same bytes again
-//! and again, so that a broker is measured and not the client.
+//! Deliberately absent: the ordinary client's batching. The generator sends the same bytes repeatedly, so that it
+//! measures the broker rather than the client.
 
 pub mod consume;
 pub mod disk;
@@ -91,7 +91,7 @@ impl TargetArgs {
         Cluster::connect_with(self.bootstrap(), &connector)
     }
 
-    /// Of the brokers that tell; both names if they differ.
+    /// Returns the I/O backend of the brokers that report one; both names if they differ.
     pub fn io_backend(&self) -> Option<String> {
         let mut cluster = self.connect().ok()?;
         let info = cluster.metadata(Some(&[])).ok()?;
@@ -106,7 +106,7 @@ impl TargetArgs {
             .reduce(|all, name| format!("{all}, {name}"))
     }
 
-    /// The broker's process, if it runs here.
+    /// Returns the broker's pid, if it runs on this host.
     fn find_broker(&self) -> Option<u32> {
         self.broker_pid
             .or_else(|| meter::find_listener(self.bootstrap()))

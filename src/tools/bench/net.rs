@@ -1,4 +1,4 @@
-//! `bench net`: what TCP does to another host, or over loopback, as the limit of broker and client.
+//! `bench net`: measures TCP to another host, or over loopback, as the limit between broker and client.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -20,11 +20,11 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::units::{parse_bytes, parse_seconds};
 use ringmain_io::link::{self, Link};
 
-/// One connection rarely fills a fast link, and clouds cap each.
+/// One connection rarely saturates a fast link, and cloud providers cap each connection.
 const CONNECTIONS_DEFAULT: u16 = 4;
 /// Shorter tests measure TCP's slow start.
 const TIME_SURE_MIN: Duration = Duration::from_millis(500);
-/// A measurement below this share of the link speed met another limit.
+/// A measurement below this fraction of the link speed hit some other limit.
 const LINK_SHARE_SURE_MIN: f64 = 0.8;
 
 #[derive(Debug, Clone, Args)]
@@ -73,7 +73,7 @@ pub struct NetArgs {
     pub output: OutputArgs,
 }
 
-/// Numbers of the cores that this process may use, in order; never empty.
+/// Returns the cores that this process may use, sorted; never empty.
 pub(super) fn own_cores() -> Vec<usize> {
     let mut cores: Vec<usize> = core_affinity::get_core_ids()
         .unwrap_or_default()
@@ -118,11 +118,11 @@ pub fn run(args: &NetArgs) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// The limit between this host and a broker, and the report of `bench net` if something was measured,
-/// which takes about `budget`. `server` is the address of a `bench net --serve`.
+/// Returns the network limit between this host and a broker, and the report of `bench net` if a measurement ran, which
+/// takes about `budget`. `server` is the address of a `bench net --serve`.
 ///
-/// With a server it is measured. Without one it is loopback for a broker on this host, and else the
-/// link speed of the interface that leads to it; `None` if that interface is virtual.
+/// With a server, measures against it. Otherwise measures loopback for a broker on this host, or takes the link speed
+/// of the interface that leads to the broker; `None` if that interface is virtual.
 pub fn find_limit(
     broker: &str,
     server: Option<&str>,
@@ -154,7 +154,7 @@ struct Plan {
     cores: Vec<usize>,
     piece_bytes: usize,
     connections: u16,
-    /// Of each test.
+    /// The duration of each test.
     time: Duration,
 }
 
@@ -251,7 +251,7 @@ fn loopback_report(title: String, found: &[Found; 2]) -> (NetworkLimit, Report) 
     (limit, report)
 }
 
-/// MB/s of the faster way to send.
+/// Returns the MB/s of the faster send method.
 fn faster([copying, zero_copy]: &[Found; 2]) -> f64 {
     f64::max(
         copying.megabytes_per_second(),
@@ -265,7 +265,7 @@ fn one_connection(address: SocketAddr, core: usize, plan: &Plan) -> io::Result<[
     })
 }
 
-/// On a thread of its own: pinning is for good.
+/// Uses a separate thread, because pinning is permanent.
 fn on_core<T: Send>(
     core: Option<usize>,
     work: impl FnOnce() -> io::Result<T> + Send,

@@ -1,7 +1,7 @@
 //! The TCP traffic of `bench net`: its client and its server.
 //!
-//! The server takes what comes, sends it back, or sends by itself. The client sends with a copy into
-//! the socket (`write`), and without one (`sendfile` from memory, as a broker sends files).
+//! The server discards what it receives, echoes it, or sends its own data. The client sends both with a copy into the
+//! socket (`write`) and without one (`sendfile` from memory, as a broker sends files).
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
@@ -20,21 +20,21 @@ use ringmain_io::bench_disk::new_histogram;
 
 const PING_BYTES: usize = 1024;
 
-/// What a side reads at a time, and what the server sends at a time.
+/// The size of each read, and of each send by the server.
 const READ_BYTES: usize = 256 << 10;
 
 /// How long one side waits for the other before it gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Of one client. The server closes at once what exceeds twice as many.
+/// The limit for one client. The server immediately closes connections beyond twice this number.
 pub(super) const CONNECTIONS_MAX: u16 = 64;
 
-/// The first byte of a connection: what the server is to do. Older servers close it at `SEND`.
+/// A connection's first byte selects the server's mode. Older servers close the connection on `SEND`.
 const TAKE: u8 = b'T';
 const RETURN: u8 = b'R';
 const SEND: u8 = b'S';
 
-/// What one way of sending gave.
+/// The results of one send method.
 pub(super) struct Found {
     pub bytes: u64,
     pub usage: Usage,
@@ -47,7 +47,7 @@ impl Found {
     }
 }
 
-/// The first address of the name at which a server listens.
+/// Resolves the name to the first address at which a server listens.
 pub(super) fn reach(name: &str) -> io::Result<SocketAddr> {
     let mut failure = io::ErrorKind::NotFound.into();
     for address in name.to_socket_addrs()? {
@@ -59,7 +59,7 @@ pub(super) fn reach(name: &str) -> io::Result<SocketAddr> {
     Err(failure)
 }
 
-/// Both ways of sending over one connection, one after the other.
+/// Measures both send methods in sequence, each over a single connection.
 pub(super) fn measure(
     address: SocketAddr,
     piece_bytes: usize,
@@ -110,10 +110,10 @@ pub(super) fn panicked() -> io::Error {
     io::Error::other("the measuring thread panicked")
 }
 
-/// Bytes that are sent again and again.
+/// The payload, which is sent repeatedly.
 enum Source {
     Memory(Vec<u8>),
-    /// A file without a disk, and its size.
+    /// An in-memory file, and its size.
     File(OwnedFd, usize),
 }
 
@@ -128,7 +128,7 @@ impl Source {
         Ok(Self::File(file.into(), bytes))
     }
 
-    /// Hands all bytes to the socket.
+    /// Writes the whole payload to the socket.
     fn send(&self, stream: &mut TcpStream) -> io::Result<()> {
         match self {
             Self::Memory(bytes) => stream.write_all(bytes),
@@ -148,7 +148,7 @@ impl Source {
     }
 }
 
-/// A tunnel cannot compress them.
+/// The bytes are random, so that a tunnel cannot compress them.
 fn random_bytes(len: usize) -> Vec<u8> {
     static BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let mut bytes = vec![0; READ_BYTES];
@@ -169,7 +169,7 @@ fn connect(address: SocketAddr, task: u8) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sends for some time; gives how many bytes the other side had then.
+/// Sends for `time`, and returns how many bytes the server received.
 fn pour(address: SocketAddr, source: &Source, time: Duration) -> io::Result<u64> {
     let mut stream = connect(address, TAKE)?;
     let began = Instant::now();
@@ -197,7 +197,7 @@ fn ping(address: SocketAddr, source: &Source, time: Duration) -> io::Result<Hist
     Ok(latency)
 }
 
-/// Receives for some time; gives how many bytes arrived.
+/// Receives for `time`, and returns how many bytes arrived.
 fn drain(address: SocketAddr, time: Duration) -> io::Result<u64> {
     let mut stream = connect(address, SEND)?;
     let mut buffer = vec![0; READ_BYTES];
@@ -206,7 +206,7 @@ fn drain(address: SocketAddr, time: Duration) -> io::Result<u64> {
     let mut is_ending = false;
     loop {
         if !is_ending && began.elapsed() >= time {
-            // What is under way counts too: after a lost packet, much has arrived that cannot be read yet.
+            // Count the data in flight too: after a lost packet, much has arrived that cannot be read yet.
             stream.shutdown(Shutdown::Write)?;
             is_ending = true;
         }
@@ -219,10 +219,10 @@ fn drain(address: SocketAddr, time: Duration) -> io::Result<u64> {
     }
 }
 
-/// Serves each connection on a thread, until accepting fails for good.
+/// Serves each connection on a thread, until `accept` fails permanently.
 pub(super) fn serve(listener: &TcpListener, on_lost: fn(&io::Error)) -> io::Error {
     let open = Arc::new(());
-    // The first client is not to wait for them.
+    // Generate the payload now, so that the first client does not wait for it.
     random_bytes(0);
     loop {
         let stream = match listener.accept() {
@@ -272,7 +272,7 @@ fn serve_one(mut stream: TcpStream) -> io::Result<()> {
     let mut total = 0_u64;
     loop {
         let count = match stream.read(&mut buffer) {
-            // The process was stopped, and goes on.
+            // The process was stopped and then resumed.
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             read => read?,
         };

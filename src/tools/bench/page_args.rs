@@ -16,7 +16,7 @@ pub struct PageArgs {
 }
 
 impl PageArgs {
-    /// Refuses a path that cannot be written, and changes nothing there.
+    /// Fails if the path is not writable, without modifying it.
     pub fn check(&self) -> Result<(), Failure> {
         let Some(path) = &self.report else {
             return Ok(());

@@ -13,20 +13,20 @@ use super::router::Connection;
 use super::workload::Workload;
 use ringmain_client::{Client, ClientError};
 
-/// The largest response to Produce that we take, in bytes.
+/// The largest accepted Produce response.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// A request up to this size is copied behind others that are due, in bytes.
+/// Requests up to this size are coalesced into one buffer with others that are ready to send.
 const SENT_TOGETHER_BYTES_MAX: usize = 16 << 10;
 
 /// One transmission of a request, or of some of its batches.
 #[derive(Debug)]
 pub struct Attempt {
-    /// Where the sender tracks the request.
+    /// The sender's slot for the request.
     pub slot: usize,
-    /// Its position in the workload.
+    /// The request's index in the workload.
     pub request: usize,
-    /// Only these partitions, of a request whose partitions have different leaders or outcomes.
+    /// If set, only these partitions are sent, because the request's partitions have different leaders or outcomes.
     pub part: Option<Vec<i32>>,
 }
 
@@ -36,7 +36,7 @@ impl Attempt {
         self.part.as_ref().unwrap_or(all)
     }
 
-    /// An attempt at some of this one's batches.
+    /// Returns an attempt for a subset of this one's batches.
     pub fn only(&self, partitions: Vec<i32>) -> Self {
         Self {
             part: Some(partitions),
@@ -52,7 +52,7 @@ pub struct Pipeline {
     small: SmallRequests,
     /// To be written after `small`.
     unsent: VecDeque<Attempt>,
-    /// Of the first of `unsent`.
+    /// The bytes already written of the first attempt in `unsent`.
     sent_bytes: usize,
     /// Written or in `small`, with their correlation IDs.
     sent: VecDeque<(i32, Attempt)>,
@@ -131,7 +131,7 @@ impl Pipeline {
             self.client.reauthenticate()?;
             self.set_nonblocking(true)?;
             self.is_draining = false;
-            // One request goes out in any case, or a very short session would only ever be renewed.
+            // Always send one request, or a very short SASL session would be renewed forever without progress.
             if let Err(error) = self.write_next(workload) {
                 return self.check(Err(error));
             }
@@ -151,7 +151,7 @@ impl Pipeline {
         }
     }
 
-    /// The next complete response that was received.
+    /// Returns the next complete response, if one has been received.
     pub fn next_response(&mut self) -> Result<Option<(Attempt, ProduceAnswer)>, ClientError> {
         let Some(frame) = self.incoming.next_frame(self.client.address())? else {
             return Ok(None);
@@ -191,7 +191,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Writes the rest of the first of `unsent`.
+    /// Writes the rest of the first attempt in `unsent`.
     fn write_next(&mut self, workload: &Workload) -> io::Result<()> {
         let Some(attempt) = self.unsent.front() else {
             return Ok(());
@@ -269,7 +269,7 @@ impl Encoder {
     }
 }
 
-/// Small requests that were not sent yet, one behind the other.
+/// Small unsent requests, concatenated.
 #[derive(Debug, Default)]
 struct SmallRequests {
     bytes: Vec<u8>,
@@ -281,7 +281,7 @@ impl SmallRequests {
         self.bytes.is_empty()
     }
 
-    /// False where the request is large.
+    /// Appends the request, or returns false if it is too large.
     fn take(&mut self, request: &ProduceRequest) -> bool {
         let is_small = request.total_bytes() <= SENT_TOGETHER_BYTES_MAX;
         let mut taken_bytes = 0;
@@ -329,7 +329,7 @@ impl Incoming {
         result
     }
 
-    /// The next whole frame without its length.
+    /// Returns the next complete frame, without its length.
     fn next_frame(&mut self, address: &str) -> Result<Option<&[u8]>, ClientError> {
         let Some((length, rest)) = self.bytes[self.start..].split_first_chunk::<4>() else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! `bench produce`: sends record batches, encoded before the run, again and again.
+//! `bench produce`: repeatedly sends record batches that were encoded before the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,7 +89,7 @@ fn parse_skew(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "give a number from 0 to 10".to_owned())
 }
 
-/// A length of time from seconds, refused where it makes no sense.
+/// Converts seconds to a duration, and rejects invalid values.
 pub fn seconds(value: f64, option: &str) -> Result<Duration, Failure> {
     Duration::try_from_secs_f64(value).map_err(|_| {
         Failure::usage(format!(
@@ -98,7 +98,7 @@ pub fn seconds(value: f64, option: &str) -> Result<Duration, Failure> {
     })
 }
 
-/// `network_limit` is what the network can do, in MB/s, if that was measured.
+/// `network_limit` is the network's capacity in MB/s, if it was measured.
 pub fn run(args: &ProduceArgs, network_limit: Option<f64>) -> Result<Report, Failure> {
     let prepared = prepare(args)?;
     let broker = args.target.find_broker();
@@ -133,7 +133,7 @@ pub fn run(args: &ProduceArgs, network_limit: Option<f64>) -> Result<Report, Fai
     Ok(report)
 }
 
-/// All that is there before the first request.
+/// Everything that is set up before the first request.
 pub struct Prepared {
     pub target: Arc<Target>,
     pub topic: TopicInfo,
@@ -150,7 +150,7 @@ impl Prepared {
     }
 }
 
-/// What a request carries; with keys, the rounded means.
+/// The size of a request; with keys, the rounded means.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestShape {
     records: u64,
@@ -177,7 +177,7 @@ fn rounded_quotient(dividend: u64, divisor: u64) -> u64 {
     (dividend + divisor / 2) / divisor
 }
 
-/// Makes the topic if it is missing, builds the requests, and connects.
+/// Creates the topic if it is missing, builds the requests, and connects.
 pub fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
     let compression = args.compression.compression();
     let records = Records::new(args.record_size, args.batch_bytes, args.keys, compression)
@@ -212,7 +212,7 @@ pub fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
 }
 
 impl ProduceArgs {
-    /// Behind the number of records, for a title.
+    /// Describes the run's parameters, for the part of the title after the record count.
     pub(super) fn circumstances(&self, shape: &RequestShape) -> String {
         format!(
             "records of {} in batches of {}, {} a request, {} connections x {} in flight, acks {}, {:?}",
@@ -226,7 +226,7 @@ impl ProduceArgs {
         )
     }
 
-    /// The same for programs.
+    /// Adds the run's parameters to the JSON report.
     pub(super) fn describe(&self, shape: &RequestShape, report: &mut Report) {
         report.set("record_size_bytes", self.record_size);
         report.set("batch_bytes", shape.per_batch(shape.bytes));
@@ -240,7 +240,7 @@ impl ProduceArgs {
         report.set("rate", self.rate);
     }
 
-    /// Time from one request to the next, of all connections together.
+    /// Returns the interval between requests, over all connections together.
     fn pace(&self, request_records: u64) -> Result<Option<Duration>, String> {
         let Some(rate) = self.rate else {
             return Ok(None);
@@ -260,7 +260,7 @@ impl ProduceArgs {
         Ok(records.keyed_requests(topic.partitions.len(), keys))
     }
 
-    /// After how many requests the run ends, if not only by its time.
+    /// Returns the number of requests after which the run ends, if it has such a limit.
     fn request_count(&self, shape: &RequestShape) -> Option<u64> {
         let open_ended = self.seconds.is_none() && self.records.is_none();
         let bytes = self.bytes.or(open_ended.then_some(2 << 30));
@@ -290,7 +290,8 @@ fn connect(
     let sender = |position: usize| {
         let turns = match args.keys.is_none() && args.skew > 0.0 {
             true => Turns::by_zipf(&partitions, args.skew)?,
-            // Each starts elsewhere, so that they do not all write to one partition at a time.
+            // Each connection starts at a different request, so that they do not all write to the same partition at
+            // once.
             false => Turns::in_order(position * count / connections, count),
         };
         Ok(Sender {
@@ -309,7 +310,7 @@ fn connect(
     (0..connections).map(sender).collect()
 }
 
-/// The topic's partitions; creates the topic and waits until it has leaders.
+/// Creates the topic if it is missing, and returns its metadata once all partitions have leaders.
 fn ensure_topic(
     target: &Target,
     mut cluster: Cluster,
@@ -326,15 +327,15 @@ fn ensure_topic(
     target.await_leaders().map_err(Failure::run)
 }
 
-/// The partitions of up to `consumers` consumers, each partition exactly once.
+/// Divides the partitions among up to `consumers` consumers, assigning each partition exactly once.
 pub(super) fn share_disjointly(topic: &TopicInfo, consumers: usize) -> BTreeSet<Vec<i32>> {
     share_partitions(topic, consumers)
         .into_iter()
         .collect_compact()
 }
 
-/// Each consumer's partitions, of a topic that has all its leaders: disjoint while they last, and of
-/// a single leader if there are enough workers.
+/// Assigns partitions to each consumer. All partitions must have leaders. The assignments are disjoint if there are
+/// enough partitions, and each has a single leader if there are enough consumers.
 pub fn share_partitions(topic: &TopicInfo, connections: usize) -> Vec<Vec<i32>> {
     let mut by_leader: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in &topic.partitions {

@@ -54,8 +54,8 @@ impl Receiver {
         !self.unrouted.is_empty() || self.router.connections().any(Fetcher::is_busy)
     }
 
-    /// Starts a fetch on each idle lane. `counts` is as from [`Load::next_request`]; without it,
-    /// only retries are sent.
+    /// Starts a fetch on each idle lane. `counts` is the result of [`Load::next_request`]; if it is `None`, only
+    /// retries are sent.
     pub fn send(&mut self, load: &Load, counts: Option<bool>) -> Result<(), String> {
         while let Some(failed_at) = self.oldest_failure()
             && self.router.recover(failed_at)?
@@ -70,15 +70,15 @@ impl Receiver {
                 && let Err(error) = fetcher.send(&self.shape, admit)
             {
                 self.disconnect(broker, &error, load)?;
-                // Starts the recovery. Each repetition has one connection fewer.
+                // The recursive call starts the recovery. It terminates because each call has one connection fewer.
                 return self.send(load, counts);
             }
         }
         Ok(())
     }
 
-    /// The next response in which a partition succeeded, if one arrives; its attempt is the first.
-    /// `on_batch` gets each batch's partition, base offset and arrival time.
+    /// Returns the next response in which a partition succeeded, if one arrives. After retries, its `attempt` is the
+    /// original one. `on_batch` gets each batch's partition, base offset and arrival time.
     pub fn receive(
         &mut self,
         load: &Load,

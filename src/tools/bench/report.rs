@@ -1,4 +1,4 @@
-//! What a run found, as a table for people or as JSON for programs.
+//! The results of a run, as a table or as JSON.
 
 use std::path::Path;
 
@@ -21,12 +21,12 @@ pub struct Report {
     /// Shown instead of the table, if there are any.
     lines: Vec<String>,
     json: Map<String, Value>,
-    /// By the key that they have in the JSON form, in nanoseconds.
+    /// Histograms in nanoseconds, by their JSON key.
     histograms: Vec<(String, Histogram<u64>)>,
 }
 
 impl Report {
-    /// `kind` is the command, `title` says in which circumstances the figures hold.
+    /// `kind` is the command, and `title` describes the run's conditions.
     pub fn new(kind: &str, title: String) -> Self {
         let mut json = Map::new();
         json.insert("kind".to_owned(), kind.into());
@@ -40,7 +40,7 @@ impl Report {
         }
     }
 
-    /// A figure for both forms.
+    /// Adds a figure to both the table and the JSON.
     pub fn add(&mut self, label: &str, shown: String, key: &str, value: impl Into<Value>) {
         self.show(label, shown);
         self.json.insert(key.to_owned(), value.into());
@@ -54,7 +54,7 @@ impl Report {
         self.add(label, format!("{:.1} %", share * 100.0), key, share);
     }
 
-    /// `None` for a broker that does not tell, such as Apache Kafka.
+    /// `backend` is `None` for a broker that does not report one, such as Apache Kafka.
     pub fn with_io_backend(mut self, backend: Option<String>) -> Self {
         if let Some(backend) = &backend {
             match self.lines.is_empty() {
@@ -76,7 +76,7 @@ impl Report {
         self.rows.push(cells.into());
     }
 
-    /// Text for people, instead of the title and the table.
+    /// Sets text that replaces the title and the table.
     pub fn show_lines(&mut self, lines: Vec<String>) {
         self.lines = lines;
     }
@@ -86,7 +86,7 @@ impl Report {
         self.json.insert(key.to_owned(), value.into());
     }
 
-    /// Takes in another report for programs: its figures below `key`, and its histograms.
+    /// Nests another report's JSON below `key`, and adds its histograms.
     pub fn include(&mut self, key: &str, part: Self) {
         self.set(key, part.json);
         let named = part.histograms.into_iter();
@@ -94,8 +94,8 @@ impl Report {
             .extend(named.map(|(name, histogram)| (format!("{key}.{name}"), histogram)));
     }
 
-    /// One report for several of a kind. The table shows each under its title. The JSON form is
-    /// that of the first, with a list of all under `key`.
+    /// Combines several reports of one kind. The table shows each under its title. The JSON form is that of the first,
+    /// with a list of all under `key`.
     pub fn join(key: &str, parts: Vec<Self>) -> Option<Self> {
         let list: Vec<Value> = parts.iter().map(|it| it.json.clone().into()).collect();
         let mut parts = parts.into_iter();
@@ -125,7 +125,7 @@ impl Report {
         self.figure(pointer)?.as_f64()
     }
 
-    /// A text by its JSON pointer; nothing if it has none.
+    /// Returns a string by its JSON pointer, or an empty string if there is none.
     pub fn text(&self, pointer: &str) -> String {
         let text = self.figure(pointer).and_then(Value::as_str);
         text.unwrap_or_default().to_owned()
@@ -139,7 +139,7 @@ impl Report {
         self.json.get(key)?.pointer(rest)
     }
 
-    /// Records, bytes and what they cost. Rates are in units of 1,000: MB are 10^6 bytes.
+    /// Adds the records, the bytes and their resource cost. Units are decimal: MB are 10^6 bytes.
     pub fn add_throughput(&mut self, records: u64, bytes: u64, usage: &Usage) {
         let seconds = usage.seconds.max(1e-9);
         let gigabytes = bytes as f64 / 1e9;
@@ -191,7 +191,7 @@ impl Report {
         self.set("usage", serde_json::to_value(usage).unwrap_or(Value::Null));
     }
 
-    /// The errors that the run recovered from.
+    /// Adds the errors that the run recovered from.
     pub fn add_retries(&mut self, retries: u64, lost: u64) {
         self.add("retries", retries.to_string(), "retries", retries);
         self.add(
@@ -202,13 +202,12 @@ impl Report {
         );
     }
 
-    /// What held the run back.
     pub fn add_bottleneck(&mut self, bottleneck: &Bottleneck) {
         let value = serde_json::to_value(bottleneck).unwrap_or(Value::Null);
         self.add("bottleneck", bottleneck.text.clone(), "bottleneck", value);
     }
 
-    /// Percentiles of a histogram of nanoseconds, in milliseconds.
+    /// Adds the percentiles of a histogram of nanoseconds, in milliseconds.
     pub fn add_latency(&mut self, label: &str, key: &str, histogram: &Histogram<u64>) {
         let mut value = json!({
             "max": histogram.max() as f64 / 1e6,
@@ -228,8 +227,8 @@ impl Report {
         self.histograms.push((key.to_owned(), histogram.clone()));
     }
 
-    /// Writes each histogram as text: the first to `path`, any other beside it, with its key in the
-    /// name.
+    /// Writes each histogram as text: the first to `path`, and the others next to it, with their keys in the file
+    /// names.
     pub fn write_histograms(&self, path: &Path) -> Result<(), String> {
         if self.histograms.is_empty() {
             return Err("this run has no latencies for --histogram".to_owned());
@@ -246,7 +245,6 @@ impl Report {
         Ok(())
     }
 
-    /// The form for people.
     pub fn table(&self) -> String {
         if !self.lines.is_empty() {
             let lines = self.lines.iter().map(|line| printable(line));

@@ -1,4 +1,4 @@
-//! Produce requests that are encoded once and sent many times, and the reading of their responses.
+//! Produce requests that are encoded once and sent many times, and the parsing of their responses.
 
 use std::io::{self, IoSlice, Write};
 use std::ops::Range;
@@ -13,17 +13,16 @@ use ringmain_client::{ClientError, ConnectOptions};
 use ringmain_protocol::frame::patch_length;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
-/// The versions of Produce that name topics by name.
+/// The versions of Produce that identify topics by name.
 pub const PRODUCE_VERSIONS: (i16, i16) = (3, 12);
 
-/// What the broker shows of us, unless `--command-config` has a `client.id`.
+/// The client id, unless `--command-config` sets `client.id`.
 const CLIENT_ID: &str = "ringmain-bench";
 
-/// The longest wait for a connection or an ordinary answer: a topic of thousands of partitions
-/// takes a busy broker more than the client's own default.
+/// The timeout for connecting and for setup requests. For a topic with thousands of partitions, a busy broker takes
+/// longer than the client's default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How the load generator connects.
 pub fn connect_options() -> ConnectOptions {
     ConnectOptions {
         timeout: CONNECT_TIMEOUT,
@@ -31,10 +30,10 @@ pub fn connect_options() -> ConnectOptions {
     }
 }
 
-/// Where the correlation id lies: behind length, key and version.
+/// The correlation id's position: after the length, API key and version.
 const CORRELATION_ID: Range<usize> = 8..12;
 
-/// What a request says beside its batches.
+/// A request's fields other than its batches.
 #[derive(Debug, Clone)]
 pub struct ProduceShape<'a> {
     pub version: i16,
@@ -44,7 +43,7 @@ pub struct ProduceShape<'a> {
     pub client_id: &'a str,
 }
 
-/// One request: small pieces of its own, with the shared batches between them.
+/// One request: small owned pieces, interleaved with the shared batches.
 ///
 /// ```text
 /// frame  | header, topic, partition 3, length | batch | partition 4, length | batch | tags |
@@ -53,14 +52,14 @@ pub struct ProduceShape<'a> {
 #[derive(Debug)]
 pub struct ProduceRequest {
     own: Vec<u8>,
-    /// Ends of the own pieces; a batch follows each but the last.
+    /// The end of each owned piece; a batch follows each but the last.
     ends: Vec<usize>,
     batches: Vec<Bytes>,
     total_bytes: usize,
 }
 
 impl ProduceRequest {
-    /// Encodes everything but the batches, of which `batch_of` gives each partition's.
+    /// Encodes everything but the batches. `batch_of` returns each partition's batch.
     pub fn new(
         shape: &ProduceShape<'_>,
         partitions: &[i32],
@@ -114,7 +113,7 @@ impl ProduceRequest {
         self.own[CORRELATION_ID].copy_from_slice(&id.to_be_bytes());
     }
 
-    /// Writes from `sent` bytes on, in one call where the system takes all; gives the new `sent`.
+    /// Writes from byte `sent` on, in one system call if the socket accepts it all. Returns the new `sent`.
     pub fn write_from(&self, sent: usize, out: &mut impl Write) -> io::Result<usize> {
         const PIECES_MAX: usize = 256;
         let mut slices = [IoSlice::new(&[]); PIECES_MAX];
@@ -156,13 +155,13 @@ pub fn put_header(
     buffer.put_no_tags(flexible);
 }
 
-/// What a response frame (without its length) says.
+/// A parsed Produce response.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProduceAnswer {
     pub correlation_id: i32,
     /// The first error that is not retriable.
     pub refusal: Option<String>,
-    /// Where each batch lies.
+    /// Each partition's base offset or error.
     pub partitions: Vec<ProducedPartition>,
     pub throttle_ms: i32,
 }
@@ -185,7 +184,7 @@ pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceAnswer
     })
 }
 
-/// Why a batch was refused.
+/// Converts a partition's error code into an error.
 pub(super) fn batch_error(refused: &ProducedPartition) -> ClientError {
     let what = format!(
         "the broker refused a batch for partition {}",

@@ -1,5 +1,5 @@
-//! Who was busy during a run, from the kernel's counters in `/proc`: cores, the broker's threads and
-//! disks; and what of it held the run back.
+//! The utilisation of cores, broker threads and disks during a run, from the kernel's counters in `/proc`, and the
+//! bottleneck among them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,21 +11,21 @@ use serde::Serialize;
 use super::meter::TICKS_PER_SECOND;
 use ringmain_base::compact::CollectCompact;
 
-/// From here on a resource counts as full: the kernel's clock ticks are coarse, and a thread that is
-/// never idle still waits for a lock or an interrupt now and then.
+/// From this utilisation on, a resource counts as saturated: the kernel's clock ticks are coarse, and even a fully busy
+/// thread occasionally waits for a lock or an interrupt.
 const FULL_SHARE: f64 = 0.9;
 
-/// From here on other programs take so much of the processors that a full core is their doing.
+/// If other programs use at least this fraction of the CPUs, a saturated core is attributed to them.
 const FOREIGN_SHARE: f64 = 0.1;
 
 /// Counters at one moment.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Busy and all seconds of each core.
+    /// Each core's busy and total seconds.
     cores: BTreeMap<usize, (f64, f64)>,
-    /// Of the broker, by thread id.
+    /// The broker's threads, by thread id.
     threads: BTreeMap<i32, Thread>,
-    /// Seconds with at least one operation under way, by disk.
+    /// Seconds with at least one operation in flight, by disk.
     disks: BTreeMap<String, f64>,
 }
 
@@ -34,26 +34,26 @@ pub struct Thread {
     pub name: String,
     core: i32,
     pub cpu_seconds: f64,
-    /// Ready to run, but without a core.
+    /// Time spent runnable but waiting for a core.
     pub delayed_seconds: f64,
 }
 
-/// What was busy between two moments; shares are of the time between, from 0 to 1.
+/// Utilisation between two readings, as fractions of the elapsed time from 0 to 1.
 #[derive(Debug, Clone, Default, Serialize, PartialEq)]
 pub struct Resources {
-    /// By number of the core.
+    /// By core number.
     pub core_busy_shares: BTreeMap<usize, f64>,
     pub busiest_broker_thread: Option<ThreadUse>,
     /// The busiest of the load generator's threads.
     pub client_thread_busy_share: f64,
-    /// A disk with several queues may do more although it is always busy.
+    /// A disk with several queues may have spare capacity even if it is always busy.
     pub busiest_disk: Option<DiskUse>,
 }
 
 #[derive(Debug, Clone, Serialize, PartialEq)]
 pub struct ThreadUse {
     pub name: String,
-    /// Where it ran last.
+    /// The core on which the thread last ran.
     pub core: i32,
     pub busy_share: f64,
 }
@@ -65,7 +65,7 @@ pub struct DiskUse {
 }
 
 impl Counters {
-    /// What cannot be read is missing, and nobody's fault.
+    /// Counters that cannot be read are omitted without an error.
     pub fn read(broker: Option<u32>) -> Self {
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
         Self {
@@ -75,7 +75,7 @@ impl Counters {
         }
     }
 
-    /// What was busy from `self` until `now`, `seconds` later.
+    /// Returns the utilisation between `self` and `now`, which is `seconds` later.
     pub fn until(&self, now: &Self, seconds: f64) -> Resources {
         let core_share = |(core, (busy, all)): (&usize, &(f64, f64))| {
             let (busy_before, all_before) = self.cores.get(core)?;
@@ -106,7 +106,7 @@ impl Counters {
     }
 }
 
-/// `cpu0` and the like: user, nice, system, idle, iowait, irq, softirq, steal.
+/// Parses the lines `cpu0`, `cpu1`, ...: user, nice, system, idle, iowait, irq, softirq, steal.
 fn parse_cores(text: &str) -> BTreeMap<usize, (f64, f64)> {
     let core = |line: &str| {
         let mut fields = line.strip_prefix("cpu")?.split_whitespace();
@@ -155,19 +155,19 @@ fn read_disks() -> Option<BTreeMap<String, f64>> {
     Some(busy.collect_compact())
 }
 
-/// What held a run back.
+/// The resource that limited a run.
 #[derive(Debug, Clone, Serialize, PartialEq)]
 pub struct Bottleneck {
     /// `client`, `cpu`, `others` (other programs on the same cores), `network`, `disk`, or `none`.
     pub kind: &'static str,
-    /// How busy it was, from 0 to 1; of nothing if nothing was full.
+    /// The resource's utilisation, from 0 to 1; `None` if nothing was saturated.
     pub busy_share: Option<f64>,
-    /// The same for people.
+    /// A human-readable description.
     pub text: String,
 }
 
 impl Bottleneck {
-    /// For a run that kept to its rate: nothing did.
+    /// A run that sustained its target rate has no bottleneck.
     pub fn of_kept_rate() -> Self {
         Self::none("none: the rate was kept")
     }
@@ -180,9 +180,9 @@ impl Bottleneck {
         }
     }
 
-    /// The first that was full. Processors come before the disk, which is busy whenever it has
-    /// anything to do. `foreign_share` is what other programs took of all cores; `network_share` is of
-    /// the network's limit, if that was measured.
+    /// Returns the first saturated resource. CPUs are checked before the disk, which looks busy whenever it has any
+    /// work. `foreign_share` is other programs' fraction of all cores; `network_share` is the used fraction of the
+    /// network's limit, if that was measured.
     pub fn find(resources: &Resources, foreign_share: f64, network_share: Option<f64>) -> Self {
         let client = resources.client_thread_busy_share;
         let thread = resources.busiest_broker_thread.as_ref();
@@ -249,7 +249,7 @@ mod tests {
             disks: disks(7.0),
         };
         let found = before.until(&after, 4.0);
-        // The second core tells of no time at all.
+        // The second core reports no elapsed time.
         assert_eq!(found.core_busy_shares, BTreeMap::from([(0, 0.5)]));
         let busiest = found.busiest_broker_thread.unwrap();
         assert_eq!((&*busiest.name, busiest.core), ("new", 1));

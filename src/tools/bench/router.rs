@@ -42,7 +42,7 @@ pub trait Connection: Sized {
 /// A broker that is readable, or has been silent for too long.
 pub(super) type Event = (usize, Result<(), ClientError>);
 
-/// Brokers are identified by their position, which never changes.
+/// Brokers are identified by their index, which never changes.
 #[derive(Debug)]
 pub struct Router<C> {
     target: Arc<Target>,
@@ -154,8 +154,8 @@ impl<C: Connection> Router<C> {
         Ok(self.brokers[broker].connection.take())
     }
 
-    /// To be called while work waits for a route, with its oldest failure. Does not block, and
-    /// returns whether a refresh has finished. Fails when the retry time is over.
+    /// Call while work waits for a route, with the time of its oldest failure. Does not block, and returns whether a
+    /// refresh has finished. Fails when the retry time has expired.
     pub fn recover(&mut self, failed_at: Instant) -> Result<bool, String> {
         self.target.check_retry_time(failed_at, &self.last_error)?;
         if let Some(thread) = self.refresh.take_if(|thread| thread.is_finished()) {
@@ -261,7 +261,7 @@ impl<C: Connection> Router<C> {
         Ok(())
     }
 
-    /// Uses all that succeeded. The error says why a partition still has no route.
+    /// Applies the parts of a refresh that succeeded. The error says why a partition still has no route.
     fn apply(&mut self, refresh: Refresh) -> Result<(), ClientError> {
         let mut failure = None;
         for (address, client) in refresh.clients {

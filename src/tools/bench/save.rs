@@ -1,4 +1,4 @@
-//! `--save`: leaves a measured limit in a node's data directory, for the console.
+//! `--save`: stores a measured limit in a node's data directory, for the console.
 
 use std::path::Path;
 
@@ -19,12 +19,12 @@ pub fn check_data_dir(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Saves the write rate that lasts.
+/// Saves the sustained write rate.
 pub fn disk(limit: &DiskLimit, dir: &Path) -> Result<(), Failure> {
     save(Resource::Disk, limit.sustained_write, Source::Sweep, dir)
 }
 
-/// Saves a measurement against a second host, and returns whether it was one. A node finds its link
+/// Saves the limit only if it was measured against a second host, and returns whether it was. A node detects its link
 /// speed by itself.
 pub fn network(limit: &NetworkLimit, dir: &Path) -> Result<bool, Failure> {
     if limit.source != NetworkSource::SecondHost {

@@ -1,8 +1,8 @@
 //! One producer thread: sends to the leaders of its partitions, and retries batches that fail.
 //!
-//! It keeps as many requests unanswered as it may, writes with vectored calls straight from the
-//! one copy of the batches, and looks at responses only when it
-//! cannot send. Small requests that are due together go with one call, as a broker's answers do.
+//! The thread keeps as many requests in flight as allowed, uses vectored writes straight from the shared batches, and
+//! reads responses only when it cannot send. Small requests that are ready together are written with one call, as a
+//! broker's responses are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use ringmain_base::time::nanoseconds;
 use ringmain_client::ClientError;
 use ringmain_io::bench_disk::new_histogram;
 
-/// A request due sooner than this is waited for by polling: a sleeping thread wakes about 60 us
+/// If the next send is sooner than this, the thread spins instead of sleeping: a sleeping thread wakes about 60 us
 /// late, which would count as latency.
 const SPIN_BEFORE_SEND: Duration = Duration::from_micros(100);
 
-/// When requests are due: every `interval`, from `offset` on.
+/// The send schedule: one request every `interval`, starting at `offset`.
 #[derive(Debug)]
 pub struct Pace {
     pub interval: Duration,
@@ -41,18 +41,18 @@ pub struct Sender {
     pub in_flight_max: usize,
     pub request_records: u64,
     pub pace: Option<Pace>,
-    /// Who is told where each batch lies, if consumers wait for them.
+    /// Receives each batch's offset, if consumers are waiting for the batches.
     pub flights: Option<Arc<Flights>>,
 }
 
-/// A worker's latencies in nanoseconds, all from the sending, or from the time at which it was due.
+/// A worker's latencies in nanoseconds, measured from the send time or, with a schedule, the scheduled time.
 #[derive(Debug)]
 pub struct Timing {
-    /// To the answer.
+    /// Until the response arrives.
     pub latency: Histogram<u64>,
-    /// To the sending.
+    /// Until the request is actually sent.
     pub lateness: Histogram<u64>,
-    /// To the consumer.
+    /// Until the consumer receives the batch.
     pub delivery: Histogram<u64>,
 }
 
@@ -65,11 +65,11 @@ impl Timing {
         }
     }
 
-    /// What all workers saw.
+    /// Merges the timings of all workers.
     pub fn sum(timings: &[Self]) -> Self {
         let mut sum = Self::new();
         for timing in timings {
-            // All histograms have the same bounds, so that nothing is out of range.
+            // All histograms have the same bounds, so this cannot fail.
             let _ = sum.latency.add(&timing.latency);
             let _ = sum.lateness.add(&timing.lateness);
             let _ = sum.delivery.add(&timing.delivery);
@@ -128,7 +128,7 @@ impl Sender {
         run.send_until_over()
     }
 
-    /// When the request of that number is due, if there is a pace.
+    /// Returns the scheduled time of the given request, if there is a schedule.
     fn due(&self, begun: Instant, number: u64) -> Option<Instant> {
         let pace = self.pace.as_ref()?;
         Some(begun + pace.offset + pace.interval.mul_f64(number as f64))
@@ -139,7 +139,7 @@ impl Run<'_> {
     fn send_until_over(mut self) -> Result<Timing, String> {
         let mut events = Vec::new();
         while !self.load.has_failed() {
-            // 1. Send until a socket is full, enough is unanswered, or nothing is due.
+            // 1. Send until a socket is full, the in-flight limit is reached, or the schedule allows no more.
             let next_due = self.start_due_requests();
             let had_backlog = self.has_backlog();
             self.flush()?;
@@ -149,11 +149,11 @@ impl Run<'_> {
             if self.is_over && self.free_slots.len() == self.slots.len() {
                 break;
             }
-            // 2. Wait for room, an answer, or the next due time.
+            // 2. Wait for a writable socket, a response, or the next scheduled time.
             let timeout = next_due
                 .map(|due| due.saturating_duration_since(Instant::now() + SPIN_BEFORE_SEND));
             self.sender.router.wait(timeout, &mut events)?;
-            // 3. Take what answers there are.
+            // 3. Read the available responses.
             for (broker, readable) in events.drain(..) {
                 match readable {
                     Ok(()) => self.receive(broker)?,
@@ -168,7 +168,8 @@ impl Run<'_> {
         self.sender.router.connections().any(Pipeline::has_backlog)
     }
 
-    /// Returns when the next request is due, if only the schedule holds it back.
+    /// Starts the requests that are ready. Returns the next request's scheduled time, if only the schedule holds it
+    /// back.
     fn start_due_requests(&mut self) -> Option<Instant> {
         while !self.is_over && !self.has_backlog() {
             let slot = *self.free_slots.last()?;
@@ -266,7 +267,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Tells the consumers the offsets of the accepted batches, and retries the others.
+    /// Reports the offsets of the accepted batches to the consumers, and retries the others.
     fn handle_response(
         &mut self,
         attempt: &Attempt,
@@ -301,7 +302,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// An attempt succeeded. The request is counted with its last one.
+    /// Completes a successful attempt. The request is counted when its last attempt completes.
     fn finish(&mut self, slot: usize) {
         let request = &mut self.slots[slot];
         request.attempts -= 1;
@@ -318,7 +319,7 @@ impl Run<'_> {
 
     fn disconnect(&mut self, broker: usize, error: &ClientError) -> Result<(), String> {
         if self.sender.workload.acks == 0 {
-            // Closing the connection is also how a broker refuses such a batch.
+            // With acks=0, a broker also rejects a batch by closing the connection.
             return Err(format!(
                 "cannot tell which batches to retry with --acks 0 (use 1 or all): {error}"
             ));

@@ -1,12 +1,11 @@
-//! Which of its requests a connection sends next: one after the other, or some more often, as keys
-//! of uneven popularity bring it about.
+//! Selects a connection's next request: round-robin, or weighted to model keys of uneven popularity.
 
 use rand::distr::Distribution;
 use rand::distr::weighted::WeightedIndex;
 use rand::rngs::StdRng;
 use rand::{SeedableRng, rng};
 
-/// The next request of a connection.
+/// Selects the next request of a connection.
 #[derive(Debug)]
 pub enum Turns {
     InOrder {
@@ -71,7 +70,7 @@ mod tests {
 
     #[test]
     fn zipf_s_law_gives_the_first_partition_the_most() {
-        // 1 + 1/2 + 1/4 = 7/4; the deviation allowed is over ten times the standard one.
+        // 1 + 1/2 + 1/4 = 7/4; the tolerance is over ten standard deviations.
         let turns = Turns::by_zipf(&[0, 1, 3], 1.0).unwrap();
         for (found, wanted) in shares(turns, 3)
             .iter()

@@ -61,7 +61,7 @@ impl Target {
         self.retry(|| {
             let mut cluster = self.connect_any(&self.connector)?;
             let controller = cluster.controller()?;
-            // Before Kafka 2.4 (KIP-464), the default cannot be asked for.
+            // Before Kafka 2.4 (KIP-464), CreateTopics cannot request the default replication factor.
             let has_default = controller.version(ApiKey::CreateTopics, 4, 4).is_ok();
             let topic = NewTopic {
                 name: &self.topic,
@@ -86,7 +86,7 @@ impl Target {
         Ok((cluster, topic))
     }
 
-    /// The same, but a partition without a leader is an error.
+    /// Like [`Self::look_up`], but fails if a partition has no leader.
     pub fn look_up_leaders(&self) -> Result<(Cluster, TopicInfo), ClientError> {
         let (cluster, topic) = self.look_up(&self.connector)?;
         match topic.partitions.iter().find(|it| it.leader.is_none()) {

@@ -48,7 +48,7 @@ fn sizes_are_read_as_people_write_them() {
     assert_eq!(show_bytes(3 << 29), "1.5 GiB");
 }
 
-/// Takes few bytes at a time, so that requests are cut anywhere.
+/// Accepts only a few bytes per write, so that requests are split at any position.
 struct Trickle {
     taken: Vec<u8>,
     step: usize,

@@ -15,7 +15,7 @@ use ringmain_client::partitioner::partition_of_key;
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 
-/// A keyed load has different requests of about this size together, and at most so many of them.
+/// A keyed load's distinct requests total about this size, and number at most `KEYED_REQUESTS_MAX`.
 const KEYED_BYTES: usize = 16 << 20;
 const KEYED_REQUESTS_MAX: usize = 16_384;
 
@@ -31,7 +31,7 @@ pub struct Workload {
 pub struct Request {
     pub partitions: Vec<i32>,
     batches: Payload,
-    /// Of all batches.
+    /// The total of all batches.
     pub bytes: u64,
 }
 
@@ -54,14 +54,14 @@ impl Request {
 /// The values of the records that fill one batch.
 pub(super) struct Records {
     values: Vec<Vec<u8>>,
-    /// Of that batch, uncompressed.
+    /// The batch's uncompressed size.
     bytes: usize,
     time: TimestampMs,
     compression: Compression,
 }
 
 impl Records {
-    /// At least one record. With `keys`, there is room for the longest key.
+    /// Creates at least one record. With `keys`, reserves space for the longest key.
     pub fn new(
         record_size: u64,
         batch_bytes: u64,
@@ -130,7 +130,7 @@ impl Records {
         if groups.iter().any(|group| group.len() < batches) {
             groups = vec![topic.partitions.iter().map(|it| it.index).collect()];
         }
-        // By partition, so that the leaders take turns as they do in the topic.
+        // Order by partition, so that the leaders alternate as they do in the topic.
         let mut requests = BTreeMap::new();
         for group in groups {
             for (turn, partition) in group.iter().enumerate() {
@@ -177,7 +177,7 @@ fn key(number: usize) -> Vec<u8> {
     format!("key-{number}").into_bytes()
 }
 
-/// Text of which compression takes away about half: random digits between repeated words.
+/// Returns text that compresses to about half its size: random digits between repeated words.
 fn record_value(len: usize, random: &mut Xoshiro256PlusPlus) -> Vec<u8> {
     let mut value = Vec::with_capacity(len + 32);
     while value.len() < len {

@@ -21,7 +21,7 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone)]
 pub struct AdminClient {
-    /// As it was given.
+    /// The address as the user gave it.
     pub address: String,
     /// Scheme, host and port.
     origin: String,
@@ -44,7 +44,7 @@ impl AdminClient {
         Ok(client?.with_token(token_of_variable()?.as_ref()))
     }
 
-    /// The admin token of a node on this host. It never crosses the network unencrypted.
+    /// Sets the admin token of a node on this host. The token never crosses the network unencrypted.
     pub fn with_token(mut self, token: Option<&AdminToken>) -> Self {
         if token.is_some() && (self.has_tls() || is_loopback(&host_of(&self.origin))) {
             self.token = token.cloned();
@@ -54,7 +54,7 @@ impl AdminClient {
 
     fn with(address: &str, config: CommandConfigArgs) -> Result<Self, Failure> {
         let connector = config.connector(ConnectOptions::default());
-        // Without the address in the message: it may hold a password.
+        // Omit the address from the message, since it may contain a password.
         let (has_tls, authority) = split_address(address).ok_or_else(|| {
             Failure::usage(
                 "give --admin as HOST:PORT, http://HOST:PORT or https://HOST:PORT, and credentials in --command-config",
@@ -76,7 +76,8 @@ impl AdminClient {
         })
     }
 
-    /// For an address that the user did not name: it gets credentials only if its certificate is trusted.
+    /// Creates a client for an address that the user did not name. It sends credentials only if the server's
+    /// certificate is trusted.
     pub fn guessed(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
         let mut client = Self::with(address, connect.config.clone())?;
         client.may_send_credentials = client.has_tls();
@@ -88,7 +89,7 @@ impl AdminClient {
         self.tls.is_some()
     }
 
-    /// For a destructive command to name.
+    /// Returns the target that a destructive command names in its prompt.
     pub fn target(&self, timeout: Duration) -> Target {
         Target::cluster(&self.address, self.config.profile_note(), || {
             let body = self.get("/v1/status", timeout).ok()?;
@@ -97,7 +98,7 @@ impl AdminClient {
         })
     }
 
-    /// For a route of the console's API, whose errors say what to do.
+    /// Posts to a route of the console's API, whose errors include advice.
     pub fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -124,7 +125,7 @@ impl AdminClient {
         if status < 400 {
             return Ok(body);
         }
-        // The console's routes say why.
+        // The console's routes include a reason in the body.
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
         let reason = match error["error"]["message"].as_str().filter(|_| status != 401) {
             Some(message) => message.to_owned(),
@@ -133,7 +134,7 @@ impl AdminClient {
         Err(format!("no status from {}: {reason}", self.address))
     }
 
-    /// Posts `json`, if there is any. No status is an error.
+    /// Sends a POST if `json` is given, and otherwise a GET. No HTTP status is treated as an error.
     fn call(
         &self,
         path: &str,
@@ -142,7 +143,8 @@ impl AdminClient {
     ) -> Result<(u16, Vec<u8>), String> {
         let admin = &self.address;
         let sasl = self.connector.sasl().filter(|_| self.may_send_credentials);
-        // Commands reach a node directly, also by Kafka's protocol. A proxy in a node's environment is for its object store.
+        // Commands connect to a node directly, as they do over the Kafka protocol. A proxy in a node's environment is
+        // meant for its object store.
         let config = ureq::Agent::config_builder()
             .proxy(None)
             .timeout_global(Some(timeout))
@@ -226,7 +228,7 @@ impl AdminClient {
     }
 }
 
-/// Whether the scheme, if there is one, has TLS; and the host and port. `None` if the address is malformed.
+/// Returns whether the scheme, if any, uses TLS, and the host and port. Returns `None` if the address is malformed.
 pub(super) fn split_address(address: &str) -> Option<(Option<bool>, &str)> {
     let (has_tls, authority) = match address.split_once("://") {
         None => (None, address),

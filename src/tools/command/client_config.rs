@@ -1,7 +1,7 @@
 //! `--profile` and `--command-config`: addresses, TLS and SASL for client commands, from Kafka's client properties.
 //!
-//! A profile's credentials go only to its own servers, and to those that a command line names together with
-//! `--profile`. `choose` has the rule for the cluster, and `for_server` that for HTTP servers.
+//! A profile's credentials go only to its own servers, and to servers that the command line names together with
+//! `--profile`. `choose` implements this rule for the cluster, and `for_server` for HTTP servers.
 
 use std::fmt;
 use std::path::Path;
@@ -20,7 +20,7 @@ use ringmain_config::client::ClientProperties;
 const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
 
 pub const PROFILE_VARIABLE: &str = "RINGMAIN_PROFILE";
-/// These set aside a profile that `--profile` does not name.
+/// These variables override any profile that is not named by `--profile`.
 const CLUSTER_VARIABLES: [&str; 2] = ["RINGMAIN_BOOTSTRAP", "RINGMAIN_COMMAND_CONFIG"];
 /// The id of `--registry` in a command that talks to nothing else.
 pub(super) const SOLE_REGISTRY: &str = "sole_registry";
@@ -57,11 +57,11 @@ fn parse_name_or_none(text: &str) -> Result<String, String> {
 pub struct CommandConfigArgs {
     file: Option<CommandConfig>,
     profile: Option<Profile>,
-    /// `--bootstrap`, or a sole `--registry`, is on the command line.
+    /// Whether the command line has `--bootstrap`, or `--registry` for a command that uses only a registry.
     has_address_flag: bool,
     /// Why the user's profile is not used, to explain a failure.
     set_aside: Option<String>,
-    /// The variable that has set the user's profile aside.
+    /// The variable that has overridden the user's profile.
     overridden_by: Option<&'static str>,
     /// A flag has replaced the profile's address, so the server may be another cluster's.
     is_redirected: bool,
@@ -139,8 +139,8 @@ fn source(matches: &ArgMatches, id: &str) -> Option<ValueSource> {
     matches.value_source(id)
 }
 
-/// With `--profile`, flags replace parts of the profile, and variables do not count. Any other profile is used whole,
-/// or, if a flag or variable names a cluster, not even read.
+/// With `--profile`, flags replace parts of the profile, and variables are ignored. Any other profile is used unchanged
+/// or, if a flag or variable names a cluster, is not even read.
 fn choose(
     named: Option<&str>,
     file: Option<CommandConfig>,
@@ -265,17 +265,18 @@ impl CommandConfigArgs {
         Some(&self.profile.as_ref()?.name)
     }
 
-    /// What a suggested command needs at its end to use the same profile.
+    /// Returns the option to append to a suggested command, so that it uses the same profile.
     pub fn profile_option(&self) -> String {
         (self.profile()).map_or(String::new(), |it| format!(" --profile {it}"))
     }
 
-    /// For a command that is about this host, and so about no cluster that the command line does not name.
+    /// Drops the profile unless `--profile` named it. For commands about this host, which must use no cluster that the
+    /// command line does not name.
     pub fn forget_current_profile(&mut self) {
         self.profile.take_if(|it| !it.is_from_flag);
     }
 
-    /// The part that a profile has in the choice of the server, which the command line may not show.
+    /// Describes how a profile affected the choice of the server, which the command line may not show.
     pub fn profile_note(&self) -> Option<String> {
         let Some(name) = self.profile() else {
             return Some(format!("no profile, since {} is set", self.overridden_by?));
@@ -323,7 +324,7 @@ impl CommandConfigArgs {
         }
     }
 
-    /// A failure to connect or log in, with the part that a profile has in it.
+    /// Extends the message of a connection or login failure with the profile's role in it.
     pub(super) fn explain(&self, message: &str) -> String {
         match (self.profile_note(), &self.set_aside) {
             (Some(note), _) if self.profile.is_some() && self.file.is_none() => {
@@ -353,7 +354,8 @@ impl CommandConfigArgs {
         configs.find_map(|it| it.properties.get(key))
     }
 
-    /// A file replaces all of a profile's TLS and SASL, since a mix could pair a store with another's password.
+    /// A file replaces all of a profile's TLS and SASL settings, since a mix could pair a key store with another's
+    /// password.
     fn security(&self) -> Option<&CommandConfig> {
         let of_profile = self.profile.as_ref().map(|it| &it.config);
         self.file.as_ref().or(of_profile)

@@ -1,4 +1,5 @@
-//! Whether the cluster's SASL credentials may travel to an HTTP server. HTTP Basic sends the password itself, even for SCRAM.
+//! Decides whether the cluster's SASL credentials may be sent to an HTTP server. HTTP Basic sends the password itself,
+//! even for SCRAM.
 
 use super::client_config::CommandConfigArgs;
 use ringmain_client::ConnectOptions;
@@ -8,8 +9,8 @@ use ringmain_security::sasl::Mechanism;
 /// The client property with which a user accepts unencrypted credentials.
 pub const PLAINTEXT_CREDENTIALS: &str = "ringmain.http.plaintext.credentials";
 
-/// For a server that the user has named. Plain HTTP needs their consent, unless the configuration has no TLS and either no
-/// secret is sent or it stays on this host.
+/// Applies to a server that the user has named. Plain HTTP needs the user's consent, unless the configuration has no
+/// TLS and either no secret is sent or the server is on this host.
 pub(super) fn may_travel_to(url: &str, config: &CommandConfigArgs) -> bool {
     let has_consent = config.get(PLAINTEXT_CREDENTIALS);
     url.starts_with("https:")
@@ -18,13 +19,13 @@ pub(super) fn may_travel_to(url: &str, config: &CommandConfigArgs) -> bool {
             && (is_ticket(config) || is_loopback(&host_of(url))))
 }
 
-/// A Kerberos ticket holds no password, and only the service that it is for accepts it.
+/// A Kerberos ticket holds no password, and only the service that it was issued for accepts it.
 pub(super) fn is_ticket(config: &CommandConfigArgs) -> bool {
     let connector = config.connector(ConnectOptions::default());
     (connector.sasl()).is_some_and(|it| it.mechanism() == Mechanism::Gssapi)
 }
 
-/// What to do if [`may_travel_to`] is false.
+/// Returns the advice to show if [`may_travel_to`] is false.
 pub(super) fn withheld_advice() -> String {
     format!(
         "credentials are not sent over plain HTTP to another host, or from a configuration with TLS; use https://, or accept that with {PLAINTEXT_CREDENTIALS}=true in --command-config"

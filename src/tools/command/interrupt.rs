@@ -24,7 +24,7 @@ pub fn on_signal(act: impl FnOnce(i32) + Send + 'static) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Ends the process as the signal would have: a shell's loop around the command ends with it then.
+/// Ends the process with the signal's default action, so that a shell loop around the command ends too.
 pub fn die_of(signal: i32) -> ! {
     let _ = emulate_default_handler(signal);
     std::process::exit(128 + signal)

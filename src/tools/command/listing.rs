@@ -1,14 +1,14 @@
-//! Tables for people, as text.
+//! Human-readable text tables.
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
 use ringmain_base::text::printable;
 
-/// An aligned table without lines: easy to read, and to cut with awk.
+/// An aligned table without borders, which is easy to read and to process with awk.
 #[derive(Debug)]
 pub struct Listing(Table);
 
-/// How a column stands under its title.
+/// A column's title and alignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Column {
     Text(&'static str),

@@ -1,4 +1,5 @@
-//! What `cli` shares with the engines below it. Standard output is not here: only `cli` prints results.
+//! Code that `cli` shares with the command implementations in this crate. Standard output is not handled here: only
+//! `cli` prints results.
 //!
 //! Reading order: this file (how a command fails), [`options`] with [`client_config`] (which settings apply),
 //! [`profiles`] and [`profile`] (saved clusters), [`target`] (what a destructive command names), [`topic_selection`] (names and patterns),
@@ -31,15 +32,15 @@ use ringmain_cluster::identity::{IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use ringmain_config::ConfigError;
 pub use target::Target;
 
-/// Why a command ends otherwise than well.
+/// Why a command ends abnormally.
 #[derive(Debug)]
 pub enum Failure {
-    /// One line for the person, and the exit code.
+    /// A one-line message for the user, and the exit code.
     Told { message: String, code: u8 },
-    /// Nobody reads what we print any more (`| head`): the end, and no failure. A command that does more than
-    /// print finishes that first.
+    /// Standard output was closed (`| head`), which ends the command without an error. A command with side effects
+    /// finishes them first.
     NoReader,
-    /// Ctrl-C, or another signal, after what had to be finished.
+    /// Ctrl-C or another signal, reported after the command's cleanup.
     Signal(i32),
 }
 
@@ -70,18 +71,18 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// One line of what clap says in several; help and version are printed as they are.
+/// Condenses clap's multi-line error into one line. Help and version are printed unchanged.
 pub fn bad_command_line(error: clap::Error) -> Failure {
     let asks_for_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
     if !error.use_stderr() || asks_for_help {
         error.exit();
     }
     let rendered = error.to_string();
-    // About a profile, so the help would not help.
+    // The error is about a profile, so do not point to `--help`.
     if error.kind() == ErrorKind::Io {
         return Failure::usage(rendered.trim().trim_start_matches("error: "));
     }
-    // The reason may go on in lines of its own: what is missing, or which values there are.
+    // The reason may continue on further lines, which list the missing arguments or the possible values.
     let reason: Vec<&str> = rendered
         .lines()
         .take_while(|line| !line.trim().is_empty())
@@ -100,7 +101,7 @@ pub fn bad_command_line(error: clap::Error) -> Failure {
     Failure::usage(format!("{}; {tip}", reason.trim_start_matches("error: ")))
 }
 
-/// All that is wrong with the configuration.
+/// Joins all of the configuration's problems into one line.
 pub fn one_line(error: ConfigError) -> Failure {
     let problems: Vec<String> = error.problems.iter().map(ToString::to_string).collect();
     Failure::usage(problems.join("; "))

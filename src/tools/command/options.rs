@@ -1,4 +1,4 @@
-//! Options that several commands have.
+//! Options that several commands share.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -36,7 +36,7 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    /// For a command that has these options in a form of its own.
+    /// For a command that declares these options in its own way.
     pub fn new(config: CommandConfigArgs, timeout: Duration) -> Self {
         Self {
             bootstrap: None,
@@ -54,7 +54,7 @@ impl ConnectArgs {
         connected.map_err(|error| self.config.explain_failure(error))
     }
 
-    /// For a destructive command to name. `cluster` is from [`Self::connect`].
+    /// Returns the target that a destructive command names in its prompt. `cluster` is from [`Self::connect`].
     pub fn target(&self, cluster: &mut Cluster) -> Target {
         let address = cluster.home().address().to_owned();
         Target::cluster(&address, self.config.profile_note(), || {
@@ -106,7 +106,7 @@ impl CompressionArg {
     }
 }
 
-/// `HOST:PORT`, for whoever connects or listens without [`ConnectArgs`].
+/// Parses `HOST:PORT`, for commands that connect or listen without [`ConnectArgs`].
 pub fn parse_address(text: &str) -> Result<String, String> {
     match host_of(text) {
         Ok(_) => Ok(text.to_owned()),
@@ -123,7 +123,7 @@ pub fn parse_acks(text: &str) -> Result<i16, String> {
     }
 }
 
-/// `NAME=VALUE`, cut at the first `=`.
+/// Parses `NAME=VALUE`, split at the first `=`.
 pub fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {
@@ -156,12 +156,12 @@ pub fn parse_separator(text: &str) -> Result<String, Infallible> {
     Ok(parts.join(r"\t"))
 }
 
-/// Numbers of partitions as `0,2-4`, each once and in order.
+/// Sorted, distinct partition numbers, parsed from a list such as `0,2-4`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionList(pub Vec<i32>);
 
 pub fn parse_partitions(text: &str) -> Result<PartitionList, String> {
-    /// More than a topic has; a slip of the finger must not fill the memory.
+    /// More than any topic has. Keeps a typo from exhausting memory.
     const PARTITIONS_MAX: usize = 1_000_000;
     let wrong = || "give numbers such as 0 or 0,2-4".to_owned();
     let mut partitions = Vec::new();
@@ -198,7 +198,8 @@ pub fn select_partitions(
     }
 }
 
-/// Splits lists of names or patterns at commas. A value with a brace stays whole: its comma is part of a repetition.
+/// Splits lists of names or patterns at commas. A value with a brace stays whole, since its comma is part of a regex
+/// repetition.
 pub fn split_patterns(values: &[String]) -> Vec<String> {
     let parts = values
         .iter()
@@ -206,7 +207,7 @@ pub fn split_patterns(values: &[String]) -> Vec<String> {
     parts.map(|it| it.trim().to_owned()).collect()
 }
 
-/// The names in their order, without repetitions.
+/// Removes duplicates, and keeps the order.
 pub fn distinct(names: &[String]) -> Vec<&str> {
     let mut seen = BTreeSet::new();
     names

@@ -1,4 +1,5 @@
-//! What a profile must have beyond any `--command-config` file, so that it means the same cluster wherever it is used.
+//! Validates the requirements that a profile has beyond those of a `--command-config` file, so that it means the same
+//! cluster wherever it is used.
 
 use std::path::Path;
 
@@ -27,7 +28,8 @@ pub fn load(profiles: &Profiles, name: &str) -> Result<(ClientProperties, Connec
     })
 }
 
-/// Reads the stores that the file names, but connects to nothing. The error has no value, since any might be a secret.
+/// Reads the key and trust stores that the file names, but makes no connection. The error quotes no value, since any
+/// might be a secret.
 pub fn check(file: &ClientFile) -> Result<(ClientProperties, Connector), String> {
     for (key, value) in file.entries()? {
         if let Some(what) = relative_path_in(&key, &value) {
@@ -67,7 +69,7 @@ pub fn check(file: &ClientFile) -> Result<(ClientProperties, Connector), String>
 pub fn is_relative_path(key: &str, value: &str) -> bool {
     let is_path = key.contains("ssl.") && key.ends_with(".location")
         || matches!(key, "https.ca.location" | "sasl.kerberos.keytab" | "keyTab");
-    // To librdkafka, `probe` means the system's authorities.
+    // To librdkafka, `probe` means the system's certificate authorities.
     is_path && !matches!(value, "" | "probe") && Path::new(value).is_relative()
 }
 

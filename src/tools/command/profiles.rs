@@ -1,4 +1,5 @@
-//! The saved profiles: `NAME.properties` for each, and the file `current` with a name, in a folder that only its owner can use.
+//! The saved profiles, in a folder that only its owner can access: one `NAME.properties` each, and the file `current`,
+//! which holds the current profile's name.
 
 use std::fs::{self, DirBuilder, Metadata, Permissions};
 use std::io::{self, Write};
@@ -25,7 +26,7 @@ pub fn parse_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Its methods take only names that have passed [`parse_name`].
+/// The methods accept only names that have passed [`parse_name`].
 pub struct Profiles {
     dir: PathBuf,
 }
@@ -79,8 +80,8 @@ impl Profiles {
         Err(format!("there is no profile `{name}`; {advice}"))
     }
 
-    /// Whether a profile was made current. It was not if the folder is closed to this user, as when a service has
-    /// inherited another's `HOME`.
+    /// Whether a current profile is set. Returns false if this user cannot access the folder, as when a service has
+    /// inherited another user's `HOME`.
     pub fn has_current(&self) -> bool {
         self.dir.join(CURRENT).symlink_metadata().is_ok()
     }
@@ -135,7 +136,7 @@ impl Profiles {
     }
 
     pub fn save(&self, name: &str, file: &ClientFile) -> Result<(), String> {
-        // A symbolic link, as into a folder of dotfiles, stays one.
+        // Write through a symbolic link, such as one into a dotfiles folder, instead of replacing it.
         let path = self.path(name);
         self.write(&path.canonicalize().unwrap_or(path), file.text())
     }
@@ -144,7 +145,7 @@ impl Profiles {
         remove(&self.path(name))
     }
 
-    /// A reader sees the old text or the new, and no other user ever sees either.
+    /// Replaces the file atomically. Other users can never read its contents.
     fn write(&self, path: &Path, text: &str) -> Result<(), String> {
         let unusable = |error| cannot("write in", &self.dir, &error);
         let mut builder = DirBuilder::new();
@@ -153,7 +154,7 @@ impl Profiles {
         check_owner(&self.dir, &self.dir.metadata().map_err(unusable)?)?;
         fs::set_permissions(&self.dir, Permissions::from_mode(0o700)).map_err(unusable)?;
         let replace = || -> io::Result<()> {
-            // It is created with mode 0600.
+            // The temporary file is created with mode 0600.
             let mut file = NamedTempFile::new_in(path.parent().unwrap_or(&self.dir))?;
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
@@ -164,7 +165,7 @@ impl Profiles {
     }
 }
 
-/// Opening a FIFO would wait forever.
+/// Reads only a regular file, since opening a FIFO would block forever.
 fn read_regular(path: &Path) -> Result<ClientFile, String> {
     match path.metadata() {
         Ok(metadata) if !metadata.is_file() => Err("it is not a regular file".to_owned()),

@@ -9,12 +9,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::{Failure, interrupt};
 use ringmain_base::text::printable;
 
-/// Whether a person is looking at standard error: only then progress and hints are shown.
+/// Whether standard error is a terminal. Progress and hints are shown only then.
 pub fn is_watched() -> bool {
     io::stderr().is_terminal()
 }
 
-/// A word to the person that is neither a result nor a failure.
+/// Prints a notice for the user that is neither a result nor a failure.
 pub fn tell(text: &str) {
     let _ = writeln!(io::stderr(), "ringmain: {}", printable(text));
 }
@@ -28,8 +28,8 @@ pub fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())
 }
 
-/// Follows a copy that goes on without the command, as `detached` says on Ctrl-C. `poll` updates the bar, and returns
-/// the result or the pause before its next call.
+/// Watches a copy that continues without the command. On Ctrl-C, prints `detached`, which says so. `poll` updates the
+/// bar, and returns the result or the pause before its next call.
 pub fn watch<T>(
     detached: &'static str,
     mut poll: impl FnMut(&ProgressBar) -> Result<ControlFlow<T, Duration>, Failure>,
@@ -47,7 +47,7 @@ pub fn watch<T>(
     Ok(result)
 }
 
-/// The loop of [`watch`], for a command that reports in lines and leaves Ctrl-C alone.
+/// The loop of [`watch`], for a command that prints lines and does not handle Ctrl-C.
 pub fn poll_until_done<T>(
     mut poll: impl FnMut() -> Result<ControlFlow<T, Duration>, Failure>,
 ) -> Result<T, Failure> {

@@ -41,7 +41,7 @@ pub struct RegistryOption {
 }
 
 impl RegistryOption {
-    /// `is_implied` by another option.
+    /// `is_implied` is true if another option requires a registry.
     pub fn client(
         &self,
         connect: &ConnectArgs,
@@ -82,7 +82,7 @@ impl RegistryArgs {
         client(&urls, &config, bootstrap, self.timeout)
     }
 
-    /// For a destructive command to name.
+    /// Returns the target that a destructive command names in its prompt.
     pub fn target(&self) -> Result<Target, Failure> {
         let (urls, config) = self.choose()?;
         Ok(Target::new(
@@ -155,7 +155,7 @@ fn client(
     Ok(RegistryClient(Arc::new(Servers { servers, current })))
 }
 
-/// The nodes of one registry. It stays with the one that last responded.
+/// The nodes of one registry. Requests keep going to the node that last responded.
 struct Servers {
     servers: Vec<Server>,
     current: AtomicUsize,
@@ -188,12 +188,12 @@ struct Server {
 #[derive(Clone, Copy)]
 enum Login {
     None,
-    /// The registry's own, from this key.
+    /// The registry's own credentials, from this property.
     Own(&'static str),
-    /// The cluster's, because the file says so.
+    /// The cluster's credentials, because the file says to inherit them.
     Inherited,
-    /// The cluster's, if the server asks for them as Ringmain's registry does. Either it has a trusted certificate for a
-    /// broker's host, or they are a Kerberos ticket.
+    /// The cluster's credentials, if the server requests them as Ringmain's registry does. Used if the server has a
+    /// trusted certificate for a broker's host, or the credentials are a Kerberos ticket.
     IfRingmain,
     /// None, since nothing shows that the server belongs to the cluster.
     Unrelated,
@@ -212,7 +212,7 @@ impl Server {
             config.properties(),
             config.connector(ConnectOptions::default()),
         );
-        // Without the URL in the message: it holds a password.
+        // Omit the URL from the message, since it contains a password.
         if url.contains('@') {
             return Err(format!(
                 "give the registry's URL without credentials, and {USER_INFO}=USER:PASSWORD in --command-config"

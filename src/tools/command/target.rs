@@ -1,4 +1,5 @@
-//! What a destructive command is about to change, for its prompt or its notice. `output` prints those.
+//! The cluster or registry that a destructive command is about to change, for the prompt or notice that `output`
+//! prints.
 
 use std::io::{self, IsTerminal};
 
@@ -6,12 +7,12 @@ use std::io::{self, IsTerminal};
 #[derive(Debug)]
 pub struct Target {
     pub(crate) description: String,
-    /// A profile is used, or a variable has set it aside.
+    /// Whether a profile is in use, or a variable has overridden it.
     pub(crate) is_announced: bool,
 }
 
 impl Target {
-    /// `find_id` is called only if somebody may see the id, so that a script without a profile sends no further request.
+    /// `find_id` is called only if the id may be displayed, so that a script without a profile sends no extra request.
     pub(super) fn cluster(
         address: &str,
         note: Option<String>,

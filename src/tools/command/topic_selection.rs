@@ -10,7 +10,7 @@ use ringmain_base::text::shortened;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 use ringmain_protocol::pattern::{Pattern, Subject};
 
-/// What only a pattern can contain.
+/// The characters that only a pattern can contain.
 const OPERATORS: &str = r"*+?|^$\()[]{}";
 
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ pub struct PatternArgs {
 }
 
 impl PatternArgs {
-    /// Each of `values` may be a list with commas. No values select all topics.
+    /// Each of `values` may be a comma-separated list. An empty slice selects all topics.
     pub fn selection(&self, values: &[String]) -> Result<TopicSelection, Failure> {
         let texts = split_patterns(values);
         if self.regex || texts.is_empty() {
@@ -101,7 +101,7 @@ impl TopicPatterns {
         self.patterns.is_empty() || self.patterns.iter().any(matches)
     }
 
-    /// What to say when [`Self::find`] finds nothing.
+    /// Returns the message to show when [`Self::find`] finds nothing.
     pub fn no_match(&self, cluster: &mut Cluster) -> String {
         let topics = cluster.info().map(|it| it.topics).unwrap_or_default();
         let has_internal = (topics.iter()).any(|it| it.is_internal && self.matches(&it.name));

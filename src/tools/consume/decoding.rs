@@ -1,4 +1,4 @@
-//! `consume --registry`: keys and values with a schema's id, as JSON.
+//! `consume --registry`: decodes keys and values that have a schema id into JSON.
 
 use std::collections::HashSet;
 
@@ -43,7 +43,7 @@ pub struct Decoding {
     messages: MessageArgs,
     /// Whether the output is JSON lines, from which `produce` must be able to make an exact copy.
     is_for_copy: bool,
-    /// Whether the output has keys, and values.
+    /// Whether the output includes keys, and whether it includes values.
     shown: [bool; 2],
     causes: HashSet<(String, bool, String)>,
 }
@@ -59,7 +59,7 @@ impl Decoding {
         }
     }
 
-    /// Fails if the registry does, rather than the record.
+    /// Fails only on a registry failure, not on a record that cannot be decoded.
     pub fn decode(
         &mut self,
         topic: &str,

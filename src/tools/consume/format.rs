@@ -13,7 +13,7 @@ use ringmain_protocol::contents::RecordContents;
 /// How a null key or value is shown.
 const NULL: &[u8] = b"null";
 
-/// What a template may name.
+/// The fields that a template may name.
 const FIELDS: [(&str, Field); 9] = [
     ("topic", Field::Topic),
     ("partition", Field::Partition),
@@ -87,7 +87,7 @@ impl RecordFormat {
     }
 }
 
-/// For clap: `text`, `json` or a template. The error is shown behind the option's name.
+/// Parses `text`, `json` or a template for clap, which shows the error after the option's name.
 pub fn parse_format(text: &str) -> Result<RecordFormat, String> {
     match text {
         "text" => Ok(RecordFormat::value()),
@@ -161,7 +161,7 @@ fn parse_template(text: &str) -> Result<Template, String> {
 pub struct Printer {
     topic: String,
     format: RecordFormat,
-    /// Show control characters instead of sending them: a terminal would obey.
+    /// If set, control characters are escaped, since a terminal would interpret them.
     is_terminal: bool,
     zone: TimeZone,
 }
@@ -180,7 +180,7 @@ impl Printer {
         &self.topic
     }
 
-    /// Adds a record and a line end. `decoded` is `None` without a registry.
+    /// Appends a record and a newline. `decoded` is `None` without a registry.
     pub fn print(
         &self,
         out: &mut Vec<u8>,
@@ -196,7 +196,7 @@ impl Printer {
                 if let Some(decoded) = decoded {
                     printed.show_decoded(decoded);
                 }
-                // Memory takes all bytes, and none of the fields can fail.
+                // Writing to memory cannot fail, and neither can serializing these fields.
                 let _ = append_json(out, &printed);
             }
             RecordFormat::Template(template) => {

@@ -1,7 +1,7 @@
-//! `consume --group`: a member of a consumer group among others.
+//! `consume --group`: consumes as a member of a consumer group.
 //!
-//! What is committed was written to standard output before: after a failure records may come twice,
-//! none is lost.
+//! Offsets are committed only after their records were written to standard output. After a failure, records may be
+//! repeated, but none is lost.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,10 +17,10 @@ use ringmain_client::member::Membership;
 use ringmain_client::{Cluster, TopicInfo};
 
 const COMMIT_EVERY: Duration = Duration::from_secs(5);
-/// How often to look whether the group has changed while no partition is ours.
+/// How often to check for a rebalance while this member has no partitions.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 
-/// Prints what the group has not read, from as many partitions as it leaves to us.
+/// Prints the records of the assigned partitions, starting at the group's committed offsets.
 pub fn read_in_group(
     args: &ConsumeArgs,
     group: &str,
@@ -36,7 +36,7 @@ pub fn read_in_group(
             Some(topics) => topics.iter().map(|it| it.name.as_str()).collect(),
             None => names.to_vec(),
         };
-        // Partitions may have come since.
+        // Refresh the metadata, since partitions may have been added.
         let topics = &match cluster.patiently(|it| led_topics(it, &names, None)) {
             Ok(topics) => topics,
             Err(error) => {
@@ -44,7 +44,7 @@ pub fn read_in_group(
                 continue;
             }
         };
-        // The others may take minutes to come.
+        // The other members may take minutes to rejoin.
         let joining = || Membership::join_topics(cluster, group, &names, &member_id);
         let membership = printing.interruptibly(joining)?;
         member_id = membership.member_id().to_owned();
@@ -53,7 +53,7 @@ pub fn read_in_group(
             named.all(|it| usize::try_from(*index).is_ok_and(|index| index < it.partitions.len()))
         };
         if !membership.partitions.iter().all(is_known) {
-            // The topic got partitions while we joined.
+            // Partitions were added during the join.
             continue;
         }
         printing.set_topics(topics);
@@ -67,14 +67,14 @@ pub fn read_in_group(
             .or_else(|error| excuse(round.watch.as_deref_mut(), cluster, error).map(|()| false));
         let committed = match end {
             Ok(_) | Err(Failure::Signal(_)) => commit(cluster, &round, printing),
-            // Nobody knows what was written.
+            // It is unknown which records were written, so commit nothing.
             Err(_) => Ok(()),
         };
         if let Ok(false) = end {
             committed.or_else(|error| excuse(watch.as_mut(), cluster, error))?;
             continue;
         }
-        // The others get our partitions at once; without a word they would wait.
+        // Leave explicitly, so that the other members get the partitions without waiting for the session timeout.
         let left = membership.leave(cluster);
         end?;
         committed?;
@@ -86,7 +86,7 @@ pub fn read_in_group(
     }
 }
 
-/// What holds from one join to the next.
+/// The state that lasts from one join to the next.
 struct Round<'a> {
     group: &'a str,
     topics: &'a [TopicInfo],
@@ -105,7 +105,7 @@ fn excuse(
     }
 }
 
-/// False when the group rebalances or the topics change, true when all is printed that was asked for.
+/// Returns false if the group rebalances or the topics change, and true once all requested records are printed.
 fn read_while_stable(
     args: &ConsumeArgs,
     cluster: &mut Cluster,
@@ -127,7 +127,7 @@ fn read_while_stable(
             own.partition(|it| next(*it).is_some() || is_added(*it));
         let mut stretches = stretches_of(args, args.from, cluster, topic, &new)?;
         if args.from.is_some() {
-            // The group's place from now on: after a rebalance, `--from end` would be another one.
+            // Commit the start positions now: after a rebalance, `--from end` would resolve to other offsets.
             let begun = stretches.iter().map(|it| ((index, it.partition), it.next));
             printing.positions.extend(begun);
             commit(cluster, round, printing)?;
@@ -168,7 +168,7 @@ fn commit(
     printing.flush()?;
     let mut positions = std::mem::take(&mut printing.positions);
     if let Some(watch) = round.watch.as_ref().filter(|_| !positions.is_empty()) {
-        // The offset of a deleted topic would be refused, or count for a new topic of its name.
+        // A commit for a deleted topic would be rejected, or apply to a new topic of the same name.
         let exists = watch.survivors(cluster, topics)?;
         positions.retain(|(index, _), _| exists[*index]);
     }

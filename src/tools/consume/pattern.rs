@@ -1,4 +1,4 @@
-//! `consume --follow`: keeps up with the partitions of the topics, and with the topics that match `--regex`.
+//! `consume --follow`: tracks new partitions of the topics, and the set of topics that match `--regex`.
 //!
 //! When they change, the consumer is replaced by one that starts after the last printed records.
 
@@ -26,10 +26,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long brokers may disagree on whether a topic exists.
 const PROPAGATION_TIME: Duration = Duration::from_secs(2);
 
-/// A failure of reading, with what [`TopicWatch::excuse`] needs to know of its cause.
+/// A read failure, with the information that [`TopicWatch::excuse`] needs about its cause.
 pub struct ReadError {
     pub failure: Failure,
-    /// Whether the cluster responded as it does for a deleted topic. Never for a failure of output or decoding.
+    /// Whether the cluster responded as it does for a deleted topic. False for output and decoding failures.
     pub suggests_deletion: bool,
 }
 
@@ -67,7 +67,7 @@ impl From<ReadError> for Failure {
 }
 
 pub fn suggests_deletion(error: &ClientError) -> bool {
-    // The offset may be one of an earlier topic of that name.
+    // An out-of-range offset may belong to an earlier topic of the same name.
     const CAUSES: [ResponseError; 4] = [
         ResponseError::UnknownTopicOrPartition,
         ResponseError::UnknownTopicId,
@@ -84,7 +84,7 @@ pub fn suggests_deletion(error: &ClientError) -> bool {
 #[derive(Clone)]
 pub enum Watched {
     Matching(TopicPatterns),
-    /// In the order of their names. These may get partitions. If one is deleted, reading it fails.
+    /// Sorted by name. These topics may gain partitions. If one is deleted, reading it fails.
     Named(Vec<TopicInfo>),
 }
 
@@ -113,7 +113,7 @@ pub struct TopicWatch {
     initial: Vec<TopicInfo>,
     pub topics: Vec<TopicInfo>,
     changed_at: Instant,
-    /// From a thread of its own, so that a broker that hangs does not hold up the output.
+    /// Filled by a separate thread, so that a hung broker does not block the output.
     listings: Receiver<Vec<TopicInfo>>,
 }
 
@@ -128,7 +128,7 @@ impl TopicWatch {
         thread::spawn(move || {
             loop {
                 let started = Instant::now();
-                // The consumer reports an outage.
+                // Ignore errors here, since the consumer reports an outage.
                 let found = cluster.patiently(|it| wanted.find(it));
                 let pause = started.elapsed() * PAUSE_FACTOR;
                 if found.is_ok_and(|it| sender.send(it).is_err()) {
@@ -154,12 +154,12 @@ impl TopicWatch {
 
     /// Whether [`Self::topics`] has just changed. Cheap enough for every batch.
     pub fn poll(&mut self, cluster: &mut Cluster) -> bool {
-        // The listing may be older than what we know.
+        // The listing may be stale, so confirm it with a refresh.
         let listing = self.listings.try_recv();
         listing.is_ok_and(|it| differs(&self.topics, &it)) && self.refresh(cluster)
     }
 
-    /// Passes a failure on, unless the creation or deletion of a topic may have caused it.
+    /// Returns the error, unless the creation or deletion of a topic may have caused it.
     pub fn excuse(&mut self, cluster: &mut Cluster, error: ReadError) -> Result<(), Failure> {
         if !error.suggests_deletion || matches!(self.watched, Watched::Named(_)) {
             return Err(error.failure);
@@ -197,13 +197,13 @@ impl TopicWatch {
     }
 }
 
-/// `topics` is in the order of names. A topic that was deleted and created again is another one.
+/// `topics` must be sorted by name. A topic that was deleted and recreated does not match.
 fn find<'a>(topics: &'a [TopicInfo], topic: &TopicInfo) -> Option<&'a TopicInfo> {
     let index = topics.binary_search_by(|it| it.name.cmp(&topic.name));
     Some(&topics[index.ok()?]).filter(|it| it.id == topic.id)
 }
 
-/// A consumer follows a change of leader by itself, but not a partition that had none when it started.
+/// A consumer follows leader changes by itself, but does not pick up a partition that had no leader when it started.
 fn differs(before: &[TopicInfo], now: &[TopicInfo]) -> bool {
     let has_news = |now: &TopicInfo| {
         find(before, now).is_none_or(|before| {
@@ -215,7 +215,7 @@ fn differs(before: &[TopicInfo], now: &[TopicInfo]) -> bool {
     before.len() != now.len() || now.iter().any(has_news)
 }
 
-/// Follows without a group. `reads` has the start positions in the topics that exist already.
+/// Follows the topics without a group. `reads` has the start positions in the topics that already exist.
 pub fn follow(
     args: &ConsumeArgs,
     cluster: &mut Cluster,
@@ -241,7 +241,8 @@ pub fn follow(
             let key = (topics[index].name.clone(), topics[index].id);
             positions.entry(key).or_default().insert(partition, next);
         }
-        // With an id, a topic that a lagging broker omits for a moment is not read twice.
+        // Keep the positions of topics with an id, so that a topic that a lagging broker briefly omits is not read
+        // twice.
         positions.retain(|(name, id), _| {
             *id != TopicId::ZERO || watch.topics.iter().any(|it| it.name == *name)
         });
@@ -254,7 +255,7 @@ type Positions = BTreeMap<(String, TopicId), BTreeMap<i32, i64>>;
 
 fn resumed(args: &ConsumeArgs, topic: &TopicInfo, positions: &Positions) -> Vec<Stretch> {
     let known = positions.get(&(topic.name.clone(), topic.id));
-    // The watch reports when one of the others gets a leader.
+    // The watch reports when a leaderless partition gets a leader.
     let led = topic.partitions.iter().filter(|it| it.leader.is_some());
     led.map(|it| it.index)
         .filter(|index| (args.partition.as_ref()).is_none_or(|it| it.0.contains(index)))

@@ -1,4 +1,4 @@
-//! Records on their way to standard output, and what keeps an eye on the person meanwhile.
+//! Prints records to standard output, while handling signals, closed pipes and the progress bar.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -20,14 +20,14 @@ use ringmain_client::fetched::whole_batches;
 use ringmain_client::share_member::Delivery;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
-/// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
+/// How long to wait for records before checking for Ctrl-C and a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 
 const UNCOMMITTED_WARNING: &str = "these records may include aborted or open transactions, so `ringmain produce` would \
     refuse them; for a copy, add --read-committed";
 
 pub struct Printing {
-    /// One for each topic, in the order in which the consumer has them.
+    /// One printer per topic, in the consumer's order.
     printers: Vec<Printer>,
     format: RecordFormat,
     decoding: Option<Decoding>,
@@ -37,15 +37,15 @@ pub struct Printing {
     pub reads_committed: bool,
     /// Whether the next transactional batch gets [`UNCOMMITTED_WARNING`].
     warns_of_transactions: bool,
-    /// How many more are wanted.
+    /// The number of records still to print.
     left: u64,
     pub printed: u64,
-    /// By topic index and partition, the offset behind the last record that was printed or passed over.
+    /// The offset after the last printed or skipped record, by topic index and partition.
     pub positions: BTreeMap<(usize, i32), i64>,
     patience: Duration,
-    /// The one that was caught, or 0.
+    /// The signal that was caught, or 0.
     signal: Arc<AtomicI32>,
-    /// Nothing is left to be finished when one comes.
+    /// If set, no cleanup is pending, so a signal ends the process at once.
     may_die: Arc<AtomicBool>,
     bar: ProgressBar,
 }
@@ -85,7 +85,7 @@ impl Printing {
         })
     }
 
-    /// Names the topics of the next consumer, and forgets the positions of the last.
+    /// Sets the topics of the next consumer, and clears the previous consumer's positions.
     pub fn set_topics(&mut self, topics: &[TopicInfo]) {
         let printer =
             |it: &TopicInfo| Printer::new(&it.name, self.format.clone(), self.is_terminal);
@@ -93,7 +93,7 @@ impl Printing {
         self.positions.clear();
     }
 
-    /// Does what may take long while a signal ends the command at once.
+    /// Runs a potentially long operation, during which a signal ends the command at once.
     pub fn interruptibly<T>(&self, act: impl FnOnce() -> T) -> T {
         self.may_die.store(true, Ordering::Relaxed);
         let outcome = act();
@@ -101,7 +101,7 @@ impl Printing {
         outcome
     }
 
-    /// Shows how far it is, unless the records themselves do.
+    /// Shows a progress bar, unless the printed records already show the progress.
     pub fn show_progress(&mut self, reads: &[(&TopicInfo, Vec<Stretch>)]) {
         if !self.is_terminal && is_watched() {
             let stretches = reads.iter().flat_map(|(_, stretches)| stretches);
@@ -109,7 +109,7 @@ impl Printing {
         }
     }
 
-    /// Prints what comes next; false when all is printed that was asked for.
+    /// Handles the consumer's next event. Returns false once all requested records are printed.
     pub fn turn(&mut self, consumer: &mut Consumer) -> Result<bool, ReadError> {
         self.check_signal()?;
         if self.has_enough() {
@@ -126,7 +126,7 @@ impl Printing {
             }
             Next::Event(Event::Notice(notice)) => self.bar.suspend(|| tell(&notice)),
             Next::Nothing => {
-                // Whoever waits for the next record shall see all that came before it.
+                // Flush before waiting, so that the reader sees all records so far.
                 self.flush()?;
                 self.patience = LOOK_AROUND;
             }
@@ -144,7 +144,7 @@ impl Printing {
         Ok(())
     }
 
-    /// Prints the acquired records. They are no more than [`Self::left`].
+    /// Prints the acquired records, which number at most [`Self::left`].
     pub fn print_delivery(&mut self, delivery: &Delivery) -> Result<(), Failure> {
         let topic = self.printers[delivery.topic_index].topic().to_owned();
         let unreadable = |error: ContentsError| {
@@ -175,17 +175,17 @@ impl Printing {
         Ok(())
     }
 
-    /// How many more records are wanted.
+    /// Returns the number of records still to print.
     pub fn left(&self) -> u64 {
         self.left
     }
 
-    /// Whether all records are printed that were asked for by number.
+    /// Whether the `--count` limit has been reached.
     pub fn has_enough(&self) -> bool {
         self.left == 0
     }
 
-    /// Everything that was printed is with the reader, who is still there.
+    /// Flushes the output, and fails if the reader has closed the pipe.
     pub fn flush(&mut self) -> Result<(), Failure> {
         self.output.flush()?;
         match self.output.has_reader() {
@@ -194,7 +194,7 @@ impl Printing {
         }
     }
 
-    /// Nothing more comes. A person who sees nothing is told why.
+    /// Finishes the output. If no record was printed to a terminal, shows `hint`.
     pub fn finish(&mut self, hint: &str) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         self.output.flush()?;
@@ -266,7 +266,7 @@ impl Printing {
 
 impl Drop for Printing {
     fn drop(&mut self) {
-        // What came before a failure is sound.
+        // The records printed before a failure are valid.
         let _ = self.output.flush();
         self.bar.finish_and_clear();
     }
@@ -289,7 +289,7 @@ fn progress_bar(stretches: &[Stretch]) -> ProgressBar {
     bar
 }
 
-/// How many offsets there are to read, if there is an end.
+/// Returns the number of offsets to read, or `None` if there is no end.
 fn offset_count(stretches: &[Stretch]) -> Option<u64> {
     let lengths = stretches
         .iter()

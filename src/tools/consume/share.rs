@@ -1,6 +1,7 @@
-//! `consume --share-group`: a worker of a queue among others.
+//! `consume --share-group`: consumes as a member of a share group.
 //!
-//! A record is accepted after it was written to standard output: after a failure records may come twice, none is lost.
+//! A record is accepted only after it was written to standard output. After a failure, records may be repeated, but
+//! none is lost.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +17,10 @@ use ringmain_client::retry::Retry;
 use ringmain_client::share_member::ShareMember;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 
-/// Records that are locked at a time. A slow reader of the output has the lock duration for them.
+/// The most records acquired at a time. A slow reader of the output must consume them within the lock duration.
 const RECORDS_PER_FETCH_MAX: u64 = 500;
-/// Without `--follow`, how long unfinished records are waited for. Their leader may be loading, or another member has them.
+/// Without `--follow`, how long to wait for unfinished records. Their leader may be loading, or another member may hold
+/// them.
 const UNFINISHED_WAIT: Duration = Duration::from_secs(5);
 
 pub fn read_in_share_group(
@@ -41,7 +43,7 @@ pub fn read_in_share_group(
     end?;
     left?;
     if !printing.has_enough() {
-        // The partitions without a leader were not read.
+        // Partitions without a leader were not read, so fail if any remain.
         printing.flush()?;
         for name in &names {
             cluster.patiently(|it| it.led_topic(name, None))?;
@@ -52,7 +54,7 @@ pub fn read_in_share_group(
     ))
 }
 
-/// False also if the group's settings cannot be read, which a worker needs no right to do.
+/// Also false if the group's settings cannot be read, since a member need not have that permission.
 fn reads_committed(cluster: &mut Cluster, group: &str) -> bool {
     const NAME: &str = "share.isolation.level";
     let configs = cluster
@@ -91,7 +93,7 @@ fn set_missing_offsets(
     else {
         return Ok(());
     };
-    // A worker that was started at the same time may have set them.
+    // A member that started at the same time may have set the offsets.
     let known = cluster
         .ask_coordinator(group, |it| it.group_positions(group))?
         .offsets;

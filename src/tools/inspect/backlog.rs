@@ -28,7 +28,7 @@ pub(crate) struct BacklogView {
 }
 
 impl BacklogView {
-    /// For folders without markers.
+    /// An empty view, for folders without backlog markers.
     pub fn empty() -> Self {
         Self {
             dir: PathBuf::new(),
@@ -36,7 +36,7 @@ impl BacklogView {
         }
     }
 
-    /// Has whatever could be read, also after an error.
+    /// Returns whatever could be read, even after an error.
     pub fn read(data_dir: &Path) -> (Self, Result<(), Arc<ReplayError>>) {
         let reader = BacklogReader::new(data_dir, 1);
         let checkpoints = block_on(checkpoint::read_all(&ReadingDisk, data_dir));
@@ -70,7 +70,7 @@ impl BacklogView {
     }
 }
 
-/// The markers in a partition's folder.
+/// Returns the backlog markers in a partition's folder.
 pub(crate) fn markers(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let names = block_on(ReadingDisk.list_dir(folder))?.into_iter();
     let markers = names.filter(|name| parse_marker_name(name).is_some());
@@ -80,7 +80,7 @@ pub(crate) fn markers(folder: &Path) -> io::Result<Vec<PathBuf>> {
 /// A partition's folder.
 pub(crate) struct FolderView {
     backlog: BacklogView,
-    /// The segments with markers, by base offset.
+    /// The segments with backlog markers, by base offset.
     marked: BTreeMap<Offset, Rc<SegmentBacklog>>,
     last: Option<Offset>,
 }
@@ -137,14 +137,16 @@ impl SegmentView {
             || (self.has_marker && !(self.is_last && self.backlog.dir.is_dir()))
     }
 
-    /// The start of the first span after `position`. A batch begins there.
+    /// Returns the start of the first span (a segment range held in one backlog file) after `position`. A batch begins
+    /// there.
     pub fn next_span(&self, position: u64) -> Option<u64> {
         let spans = self.runs.spans.borrow();
         let mut starts = spans.iter().map(|span| u64::from(span.start));
         starts.find(|start| *start > position)
     }
 
-    /// What to say if the segment has a marker, and no backlog folder is beside its own.
+    /// Returns a warning if the segment has a backlog marker, but there is no backlog folder next to its partition's
+    /// folder.
     pub fn missing_backlog(&self) -> Option<String> {
         (self.has_marker && !self.backlog.dir.is_dir()).then(|| {
             format!(
@@ -154,7 +156,8 @@ impl SegmentView {
         })
     }
 
-    /// Where the bytes at `position` come from, as the end of a message; empty without a marker or a backlog.
+    /// Returns a message suffix that says where the bytes at `position` are stored; empty without a backlog marker or a
+    /// backlog.
     pub fn origin(&self, position: u64) -> String {
         let spans = self.runs.spans.borrow();
         let mut spans = spans.iter();

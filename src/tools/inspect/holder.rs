@@ -1,4 +1,4 @@
-//! Whether a broker runs on a directory, by its lock.
+//! Detects from its lock file whether a broker is running on a directory.
 
 use std::fmt;
 use std::fs::File;
@@ -10,7 +10,7 @@ use rustix::process::{Flock, FlockOffsetType, FlockType, fcntl_getlk};
 
 use ringmain_cluster::identity::LOCK_FILE_NAME;
 
-/// Who holds a data directory.
+/// The process that holds a data directory's lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
     pub process: Option<u32>,
@@ -25,13 +25,13 @@ impl fmt::Display for Holder {
     }
 }
 
-/// The broker that holds `data_dir` at this moment: one of ours by flock(2), or a Kafka broker by
-/// fcntl(2). Nothing stays locked.
+/// Returns the broker that currently locks `data_dir`: Ringmain with flock(2), or Kafka with fcntl(2). Leaves nothing
+/// locked.
 pub fn holder(data_dir: &Path) -> Option<Holder> {
     let mut lock = File::open(data_dir.join(LOCK_FILE_NAME)).ok()?;
     if flock(&lock, FlockOperation::NonBlockingLockShared).is_err() {
         let mut process = String::new();
-        // Only for the message: without the number it is still right.
+        // The pid is only for the message, so ignore a read error.
         let _ = lock.by_ref().take(32).read_to_string(&mut process);
         return Some(Holder {
             process: process.trim().parse().ok(),

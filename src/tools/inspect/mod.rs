@@ -1,7 +1,8 @@
-//! Works on the files of a data directory without a broker. Only [`write_back`] changes any here.
+//! Works on the files of a data directory without a broker. In this module, only [`write_back`] modifies them.
 //!
-//! Reading order: [`verify`] (whether a directory is sound) with [`segment`] (one segment and its indexes),
-//! [`backlog`] (its records outside its file), [`holder`] (whether a broker runs there), [`salvage`] (its replicas).
+//! Reading order: [`verify`] (checks a directory) with [`segment`] (one segment and its indexes), [`backlog`] (a
+//! segment's records outside its file), [`holder`] (whether a broker runs on the directory), [`salvage`] (finds its
+//! replicas).
 
 pub(crate) mod backlog;
 mod holder;

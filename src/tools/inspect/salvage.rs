@@ -16,7 +16,7 @@ use ringmain_storage::names::parse_partition_folder;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX};
 
-/// Among the last copies, it names every partition.
+/// The `--last-copy` value that selects every partition.
 const ALL: &str = "all";
 
 pub(crate) struct DataDir {
@@ -24,7 +24,8 @@ pub(crate) struct DataDir {
     pub replicas: Vec<Replica>,
 }
 
-/// `last_copies` name the replicas whose peers do not count, and `copies` are folders of partitions.
+/// `last_copies` names the partitions that have no intact replica on another node. `copies` are copies of partition
+/// folders to take records from.
 pub(crate) fn find_replicas(
     dirs: &[PathBuf],
     last_copies: &[String],
@@ -121,20 +122,21 @@ pub(crate) fn find_replicas(
 
 fn skipped_offsets(image: &MetadataImage, topic: &TopicImage) -> i64 {
     match &*topic.name {
-        // No client keeps the offsets of these two. An empty batch tells the transaction coordinator of the loss.
+        // No client keeps offsets into these two topics. An empty batch signals the loss to the transaction
+        // coordinator.
         OFFSETS_TOPIC => 0,
         TRANSACTIONS_TOPIC => 1,
-        // The link copies the same records to the same offsets again.
+        // The cluster link copies the same records to the same offsets again.
         _ if image.links().unpromoted(topic.id).is_some() => 0,
         _ => SEGMENT_OFFSETS_MAX,
     }
 }
 
-/// Keeps a broker from starting while the result lives.
+/// Locks the directory, which keeps a broker from starting until the result is dropped.
 pub(crate) fn lock(dir: &Path) -> Result<File, Failure> {
     require_owner(dir)?;
     let lock = lock_checked(dir).map_err(Failure::run)?;
-    // A killed broker may have left writes that are not durable, and their other copy is about to go.
+    // A killed broker may have left writes that are not durable, and their other copy is about to be removed.
     rustix::fs::syncfs(&lock).map_err(Failure::run)?;
     Ok(lock)
 }
@@ -155,7 +157,7 @@ fn identity_of(dir: &Path) -> Result<Identity, Failure> {
     }
 }
 
-/// The partition of a folder, also of one that was put aside as `-damaged` or `-stray`.
+/// Returns the partition of a folder, even one that was renamed to `-damaged` or `-stray`.
 fn key_of(folder: &Path, image: &MetadataImage) -> Result<PartitionKey, Failure> {
     let name = folder.file_name().unwrap_or_default().to_string_lossy();
     let stray = name

@@ -1,4 +1,4 @@
-//! One segment with its indexes, from end to end.
+//! Verifies one segment and its indexes from start to end.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,40 +16,40 @@ use ringmain_storage::{BatchFault, BatchView};
 const WRONG_EPOCH_ADVICE: &str = "`ringmain log salvage DATA_DIR` corrects that, and loses no record. \
     If it finds nothing, remove leader-epoch-checkpoint, which the next start makes again";
 
-/// Something that a person should know of a file.
+/// A problem or note about a file.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
     pub file: PathBuf,
     /// In bytes from the file's start.
     pub position: Option<u64>,
     pub what: String,
-    /// False for what is no loss, or mends itself at the next start.
+    /// False if nothing is lost, or the next start repairs it.
     #[serde(skip)]
     pub is_damage: bool,
 }
 
-/// What follows the last sound batch of a segment.
+/// What follows the last valid batch of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tail {
     /// Nothing.
     Clean,
-    /// Zeros: space for batches to come.
+    /// Zeros: preallocated space.
     Reserved { position: u64 },
-    /// Bytes that are no batch.
+    /// Bytes that are not a valid batch.
     Bad { position: u64, fault: BatchFault },
 }
 
-/// A segment that was read.
+/// The result of reading a segment.
 #[derive(Debug, Clone, Copy)]
 pub struct Walked {
-    /// The offset behind its last sound batch, or its base.
+    /// The offset after the last valid batch, or else the base offset.
     pub end: Offset,
     pub records: u64,
-    /// Those before a run that a power cut took from the file.
+    /// Records that a power cut removed from the file ahead of a backlog run, and that a commit log still has.
     pub records_in_commit_logs: u64,
     pub bytes: u64,
     pub tail: Tail,
-    /// Places where offsets are missing.
+    /// The number of offset gaps.
     pub gaps: u64,
     pub first_gap: Option<Gap>,
 }
@@ -57,7 +57,7 @@ pub struct Walked {
 /// Offsets that are missing before a batch.
 #[derive(Debug, Clone, Copy)]
 pub struct Gap {
-    /// Of the batch behind it, in bytes.
+    /// The byte position of the batch after the gap.
     pub position: u64,
     pub from: Offset,
     pub until: Offset,
@@ -67,9 +67,9 @@ pub struct Gap {
 pub(super) struct Expected<'a> {
     pub base: Offset,
     pub is_last: bool,
-    /// A position of it in bytes, and the offset that follows there.
+    /// A byte position up to which the segment is known to be flushed, and the next offset at that position.
     pub flushed: Option<(u64, Offset)>,
-    /// How far the commit logs have the records from an offset on.
+    /// Maps an offset to the end of the contiguous records that the commit logs have from there on.
     pub covered: &'a dyn Fn(Offset) -> Offset,
     pub epochs: &'a mut Epochs,
 }
@@ -81,7 +81,7 @@ pub(super) struct Epochs {
     listed: Vec<(LeaderEpoch, Offset)>,
     /// From this offset on, that file may lack epochs.
     listed_below: Offset,
-    /// Of the last batch that was right.
+    /// The epoch of the last batch that passed the check.
     previous: Option<LeaderEpoch>,
 }
 
@@ -94,7 +94,7 @@ impl Epochs {
         }
     }
 
-    /// What is wrong with the epoch of the next batch.
+    /// Returns a description of the problem if the next batch's epoch is wrong.
     fn check(&mut self, batch: &BatchView<'_>) -> Option<String> {
         if batch.records_count() == 0 {
             return None;
@@ -118,7 +118,7 @@ impl Epochs {
     }
 }
 
-/// Reads every batch of a segment, its checksum included, and compares both indexes with what is there.
+/// Reads every batch of a segment, verifies its checksum, and compares both indexes with the batches.
 pub(super) async fn walk_segment(
     path: &Path,
     segment: &SegmentView,
@@ -178,7 +178,8 @@ pub(super) async fn walk_segment(
             }
             Found::Bad(fault) => fault,
         };
-        // A run may follow bytes that were written without an fsync, because a commit log has them.
+        // A run (consecutive batches in the backlog) may follow bytes that were written without an fsync, because a
+        // commit log has them.
         if is_last
             && flushed.is_none_or(|flushed| flushed == (position, walked.end))
             && let Some(next) = segment.next_span(position)
@@ -196,7 +197,7 @@ pub(super) async fn walk_segment(
             walked.tail = Tail::Reserved { position };
             break;
         }
-        // Behind a batch that is only wrong inside, the next one can be looked at.
+        // If only a batch's contents are corrupt, its length still leads to the next batch.
         let len = match (fault, scanner.header_at(position).await?) {
             (BatchFault::Checksum { .. }, Found::Batch(batch)) => batch.len() as u64,
             _ => 0,
@@ -216,7 +217,7 @@ pub(super) async fn walk_segment(
         );
         findings.push(damage(path, Some(position), what));
         if let Found::Batch(damaged) = scanner.header_at(position).await? {
-            // The damage may be in its timestamp.
+            // The damage may be in the batch's timestamp.
             indexes.times.clear();
             indexes.compare(position, &damaged, findings);
             walked.end = walked.end.max(damaged.last_offset().next());
@@ -233,16 +234,16 @@ pub(super) async fn walk_segment(
     Ok(walked)
 }
 
-/// The entries of both indexes that are still to be met.
+/// The entries of both indexes that have not been checked yet.
 struct Indexes {
     base: Offset,
     offsets_path: PathBuf,
     offsets: VecDeque<OffsetEntry>,
     times_path: PathBuf,
     times: VecDeque<TimeEntry>,
-    /// The greatest timestamp of the batches before.
+    /// The highest timestamp of the preceding batches.
     newest: TimestampMs,
-    /// Of the last entry that was met.
+    /// The offset of the last offset index entry that was checked.
     last_indexed: Option<Offset>,
 }
 
@@ -270,7 +271,7 @@ impl Indexes {
         })
     }
 
-    /// The newest segment may have its indexes only in the broker's memory; of all others they are files.
+    /// Reports missing index files. Only the newest segment may have its indexes solely in the broker's memory.
     fn demand(&self, findings: &mut Vec<Finding>) {
         for path in [&self.offsets_path, &self.times_path] {
             if !path.exists() {
@@ -284,7 +285,8 @@ impl Indexes {
         }
     }
 
-    /// Every look-up begins at an entry: nothing that it is for may lie before it.
+    /// Checks the index entries up to this batch. A lookup starts at an entry, so no record that it should find may
+    /// precede the entry.
     fn compare(&mut self, position: u64, batch: &BatchView<'_>, findings: &mut Vec<Finding>) {
         while let Some(entry) = self.offsets.front().copied() {
             let points_to = u64::try_from(entry.position).unwrap_or(0);
@@ -349,7 +351,7 @@ fn wrong_index(path: &Path, what: String) -> Finding {
     damage(path, None, what)
 }
 
-/// The entries of an index; none where it is missing.
+/// Returns the entries of an index, or none if the file is missing.
 fn read_index<T>(
     path: &Path,
     entry_bytes: usize,
@@ -361,7 +363,7 @@ fn read_index<T>(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    // A Kafka broker reserves the files of its newest segment whole, and a kill leaves them so.
+    // Kafka preallocates the index files of its newest segment, and a kill leaves the trailing zeros.
     while bytes.len() >= entry_bytes
         && bytes[bytes.len() - entry_bytes..]
             .iter()

@@ -1,10 +1,10 @@
-//! `log verify`: whether all records of a data directory, or of one partition, can be read, and whether
-//! a start would find them.
+//! `log verify`: checks that all records of a data directory, or of one partition, are readable, and that a starting
+//! broker would find them.
 //!
-//! What a crash leaves is no damage as long as the next start can make up for it: batches that are
-//! only in a commit log, and a torn tail that was never acknowledged. Records in the backlog count as part of their segments.
+//! The effects of a crash are not damage if the next start can recover from them: batches that are only in a commit
+//! log, and a torn tail that was never acknowledged. Records in the backlog count as part of their segments.
 //!
-//! Reading order: [`folder`] (one partition), [`promise`] (what was acknowledged of it), [`report`].
+//! Reading order: [`folder`] (one partition), [`promise`] (its acknowledged offsets), [`report`].
 
 mod folder;
 mod missing;
@@ -39,16 +39,15 @@ use ringmain_storage::core_folders;
 use ringmain_storage::names::{FileKind, parse_file_name, parse_partition_folder};
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
-/// What a directory is.
 enum Kind {
-    /// Of a broker of ours.
+    /// A Ringmain data directory.
     Ringmain,
-    /// Of Apache Kafka: partitions' folders, and files that we do not read.
+    /// An Apache Kafka log directory: partition folders, and other files that are not read.
     Kafka,
     Partition,
 }
 
-/// `given` is not empty. `progress` makes the bar that counts the bytes read.
+/// `given` must not be empty. `progress` creates the bar that counts the bytes read.
 pub fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Findings, Failure> {
     let mut dirs: Vec<(&PathBuf, Kind, Option<PathBuf>)> = Vec::new();
     for dir in given {
@@ -75,7 +74,7 @@ pub fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Findings,
             Kind::Partition => verification.lone_partition(dir, data_dir.as_deref()),
         }
         .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
-        // One may have been started meanwhile.
+        // A broker may have been started meanwhile.
         refuse_beside_broker(data_dir.as_deref())?;
     }
     verification.found.dirs = dirs.into_iter().map(|it| it.0.clone()).collect();
@@ -136,9 +135,9 @@ struct Verification {
     findings: Vec<Finding>,
     bar: ProgressBar,
     backlog: BacklogView,
-    /// Of a node with several data directories, if the one with its metadata is among the arguments.
+    /// Set for a node with several data directories, if the one with its metadata is among the arguments.
     node: Option<NodeDirs>,
-    /// Reads only the segments with markers, and the last one of their partitions.
+    /// If set, reads only the segments with backlog markers, and the last segment of their partitions.
     is_only_marked: bool,
 }
 
@@ -196,7 +195,7 @@ impl Verification {
             return Ok(());
         }
         let node = read_identity(dir).ok().flatten().map(|it| it.node_id);
-        // Whoever is left has no folder.
+        // The remaining partitions have no folder.
         for ((topic_id, index), promise) in promises.of {
             let topic = image.as_ref().and_then(|image| image.topic_by_id(topic_id));
             let Some(topic) = topic else { continue };
@@ -244,7 +243,7 @@ impl Verification {
         }
     }
 
-    /// The topics that the broker knows.
+    /// Reads the metadata image, for the topics that the broker knows.
     fn metadata(&mut self, dir: &Path) -> Option<MetadataImage> {
         let path = dir.join(IDENTITY_FILE_NAME);
         let identity = match read_identity(dir) {
@@ -273,7 +272,7 @@ impl Verification {
             .ok()
     }
 
-    /// The topic that the broker opens the folder for. Says where the folder does not fit it.
+    /// Returns the topic for which the broker would open the folder, and reports any mismatch with it.
     fn topic_of(
         &mut self,
         folder: &Path,
@@ -321,7 +320,7 @@ impl Verification {
         known
     }
 
-    /// What checkpoints and commit logs say of each partition.
+    /// Collects each partition's state from the checkpoints and commit logs.
     fn promises(&mut self, dir: &Path) -> Promises {
         let mut promises = Promises::default();
         let checkpoints = match block_on(checkpoint::read_all(&ReadingDisk, dir)) {
@@ -346,7 +345,7 @@ impl Verification {
             );
             self.add(&file, None, what, false);
         }
-        // One core's log in memory at a time, unless the number of cores has changed.
+        // Only one core's commit log is in memory at a time, unless the number of cores has changed.
         for shard in (0..cores).map(ShardId) {
             let starts_here = |topic_id, partition| shard_of(topic_id, partition, cores) == shard;
             let read = replay::read_all(&ReadingDisk, dir, &checkpoints, shard, cores, starts_here);
@@ -374,7 +373,7 @@ impl Verification {
         promises
     }
 
-    /// Of a start that finds one of them missing, only a checkpoint would tell what it held.
+    /// Reports missing commit log files. At startup, only a checkpoint could show what a missing file held.
     fn missing_commit_files(&mut self, core_dirs: &[PathBuf]) {
         let files = core_dirs.iter().flat_map(|core| file_paths(core));
         for file in files.filter(|file| !file.exists()) {
@@ -396,11 +395,11 @@ impl Verification {
 #[derive(Default)]
 struct Promises {
     of: HashMap<(TopicId, PartitionIndex), Promise>,
-    /// All cores' checkpoints could be read.
+    /// Whether the checkpoints of all cores could be read.
     are_whole: bool,
 }
 
-/// Folders whose names are those of partitions, with topic and number.
+/// Returns the folders that are named like partitions, each with its topic and partition index.
 fn partition_folders(dir: &Path) -> io::Result<Vec<(PathBuf, String, PartitionIndex)>> {
     let mut folders = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -433,7 +432,7 @@ fn expected_core_dirs(dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// What there is to be read.
+/// Returns the total bytes to read.
 fn log_bytes(folders: &[(PathBuf, String, PartitionIndex)]) -> u64 {
     let entries = folders
         .iter()

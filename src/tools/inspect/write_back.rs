@@ -1,10 +1,11 @@
 //! `log write-back`: copies the backlog into the segments, and returns the data directory to format 2.
 //!
-//! A broker can start after any step, and each is durable before the next:
-//! 1. The segments with markers are verified, because a segment without one is trusted.
-//! 2. Each is completed and fsynced, and loses its marker.
-//! 3. The backlog files are removed, then the markers that had no runs, then the `backlog` folder.
-//! 4. The format is lowered.
+//! A broker can start after any step, and each step is durable before the next begins:
+//! 1. The segments with backlog markers are verified, because a segment without one is trusted.
+//! 2. Each of them is completed and fsynced, and its backlog marker is removed.
+//! 3. The backlog files are removed, then the backlog markers of segments without backlog data, then the `backlog`
+//! folder.
+//! 4. The format version is lowered.
 //!
 //! After an unclean stop, the commit logs and checkpoints still refer to the right positions in the segments, and
 //! their format is that of a directory without a backlog.
@@ -47,7 +48,8 @@ pub fn run(dir: &Path, progress: fn() -> ProgressBar) -> Result<Written, Failure
             dir.display()
         ))
     };
-    // A killed broker may have left deletions that are not durable, and their runs are about to go.
+    // A killed broker may have left deletions that are not durable, and the deleted data's backlog copy is about to be
+    // removed.
     rustix::fs::syncfs(&lock).map_err(|error| failed(error.into()))?;
     refuse_without_space(dir, verify::marked_segments(dir, progress())?)?;
     let written = complete_segments(dir).map_err(failed)?;
@@ -76,7 +78,7 @@ fn lock(dir: &Path) -> Result<File, Failure> {
     .map_err(Failure::run)
 }
 
-/// No backlog file is removed before all segments are complete.
+/// Needs space for all data at once, since no backlog file is removed before all segments are complete.
 fn refuse_without_space(dir: &Path, needed_bytes: u64) -> Result<(), Failure> {
     let space = Space::of(dir)
         .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
@@ -100,7 +102,7 @@ fn complete_segments(dir: &Path) -> io::Result<Written> {
     let reader = BacklogReader::new(dir, 1);
     let executor = executor::spawn(settings, false, move || async move {
         let disk = RealDisk::probed_elsewhere();
-        // The verification has dealt with missing files, whichever run they are of.
+        // The verification has already checked for missing files, from any broker run.
         let read = reader.read(&disk, ShardId(0), u64::MAX).await;
         read.map_err(io::Error::other)?;
         let (node, core) = (reader.backlog(), CoreBacklog::new(disk));
@@ -125,7 +127,7 @@ fn complete_segments(dir: &Path) -> io::Result<Written> {
     joined.map_err(io::Error::other)?
 }
 
-/// Removes the markers that had no runs, and the backlog's folder unless it has foreign files.
+/// Removes the backlog markers of segments without backlog data, and the backlog folder unless it has foreign files.
 fn remove_remains(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let folder = entry?.path();
@@ -141,7 +143,7 @@ fn remove_remains(dir: &Path) -> io::Result<()> {
     let backlog = dir.join(BACKLOG_DIR);
     if backlog.is_dir() {
         File::open(&backlog)?.sync_all()?;
-        // An empty folder, or a mount point, disturbs no release.
+        // Ignore errors: no release is affected by an empty folder or a mount point.
         let _ = fs::remove_dir(&backlog);
     }
     File::open(dir)?.sync_all()

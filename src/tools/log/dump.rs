@@ -1,4 +1,4 @@
-//! `log dump`: what is in a segment or an index, for people and for programs.
+//! `log dump`: prints the contents of a segment or an index, as text or JSON.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
     )))
 }
 
-/// One batch for programs; its records are as `consume --json` prints them.
+/// A batch in the JSON output. Its records have the format of `consume --json`.
 #[derive(Debug, Serialize)]
 struct PrintedBatch<'a> {
     position: u64,
@@ -120,7 +120,7 @@ struct PrintedBatch<'a> {
     records: Option<Vec<PrintedRecord<'a>>>,
 }
 
-/// A segment on its way to standard output.
+/// The state for printing one segment.
 struct SegmentDump<'a> {
     args: &'a DumpArgs,
     /// From the folder's name, for JSON.
@@ -130,7 +130,7 @@ struct SegmentDump<'a> {
     zone: TimeZone,
 }
 
-/// `backlog` is that of the last segment that needed one.
+/// `backlog` caches the backlog of the last segment that needed one.
 fn open_segment(path: &Path, backlog: &mut BacklogView) -> io::Result<SegmentView> {
     let path = path.canonicalize()?;
     let folder = path.parent().unwrap_or(&path);
@@ -145,7 +145,7 @@ fn open_segment(path: &Path, backlog: &mut BacklogView) -> io::Result<SegmentVie
     block_on(backlog.folder(folder)?.open(&path))
 }
 
-/// Returns in how many places there is no sound batch.
+/// Returns the number of positions without a valid batch.
 fn dump_segment(args: &DumpArgs, path: &Path, segment: &SegmentView) -> Result<u64, Failure> {
     let folder = path
         .canonicalize()
@@ -210,7 +210,7 @@ impl SegmentDump<'_> {
                 return Ok(damaged);
             }
             damaged += 1;
-            // Behind a batch that is only wrong inside, the next one can be read.
+            // If only a batch's contents are corrupt, its length still leads to the next batch.
             let header = scanner.header_at(position).await.map_err(unreadable)?;
             let len = match (&fault, header) {
                 (BatchFault::Checksum { .. }, Found::Batch(batch)) => Some(batch.len() as u64),
@@ -249,7 +249,7 @@ impl SegmentDump<'_> {
             let is_transactional = contents.header.attributes.is_transactional();
             let printed = records
                 .iter()
-                // A marker is no record that anyone could produce.
+                // Omit a transaction marker's control record, since it cannot be produced.
                 .filter(|_| marker.is_none())
                 .map(|record| PrintedRecord::new(&self.topic, self.partition, record))
                 .map(|record| record.maybe_aborted(is_transactional));
@@ -294,7 +294,7 @@ fn printed_batch<'a>(
     }
 }
 
-/// What a control batch says: its only record's key has a version and a type (KIP-98).
+/// Returns a control batch's type. The key of its only record holds a version and a type (KIP-98).
 fn marker(contents: &BatchContents) -> Option<&'static str> {
     if !contents.header.attributes.is_control() {
         return None;
@@ -374,7 +374,7 @@ fn record_line(record: &RecordContents<'_>, zone: &TimeZone) -> String {
     line
 }
 
-/// Bytes in quotes, with escapes; long ones are cut, since JSON has them whole.
+/// Quotes and escapes bytes. Long values are truncated, since the JSON output has them in full.
 fn quoted(bytes: Option<&[u8]>) -> String {
     const BYTES_SHOWN: usize = 200;
     let Some(bytes) = bytes else {
@@ -406,7 +406,7 @@ fn dump_offsets(args: &DumpArgs, base: Offset, bytes: &[u8]) -> Result<(), Failu
     let entries: Vec<PrintedOffsetEntry> = entries
         .iter()
         .map(OffsetEntry::read)
-        // A broker reserves the file whole; zeros are no entry but the first.
+        // A broker preallocates the index file, so entries with position zero are padding.
         .take_while(|entry| entry.position != 0)
         .map(|entry| PrintedOffsetEntry {
             offset: base.plus(entry.relative.into()).0,
@@ -509,7 +509,7 @@ struct PrintedProducer {
     last_sequence: i32,
     last_offset: i64,
     timestamp: i64,
-    /// Of its open transaction.
+    /// The first offset of the producer's open transaction.
     transaction_first_offset: Option<i64>,
 }
 

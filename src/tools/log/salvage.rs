@@ -1,4 +1,4 @@
-//! `ringmain log salvage`: shows what a stopped node has lost, asks, and gives it up.
+//! `ringmain log salvage`: shows which records a stopped node has lost and, after confirmation, gives them up.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use ringmain_io::executor::{self, ExecutorSettings};
 use ringmain_io::real_disk::RealDisk;
 use ringmain_storage::salvage::{ASIDE_PREFIX, Action, Finding, Salvage};
 
-/// A line names so many partitions. The JSON has all.
+/// The most partitions that a line names. The JSON has all.
 const NAMED_MAX: usize = 10;
 
 /// Give up lost records and keep all readable ones, after a file was damaged or removed.
@@ -163,7 +163,7 @@ async fn salvage(
                 .partitions
                 .extend(applied.iter().map(PartitionRow::of));
         }
-        // Those that had an interrupted change.
+        // Print the rows that differ from the preview: partitions that had an interrupted change.
         for row in report
             .partitions
             .iter()
@@ -193,7 +193,7 @@ async fn salvage(
     }
 }
 
-/// Adds the offsets of the groups that the directory has.
+/// Reads the directory, and adds the group offsets that it holds to `consumed`.
 async fn read(
     dir: &DataDir,
     image: &MetadataImage,

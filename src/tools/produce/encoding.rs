@@ -1,4 +1,4 @@
-//! `produce --registry`: JSON as keys and values of a registered schema.
+//! `produce --registry`: encodes JSON keys and values with a registered schema.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use ringmain_registry::client::records::{CopyError, Encoder, Original, Part};
 use ringmain_registry::client::{Registered, RegistryClient, escaped};
 use ringmain_schema::{Notation, SchemaError};
 
-/// Of the schemas that lines name, for keys and for values each.
+/// The cache size for the schemas that lines name, separately for keys and for values.
 const CACHED_SCHEMAS_MAX: usize = 256;
 
 #[derive(Debug, Args)]
@@ -49,7 +49,8 @@ pub struct Encoders {
 }
 
 impl Encoders {
-    /// `None` without a registry. `has_tags` if lines can name their schemas, so that the topic needs no subject.
+    /// Returns `None` without a registry. `has_tags` is true if lines can name their own schemas, so that the topic
+    /// needs no subject.
     pub fn new(
         args: &SchemaArgs,
         topic: &str,
@@ -82,7 +83,7 @@ impl Encoders {
         Ok(Some(Self { key, value }))
     }
 
-    /// For a line of text. Keys stay as they are unless an option says otherwise.
+    /// Encodes a line of text. Keys are left unchanged unless an option says otherwise.
     pub fn encode_text(
         &self,
         key: Option<&[u8]>,
@@ -131,7 +132,7 @@ impl Encoders {
                 (_, Some(None), _) => continue,
                 _ if part.default.is_none() => continue,
                 (Some(json), ..) if is_binary(json) => continue,
-                // As `consume --json` prints it without a registry.
+                // An already encoded value, as `consume --json` prints it without a registry.
                 (Some(json), _, Some(bytes)) if json.starts_with('"') && has_id(bytes) => {
                     let name = part.name;
                     return Err(format!(
@@ -143,7 +144,7 @@ impl Encoders {
                 (None, _, Some(text)) => part.encode(text)?,
             };
             *bytes = Some(Cow::Owned(encoded));
-            // Readers would prefer it to the id before the payload.
+            // Remove the schema id header, which consumers would prefer to the id in front of the payload.
             (record.headers.0).retain(|it| it.key != header);
         }
         Ok(())
@@ -171,12 +172,13 @@ struct PartEncoder {
     client: RegistryClient,
     /// `key` or `value`.
     name: &'static str,
-    /// The topic's.
+    /// The topic's default subject.
     subject: String,
     choice: Choice,
-    /// For lines that name no schema; the error says why there is none. `None` if they stay as they are.
+    /// The encoder for lines that name no schema, or the reason why there is none. `None` if such lines are sent
+    /// unchanged.
     default: Option<Result<Encoder, String>>,
-    /// With whether the encoder has the tag's own schema.
+    /// Each tag's encoder, and whether that encoder uses the tag's own schema.
     tagged: HashMap<SchemaTag, (Encoder, bool)>,
 }
 
@@ -290,7 +292,7 @@ impl PartEncoder {
         }
     }
 
-    /// A copy keeps its schema, unless the topic's subject lacks it: the id may be that of another registry.
+    /// A copied record keeps its schema, unless the topic's subject lacks it: the id may come from another registry.
     fn schema_for(&self, tag: &SchemaTag) -> Result<Registered, RegistryError> {
         let chosen = self.chosen();
         if self.choice.names_schema() || chosen.as_ref().is_err_and(|it| it.status() != 404) {
@@ -325,7 +327,7 @@ impl PartEncoder {
         };
         let target = format!("/schemas/guids/{}/ids", escaped(guid));
         let uses: Vec<Use> = self.client.get(&target)?;
-        // The id of another context means something else before a payload.
+        // In a payload, an id from another context would refer to a different schema.
         let is_plain = |it: &&Use| it.context.as_deref().is_none_or(|it| it == ".");
         Ok(uses.iter().find(is_plain).map(|it| it.id))
     }

@@ -11,7 +11,7 @@ use crate::record_json::{NO_INTEGER, ReadRecord};
 use ringmain_base::TimestampMs;
 use ringmain_client::producer::{OutgoingRecord, Producer, SendError};
 
-/// The last millisecond of the year 9999: beyond it differences of times could overflow.
+/// The last millisecond of the year 9999. Beyond it, timestamp differences could overflow.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
 
 /// As seconds, these are the years 1973 to 5138; as milliseconds, 1970 to 1973.
@@ -22,7 +22,7 @@ const ENCODING_ADVICE: &str = "to convert text, give its --encoding, such as win
 const MAYBE_ABORTED: &str = "it may be part of an aborted or open transaction; copy with `ringmain consume --read-committed`, \
     or remove `maybe_aborted` from the line to store it as committed";
 
-/// What every record gets unless its line says otherwise.
+/// The defaults for every record, unless its line overrides them.
 #[derive(Debug, Default)]
 pub struct Defaults {
     pub key: Option<String>,
@@ -34,7 +34,7 @@ pub struct Defaults {
 /// How a line is read.
 #[derive(Debug)]
 pub enum LineFormat {
-    /// The value, or key and value with the text between them.
+    /// The line is the value or, with a separator, the key and the value.
     Text { key_separator: Option<String> },
     Json {
         /// Whether to ignore the `partition` field.
@@ -45,7 +45,7 @@ pub enum LineFormat {
 /// Why the input was not read to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
-    /// The producer has failed, or was closed: its report tells.
+    /// The producer has failed or was closed; its report has the details.
     #[error("the producer has stopped")]
     Stopped,
     #[error("line {line} is no record: {reason}")]
@@ -54,7 +54,7 @@ pub enum InputError {
     Read(#[from] ReadError),
 }
 
-/// Sends every line of the input; `read_bytes` counts along.
+/// Sends every line of the input, and updates `read_bytes` as it goes.
 pub(super) fn send_lines(
     input: impl BufRead,
     decoding: Decoding,
@@ -139,7 +139,7 @@ fn send_line(
                 place: number,
             })
         }
-        // Blank lines between JSON documents mean nothing.
+        // Blank lines between JSON documents are ignored.
         LineFormat::Json { .. } if is_blank(line) => Ok(()),
         LineFormat::Json { repartition } => {
             let mut record =
@@ -194,7 +194,7 @@ fn is_blank(line: &[u8]) -> bool {
     str::from_utf8(line).is_ok_and(|text| text.trim().is_empty())
 }
 
-/// What is before and behind the first `separator`.
+/// Splits the line at the first `separator`.
 fn cut<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let at = match separator {
         [] => None,
@@ -211,7 +211,7 @@ fn json_reason(line: &[u8], error: &serde_json::Error) -> String {
     if str::from_utf8(line).is_err() {
         return format!("it is not UTF-8; {ENCODING_ADVICE}");
     }
-    // serde_json's "at line 1" would be taken for the input's line.
+    // Strip serde_json's "at line 1", which would be mistaken for the input's line number.
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
     let reason = match text.strip_suffix(&place) {

@@ -85,7 +85,7 @@ impl<R: BufRead> Lines<R> {
             read_bytes: 0,
         };
         if let Decoding::Text(given) = decoding {
-            // A pipe may deliver a BOM in pieces. None contains a line ending.
+            // A pipe may deliver a BOM in pieces. No BOM contains a line ending.
             while lines.undecoded.len() < 4 && !lines.undecoded.iter().any(is_line_ending) {
                 if !lines.read()? {
                     lines.end = Some(End::Input);
@@ -119,7 +119,7 @@ impl<R: BufRead> Lines<R> {
             self.is_after_cr = rest.get(length) == Some(&b'\r');
             self.position += length + usize::from(has_ending);
         }
-        // On every line, because `cat` leaves one at the start of each file.
+        // Strip the BOM on every line, because `cat` leaves one at the start of each file.
         while !self.is_raw && line.starts_with(UTF_8_BOM) {
             line.drain(..UTF_8_BOM.len());
         }

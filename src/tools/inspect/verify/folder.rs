@@ -1,4 +1,4 @@
-//! One partition's folder: its segments one after the other, and the small files beside them.
+//! Verifies one partition's folder: its segments in order, and the small files next to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,7 +25,7 @@ use ringmain_storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
 use ringmain_storage::{KEPT_ENTRIES, Replacement, read_kept};
 
 impl Verification {
-    /// `promise` is none where nobody tells what was acknowledged.
+    /// `promise` is `None` if there is no record of what was acknowledged.
     pub(super) fn partition(
         &mut self,
         folder: &Path,
@@ -141,7 +141,7 @@ impl Verification {
             time_indexes: &time_indexes,
             gaps_below,
         };
-        // The file is written before each checkpoint. An epoch that it lists has ended where the next one begins.
+        // The epoch file is written before each checkpoint. Each epoch that it lists ends where the next one begins.
         let checkpoint = promise.as_ref().and_then(|it| it.checkpoint.as_ref());
         let last_start = listed_epochs.last().map_or(Offset::ZERO, |it| it.1);
         let listed_below = checkpoint.map_or(last_start, |it| it.flushed_offset);
@@ -169,7 +169,7 @@ impl Verification {
     ) -> io::Result<()> {
         let (segments, gaps_below) = (files.logs, files.gaps_below);
         let checkpoint = promise.and_then(|promise| promise.checkpoint.as_ref());
-        // Compaction may have put that segment into another one since.
+        // Compaction may since have merged the checkpoint's segment into another.
         let mark = checkpoint.filter(|mark| mark.segment_base >= gaps_below);
         let first = segments.keys().next().copied();
         let last = segments.keys().next_back().copied();
@@ -232,7 +232,7 @@ impl Verification {
                 bar.inc(bytes)
             });
             let walked = match block_on(walk) {
-                // A backlog file lacks a run that its table lists.
+                // A backlog file lacks a run (a partition's consecutive batches) that its table lists.
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     let what = format!("{error}; restore it from a backup");
                     self.add(path, None, what, true);
@@ -272,7 +272,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Names the backlog in a segment's damages, from finding number `from` on.
+    /// Appends the bytes' origin in the backlog to the segment's damage findings, from index `from` on.
     fn name_origins(&mut self, path: &Path, segment: &SegmentView, from: usize) {
         let own = self.findings[from..].iter_mut();
         for finding in own.filter(|it| it.is_damage && it.file == path) {
@@ -303,7 +303,7 @@ impl Verification {
         self.add(path, Some(position), what, is_damage);
     }
 
-    /// Judges what follows the last sound batch by what was promised.
+    /// Checks what follows the last valid batch against the acknowledged offsets.
     fn end(
         &mut self,
         file: &Path,
@@ -349,7 +349,7 @@ impl Verification {
         }
     }
 
-    /// A file that the next start does without.
+    /// Checks a derived file, which the next start does not need.
     fn derived_file(
         &mut self,
         path: &Path,
@@ -363,7 +363,7 @@ impl Verification {
     }
 }
 
-/// Where the bytes behind the last sound batch begin, and what they are.
+/// Returns the position and a description of the bytes after the last valid batch.
 fn rest(tail: Tail) -> Option<(u64, String)> {
     match tail {
         Tail::Clean => None,

@@ -1,4 +1,4 @@
-//! What the backlog and its inventory say is missing from a data directory.
+//! Finds what is missing from a data directory, according to the backlog and its inventory.
 
 use std::collections::HashMap;
 use std::io;
@@ -33,7 +33,7 @@ impl Verification {
         let Some(node) = backlog.node() else {
             return Ok(unmarked);
         };
-        // Those of earlier runs are damage only if they leave holes, which the segments show.
+        // Files of earlier broker runs count as damage only if they leave holes, which the segment checks find.
         for file in node.missing_files() {
             let what = "it is missing or shortened, and may be the only copy of acknowledged records; put it back";
             self.add(&file.path, None, what, file.is_of_crashed_run);
@@ -87,7 +87,7 @@ impl Verification {
         if !self.is_only_marked {
             return Ok(unmarked);
         }
-        // Write-back would remove the runs of a folder that is missing.
+        // Write-back would remove the backlog data of a partition whose folder is missing.
         let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
         for &(topic_id, partition) in promises.of.keys() {
             let key = PartitionKey {

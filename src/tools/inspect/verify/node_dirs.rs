@@ -1,4 +1,5 @@
-//! A node with several data directories: one has the metadata, and the map that says where each replica lies.
+//! Verifies a node with several data directories. One of them has the metadata, and the map from replicas to
+//! directories.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +20,7 @@ use ringmain_storage::lost::durable_folders;
 pub(super) struct NodeDirs {
     metadata_dir: PathBuf,
     image: Option<MetadataImage>,
-    /// With the paths of the arguments, for those that are among them.
+    /// For the directories among the arguments, the stored paths are replaced by the given ones.
     stored: StoredDirs,
 }
 
@@ -65,14 +66,14 @@ impl Verification {
         }
         self.node = Some(NodeDirs {
             metadata_dir: metadata_dir.to_path_buf(),
-            // What is wrong with it is reported with its own directory.
+            // An unreadable image is reported when its own directory is verified.
             image: read_image(metadata_dir, &own.cluster_id).ok(),
             stored,
         });
         Ok(())
     }
 
-    /// For a directory without metadata of its own.
+    /// Returns the node's metadata image, for a directory without metadata of its own.
     pub(super) fn metadata_elsewhere(&mut self, dir: &Path) -> Option<MetadataImage> {
         if self.node.is_none() {
             let what = "the node's metadata is in another of its directories; add that to the command, so that missing and unknown partitions are found too";
@@ -81,7 +82,7 @@ impl Verification {
         self.node.as_ref()?.image.clone()
     }
 
-    /// Reports a folder of a replica that lies in the directory `home`.
+    /// Reports a stray folder of a replica that belongs in the directory `home`.
     pub(super) fn misplaced(
         &mut self,
         folder: &Path,

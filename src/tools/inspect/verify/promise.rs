@@ -1,4 +1,4 @@
-//! What was promised of a partition's records, by its core's checkpoint and the commit logs.
+//! Determines which of a partition's records were acknowledged, from its core's checkpoint and the commit logs.
 
 use std::collections::BTreeSet;
 
@@ -15,23 +15,23 @@ use ringmain_storage::truncation::Truncation;
 #[derive(Debug)]
 pub(super) struct Promise {
     pub checkpoint: Option<PartitionCheckpoint>,
-    /// Each with the ownership of its entry.
+    /// The commit log entries, each with its `ownership` number.
     logged: Vec<(u64, Logged)>,
-    /// The bases of the segments that the commit logs name.
+    /// The base offsets of the segments that the commit logs refer to.
     pub segments: BTreeSet<Offset>,
-    /// Without a checkpoint of it the partition is new, and not one whose checkpoint is lost.
+    /// Whether all checkpoints were readable. If so, a partition without a checkpoint is new, and has not lost one.
     is_whole: bool,
 }
 
 /// An entry of a commit log, without its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Logged {
-    /// The commit log has the batches itself.
+    /// The batches are in the commit log itself.
     Inline {
         from: Offset,
         end: Offset,
     },
-    /// They were flushed in the segment.
+    /// The batches were flushed to the segment.
     Flushed {
         end: Offset,
     },
@@ -54,12 +54,12 @@ impl Promise {
         self.logged.is_empty()
     }
 
-    /// Whether nobody can tell what was acknowledged.
+    /// Whether the acknowledged offsets are unknown, because the checkpoint may be lost.
     pub fn is_unknown(&self) -> bool {
         self.checkpoint.is_none() && !self.is_whole
     }
 
-    /// Takes entries that come before those it has.
+    /// Prepends entries, which must precede those already added.
     pub fn log(&mut self, entries: &[Entry]) {
         self.segments
             .extend(entries.iter().map(|it| it.place.segment_base));
@@ -71,21 +71,21 @@ impl Promise {
         );
     }
 
-    /// Forgets what was promised before the truncation.
+    /// Discards the guarantees from before the truncation.
     pub fn truncated(&mut self, truncation: &Truncation, first_base: Option<Offset>) {
         self.checkpoint = Some(truncation.checkpoint(self.checkpoint.take(), first_base));
         self.logged
             .retain(|(ownership, _)| truncation.precedes(*ownership));
     }
 
-    /// Records below were deleted.
+    /// Returns the log start offset.
     pub fn start(&self) -> Offset {
         self.checkpoint
             .as_ref()
             .map_or(Offset::ZERO, |it| it.log_start)
     }
 
-    /// Records below were acknowledged.
+    /// Returns the offset below which records were acknowledged.
     pub fn durable(&self) -> Offset {
         let known = self
             .checkpoint
@@ -99,10 +99,10 @@ impl Promise {
             })
     }
 
-    /// How far records can be read, where the segments end at `end`: the commit log has more.
+    /// Returns the end of the readable records, given that the segments end at `end` and the commit log may have more.
     pub fn covered(&self, end: Offset) -> Offset {
         let mut logged: Vec<Logged> = self.logged.iter().map(|(_, entry)| *entry).collect();
-        // Batches that were logged again to free a file stand behind later ones.
+        // Batches that were logged again to free a commit log file come after newer ones, so sort them.
         for between_cuts in logged.split_mut(|entry| matches!(entry, Logged::Cut { .. })) {
             between_cuts.sort_compact_by_key(|entry| match entry {
                 Logged::Inline { from, .. } => *from,
@@ -116,7 +116,7 @@ impl Promise {
         })
     }
 
-    /// The records that are gone where there is no segment at all.
+    /// Describes the records that are lost if the partition has no segment at all.
     pub fn lost_without_segments(&self) -> Option<String> {
         let (start, end) = (self.start(), self.durable());
         let is_lost = self.covered(Offset::ZERO) < end && start < end;
@@ -147,7 +147,7 @@ fn logged_of(entry: &Entry) -> Option<Logged> {
     }
 }
 
-/// The first offset of each batch, and the one behind it.
+/// Returns each batch's base offset and the offset after its last record.
 fn batch_ends(batches: &Bytes) -> impl Iterator<Item = (Offset, Offset)> {
     whole_batches(batches.clone()).filter_map(|batch| {
         let header = BatchHeader::parse(&batch).ok()?;

@@ -1,4 +1,4 @@
-//! What was found, for people and programs.
+//! The results of a verification, for the text and JSON output.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use super::{Finding, Verification};
 
-/// All that was found.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
     /// The first of `dirs`.
@@ -16,7 +15,7 @@ pub struct Findings {
     pub partitions: u64,
     pub segments: u64,
     pub records: u64,
-    /// Those that only a commit log has: the next start moves them to their segments.
+    /// Records that are only in a commit log. The next start moves them to their segments.
     pub records_in_commit_logs: u64,
     pub bytes: u64,
     /// The part of `bytes` that is in the backlog, and may be missing from the segments' files.
