@@ -1,5 +1,5 @@
-//! Counts the allocations and tasks of Produce requests. With `serve` this program is the broker, which prints its count for each
-//! line of its input.
+//! Counts the allocations and tasks of Produce requests. With the argument `serve`, this program is the broker, and
+//! prints its allocation count for each line of input.
 
 mod support;
 
@@ -14,7 +14,7 @@ use support::batch::Batch;
 use support::calls::{PRODUCE_BY_NAME, create_topic, produce_request};
 use support::wire::{Wire, encode_request};
 
-/// With all that the node does meanwhile: commit groups, reads and writes of the socket, wakeups.
+/// Includes all the node's other work: commit groups, socket reads and writes, and wakeups.
 const PER_REQUEST_MAX: f64 = 8.0;
 const IN_FLIGHT: usize = 64;
 const ROUNDS: usize = 100;
@@ -26,7 +26,8 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-// SAFETY: every call is passed on to `System` unchanged. A reallocation counts too, since it is made of these two.
+// SAFETY: every call is passed on to `System` unchanged. A reallocation counts too, since it calls `alloc` and
+// `dealloc`.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         COUNT.fetch_add(1, Ordering::Relaxed);
@@ -83,7 +84,7 @@ fn main() -> ExitCode {
         let each = (count() - before) / (ROUNDS * IN_FLIGHT) as f64;
         println!("a Produce request to partitions {partitions:?} takes {each:.1} allocations");
         assert!(each > 0.0 && each <= PER_REQUEST_MAX);
-        // Those of commit groups and segment writers.
+        // The tasks of commit groups and segment writers.
         let tasks = (tasks(&admin) - tasks_before) as f64 / (ROUNDS * IN_FLIGHT) as f64;
         println!("and {tasks:.2} tasks");
         assert!(tasks > 0.0 && tasks < 0.25);

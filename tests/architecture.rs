@@ -15,7 +15,7 @@ const LAYERS: [(&str, &[&str]); 5] = [
     ("tools", &["command", "bench", "inspect"]),
 ];
 
-/// Folders, and what they must not name of the crates that their own depends on.
+/// Folders, and the paths that they must not use even though their crate has the dependency.
 const FORBIDDEN: [(&str, &[&str]); 4] = [
     (
         "engine/net",

@@ -1,5 +1,5 @@
-//! Peers that mean harm or are broken: truncated frames, absurd lengths and counts, garbage, silence,
-//! slowness. Whatever they do, a good client is served all the while and memory stays bounded.
+//! Malicious or broken peers: truncated frames, absurd lengths and counts, garbage, silence and slowness. Whatever they
+//! do, a well-behaved client is served throughout, and memory stays bounded.
 
 mod support;
 
@@ -32,9 +32,9 @@ use support::calls::{
 use support::wire::{Outcome, Wire, encode_request, request_header};
 use support::{Broker, Settings, lacks_own_process, unique_topic, wait_until};
 
-/// What hostile peers may cost on top of the memory before them.
+/// The most that hostile peers may add to the broker's memory.
 const GROWTH_BYTES_MAX: u64 = 256 << 20;
-/// A record of the good client takes milliseconds; on a loaded machine this is still a lot.
+/// A delivery normally takes milliseconds, so this is generous even on a loaded machine.
 const DELIVERY_MAX: Duration = Duration::from_secs(15);
 
 /// A good client that produces one record after the other until it is stopped.
@@ -76,7 +76,7 @@ impl GoodClient {
         });
     }
 
-    /// Ends it, and checks that it was served well and that its records are there.
+    /// Stops the client, and checks its latency and that its records are stored.
     fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
         let slowest = self.worker.join().expect("the good client");
@@ -140,7 +140,7 @@ fn beside_a_good_client_of<T>(broker: Broker, attack: impl FnOnce(&Broker) -> T)
         "memory grew by {} MiB",
         growth >> 20
     );
-    // A fresh connection works as if nothing had been.
+    // A new connection still works.
     let request = MetadataRequest::default().with_topics(Some(vec![]));
     broker.wire().call(9, &request);
 }
@@ -152,7 +152,7 @@ fn memory(broker: &Broker, name: &str) -> u64 {
     broker.memory_bytes(name)
 }
 
-/// Key to (min, max) of what the broker says it speaks.
+/// Returns the advertised (min, max) versions by API key.
 fn advertised(wire: &mut Wire) -> BTreeMap<i16, (i16, i16)> {
     let response = wire.call(0, &ApiVersionsRequest::default());
     let ranges = response.api_keys.iter();
@@ -171,7 +171,7 @@ fn header(key: i16, version: i16) -> Option<BytesMut> {
     Some(frame)
 }
 
-/// Sends a frame on a connection of its own; it must be answered or closed, not left hanging.
+/// Sends a frame on a new connection. The broker must respond or close the connection, and not leave it hanging.
 fn assert_settled(broker: &Broker, frame: &[u8], what: &str) {
     let mut wire = broker.wire();
     let _ = wire.send_frame(frame);
@@ -201,14 +201,14 @@ fn counts_that_claim_more_than_the_frame_holds_are_refused() {
                     continue;
                 };
                 for claim in claims {
-                    // Wherever a count stands in the body: shifted by 0 to 19 plain bytes.
+                    // Shift the count by 0 to 19 bytes, to hit any position that it may have in the body.
                     for shift in 0..20 {
                         let mut frame = header.to_vec();
                         frame.extend_from_slice(&vec![0; shift]);
                         frame.extend_from_slice(&claim.repeat(8));
                         let mut wire = broker.wire();
                         let _ = wire.send_frame(&frame);
-                        // A fetch may park, and acks 0 has no answer.
+                        // A fetch may wait, and acks=0 has no response.
                         let may_be_silent = key == 0 || key == 1;
                         let patience = if may_be_silent { 5 } else { 10_000 };
                         wire.read_timeout(Duration::from_millis(patience));
@@ -274,7 +274,7 @@ fn truncated_requests_are_refused_at_every_length() {
             for length in 0..frame.len() {
                 assert_settled(broker, &frame[..length], &format!("{what}, {length} bytes"));
             }
-            // And complete, with a byte too many.
+            // Also the complete request, with one extra byte.
             let mut longer = frame.to_vec();
             longer.push(0);
             let mut wire = broker.wire();
@@ -360,7 +360,7 @@ fn garbage_disturbs_nobody() {
             wire.read_timeout(Duration::from_millis(2));
             let _ = wire.outcome();
         }
-        // Other protocols that find the port.
+        // Other protocols that connect to the port by mistake.
         for hello in [
             &b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"[..],
             b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
@@ -471,7 +471,7 @@ fn large_requests_do_not_wait_for_each_other_s_memory() {
         wire.send_bytes(&(frame.len() as u32).to_be_bytes())
             .unwrap();
     }
-    // Each is charged for its first part, which together is all the memory, before one is whole.
+    // Each request is charged for its first part before any is complete, and together those parts use all the memory.
     broker.wait_read(&wires);
     for piece in frame.chunks(frame.len().div_ceil(2)) {
         for wire in &mut wires {
@@ -503,7 +503,7 @@ fn a_peer_that_never_reads_its_answers_costs_bounded_memory() {
             .encode(&mut metadata, 9)
             .unwrap();
         for wire in &mut open {
-            // 2 GB of answers are asked for, if every connection could have its 10 fetches.
+            // If every connection could have its 10 fetches, the responses would total 2 GB.
             for _ in 0..10 {
                 let _ = wire.send_frame(&fetch);
             }
@@ -512,7 +512,7 @@ fn a_peer_that_never_reads_its_answers_costs_bounded_memory() {
             }
         }
         open.iter().for_each(Wire::await_response);
-        // Time in which the memory must not grow with the responses that are still to come.
+        // During this time, the pending responses must not make the memory grow.
         thread::sleep(Duration::from_secs(1));
         open
     });
@@ -531,7 +531,7 @@ fn small_batches_that_unpack_to_much_cost_bounded_memory() {
             bomb.records[0].value = Some(zeros.clone());
             let packed = bomb.build();
             println!("codec {codec}: {} bytes", packed.len());
-            // Taken or refused, but answered.
+            // The batch may be accepted or rejected, but must get a response.
             let answer = produce(&mut wire, &topic, 0, packed);
             println!("codec {codec}: error {}", answer.error_code);
         }

@@ -1,6 +1,6 @@
-//! Everything at once, for long: records are produced, read by a group whose members come and go, removed by
-//! retention and by compaction, their partitions move between cores, and the broker is stopped and killed;
-//! then it runs on undisturbed, and memory, files and latency must stay as they are.
+//! A soak test of everything at once: records are produced, read by a group whose members come and go, and removed by
+//! retention and compaction, while partitions move between cores and the broker is stopped and killed. Then the broker
+//! runs undisturbed, and memory, open files and latency must stay constant.
 //!
 //! `cargo test --profile checked --test soak` runs it for twenty seconds. An hour, with figures:
 //! `RINGMAIN_SOAK_SECONDS=3600 cargo test --release -p ringmain --test soak -- --nocapture`. From an hour on,
@@ -38,28 +38,28 @@ ringmain.tail.cache.bytes = 8388608
 ";
 const PARTITIONS: i32 = 4;
 const KEYS: u64 = 1000;
-/// A second, of 1 KiB each; every eighth has a key and goes to the compacted topic.
+/// Records per second, of 1 KiB each. Every eighth has a key and goes to the compacted topic.
 const RECORDS: u64 = 4000;
 const VALUE_BYTES: usize = 1000;
-/// In the number of a record that has a key.
+/// This bit is set in the number of a record that has a key.
 const KEYED: usize = 1 << 40;
 const MEMBERS: u64 = 2;
 const MOVE_EVERY: Duration = Duration::from_secs(2);
-/// Longer than anything takes that is not stuck.
+/// Longer than any operation takes unless it is stuck.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// What may come and go in between, in bytes and in files.
+/// The allowed fluctuation, in bytes and in files.
 const MEMORY_SLACK: u64 = 48 << 20;
 const FILES_SLACK: usize = 48;
-/// From here on the last windows must be as fast as the first.
+/// In runs at least this long, the last windows must be as fast as the first.
 const LONG: Duration = Duration::from_secs(3600);
 
-/// What all threads know together.
+/// The state that all threads share.
 struct Shared {
     address: SocketAddr,
     is_over: AtomicBool,
     produced: AtomicU64,
     consumed: AtomicU64,
-    /// Of each key the newest number that was acknowledged.
+    /// The newest acknowledged number of each key.
     newest: Mutex<HashMap<u64, u64>>,
     /// Microseconds.
     latency: Mutex<Histogram<u64>>,
@@ -71,7 +71,7 @@ impl Shared {
     }
 }
 
-/// Begins with its number.
+/// Returns a value that begins with the record's number.
 fn value(number: u64) -> Vec<u8> {
     let mut value = vec![number as u8; VALUE_BYTES];
     value[..8].copy_from_slice(&number.to_be_bytes());
@@ -152,7 +152,7 @@ fn note_acknowledged(shared: &Shared, deliveries: &Deliveries) {
     }
 }
 
-/// Counts the times at which a member lost or got partitions.
+/// Counts how often a member has lost or gained partitions.
 #[derive(Default)]
 struct Rebalances(AtomicU64);
 
@@ -164,7 +164,7 @@ impl ConsumerContext for Rebalances {
     }
 }
 
-/// A member of the group, for some seconds again and again.
+/// Repeatedly joins the group, and consumes for a few seconds.
 fn consume_all(shared: &Shared, member: u64) {
     let mut life = member;
     while !shared.is_over() {
@@ -183,10 +183,10 @@ fn consume_all(shared: &Shared, member: u64) {
             let polled = consumer.poll(Duration::from_millis(200));
             let count = consumer.context().0.load(Ordering::Relaxed);
             if std::mem::replace(&mut rebalances, count) != count {
-                // Others may have read on meanwhile.
+                // Other members may have advanced in the meantime.
                 positions.clear();
             }
-            // Errors are those of a broker that is away, and pass.
+            // Errors are transient, and occur while the broker is down.
             if let Some(Ok(message)) = polled {
                 check(&consumer, &mut positions, &message);
                 shared.consumed.fetch_add(1, Ordering::Relaxed);
@@ -195,7 +195,7 @@ fn consume_all(shared: &Shared, member: u64) {
     }
 }
 
-/// Each record is at its offset, and none is left out but by retention.
+/// Checks that each record is at its offset, and that only retention has removed records.
 fn check(
     consumer: &BaseConsumer<Rebalances>,
     positions: &mut HashMap<i32, i64>,
@@ -215,7 +215,7 @@ fn check(
     }
 }
 
-/// Single small batches, and how long each takes.
+/// Measures the latency of single small batches.
 fn probe(shared: &Shared) {
     let request = produce_request("probe", 0, -1, Batch::of(&["probe"]).build());
     let mut wire = None;
@@ -242,7 +242,7 @@ fn probe(shared: &Shared) {
     }
 }
 
-/// What a broker has at one time, and the latency since the time before.
+/// The broker's resource usage at one time, and the latency since the previous sample.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     memory_bytes: u64,
@@ -277,7 +277,7 @@ impl Soak {
         }
     }
 
-    /// Fails where nothing goes on, and where the newest record of a key is gone.
+    /// Takes a sample. Fails if there is no progress, or if a key's newest record is gone.
     fn look(&mut self) -> Sample {
         let (produced, consumed) = (&self.shared.produced, &self.shared.consumed);
         let counts = || {

@@ -1,4 +1,4 @@
-//! `ringmain bench`: what it counts, and the form of what it tells. Never how fast anything is.
+//! `ringmain bench`: its counts and its output format, but never its speed.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::support::{Broker, broker_binary, temp_dir, unique_topic};
 
-/// The JSON object of `ringmain bench` with these words.
+/// Runs `ringmain bench` with these arguments, and returns its JSON output.
 #[track_caller]
 fn bench(words: &[&str]) -> Value {
     let output = Command::new(broker_binary())
@@ -25,7 +25,7 @@ fn bench(words: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON on stdout")
 }
 
-/// The one line of a run that fails.
+/// Returns the one-line error of a run that must fail.
 #[track_caller]
 fn refused(words: &[&str]) -> String {
     let output = Command::new(broker_binary())
@@ -38,7 +38,7 @@ fn refused(words: &[&str]) -> String {
     String::from_utf8(output.stderr).expect("text")
 }
 
-/// All percentiles are there and in order, over this many latencies.
+/// Asserts that all percentiles are present and ascending, and cover `count` samples.
 #[track_caller]
 fn assert_latencies(latency: &Value, count: u64) {
     assert_eq!(latency["count"], count, "{latency}");
@@ -117,7 +117,7 @@ fn skewed_keys_fill_the_first_partitions_most() {
     bench(&[&words[..], &load, &shape].concat());
     let ends = end_offsets(&at, &topic);
     assert_eq!(ends.iter().sum::<u64>(), 2000);
-    // Of 2,000 the shares are 1,197, 423, 230 and 150.
+    // The expected counts are 1,197, 423, 230 and 150 of 2,000.
     assert!(ends[0] > 1000 && ends[3] < 300, "{ends:?}");
 }
 

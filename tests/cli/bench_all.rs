@@ -1,5 +1,5 @@
-//! `ringmain bench all`: the form of its results, and what it leaves behind. The verdicts are tested on
-//! set-ups made for them, in the cluster suite's `bottlenecks`.
+//! `ringmain bench all`: the format of its results, and its cleanup. The verdicts are tested on dedicated setups, in
+//! the cluster suite's `bottlenecks`.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

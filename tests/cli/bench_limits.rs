@@ -1,4 +1,4 @@
-//! The limits that `bench disk` and `bench net` find, beside a shaped link, iperf3 and fio.
+//! The limits that `bench disk` and `bench net` find, compared with a traffic-shaped interface, iperf3 and fio.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -74,9 +74,9 @@ impl Drop for Server {
     }
 }
 
-/// A second host behind a veth, which reports 10 Gbit/s whatever it carries.
+/// A second host behind a veth pair, which reports 10 Gbit/s regardless of its actual rate.
 struct SecondHost {
-    /// The words that run a command there.
+    /// The command prefix that runs a command on that host.
     wrapper: String,
     address: String,
     _network: Network,
@@ -104,7 +104,7 @@ impl SecondHost {
         })
     }
 
-    /// To the host and from it, with headers.
+    /// Returns the megabytes sent to and received from the host, including headers.
     fn carried_megabytes(&self) -> [f64; 2] {
         [("", "node1"), (&*self.wrapper, "eth0")].map(|(wrapper, device)| {
             let shown = run(&format!("{wrapper} tc -s -j qdisc show dev {device}"));
@@ -125,7 +125,7 @@ impl SecondHost {
     }
 }
 
-/// The best of up to five rates, since noise only ever takes from one.
+/// Uses the best of up to five measurements, since noise can only lower a rate.
 #[track_caller]
 fn assert_reaches(what: &str, wanted: f64, mut measure: impl FnMut() -> f64) -> f64 {
     let mut rates = Vec::new();
@@ -503,14 +503,14 @@ fn repeat_with_fio(file: &Path, long_run: &Value) -> f64 {
     issued_bytes.midpoint(number(&found["io_bytes"])) / 1e3 / number(&found["runtime"])
 }
 
-/// In the order in which `bench disk` measures them.
+/// The limits, in the order in which `bench disk` measures them.
 const LIMITS: [&str; 3] = ["read", "durable_write", "write"];
 
 /// Depths and writers, for blocks of 1 MiB. fio would be faster with these if the sweep chose its shape badly.
 const FIXED_SHAPES: [(u64, u64); 2] = [(16, 1), (4, 4)];
 
-/// Runs `bench disk` and then fio, each on a new file. Returns our [`LIMITS`] over fio's: with our shapes, and then with
-/// each of [`FIXED_SHAPES`].
+/// Runs `bench disk` and then fio, each on a new file. Returns the ratios of our [`LIMITS`] to fio's: with our shapes,
+/// and then with each of [`FIXED_SHAPES`].
 fn ratios_to_fio(dir: &Path, file_mebibytes: u64) -> [[f64; 3]; 3] {
     let found = ringmain(&format!(
         "bench disk --bytes {file_mebibytes}MiB --seconds 0.15 --sustain-seconds 3 --block-bytes 1MiB --depth 16 \

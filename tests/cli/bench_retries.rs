@@ -109,7 +109,7 @@ fn stored_in(at: &str, partitions: &[i32]) -> i64 {
     ends.unwrap().into_values().map(Result::unwrap).sum()
 }
 
-/// A [`PACED`] run that is paused with at least half of its records still to send. One that got further is
+/// Returns a [`PACED`] run that is paused with at least half of its records still to send. A run that got further is
 /// repeated on a new cluster.
 fn paused_run<C>(start: impl Fn() -> (C, String), options: &str) -> (C, String, Bench) {
     wait_for("a pause in the first half of a run", || {

@@ -1,4 +1,4 @@
-//! `ringmain bench scale`: its steps, and that it leaves nothing behind. Never how fast anything is.
+//! `ringmain bench scale`: its steps and its cleanup, but never its speed.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -1,5 +1,5 @@
 //! The commands as a person or a script uses them: the built binary, its output and exit codes.
-//! With `RINGMAIN_TEST_BOOTSTRAP` they run against another broker, Apache Kafka for one.
+//! With `RINGMAIN_TEST_BOOTSTRAP` they run against another broker, such as Apache Kafka.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -17,7 +17,7 @@ use crate::support::calls::{create_topic_with, fetch_all};
 use crate::support::groups::{Consumer, find_coordinator};
 use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
-/// Ctrl-C: it ends as by the signal.
+/// Sends SIGINT, and asserts that the child exits because of it.
 #[track_caller]
 fn interrupt(child: &mut Child) {
     crate::support::signal(child.id(), "INT");
@@ -145,7 +145,7 @@ fn all_kinds_of_bytes_come_back_through_json() {
             .collect();
         assert_eq!(read, wanted, "{compression}");
 
-        // What one command printed is the next one's input.
+        // Use one command's output as the next command's input.
         let copy = unique_topic("copy");
         run(&at, &["topic", "create", &copy, "--partitions", "2"], b"").ok();
         run(&at, &["produce", &copy, "--json"], &printed.stdout).ok();
@@ -523,12 +523,12 @@ fn what_comes_before_a_damaged_batch_is_printed() {
     for line in ["a", "b", "c"] {
         run(&at, &["produce", &topic], line.as_bytes()).ok();
     }
-    // Nothing is in memory afterwards.
+    // The restart empties the broker's caches.
     broker.restart();
     let segment = format!("{topic}-0/00000000000000000000.log");
     let segment = broker.data_dir().join(segment);
     let bytes = std::fs::read(&segment).expect("the segment");
-    // Three batches of the same size. A batch has its length from byte 8 on.
+    // Three batches of the same size. A batch's length field starts at byte 8.
     let last_batch = bytes.len() / 3 * 2;
     for damaged in [bytes.len() - 1, last_batch + 8] {
         let mut bytes = bytes.clone();
@@ -590,7 +590,7 @@ fn a_closed_pipe_is_a_quiet_end() {
     run(&at, &["topic", "create", &topic, "--partitions", "1"], b"").ok();
     let input = "a line\n".repeat(100_000);
     run(&at, &["produce", &topic], input.as_bytes()).ok();
-    // With --follow nothing more comes that a write could fail with.
+    // With --follow, no further output comes, so no failed write reveals the closed pipe.
     for words in [
         &["consume", &topic][..],
         &["consume", &topic, "--follow", "--from", "-1"],
@@ -701,8 +701,8 @@ fn a_restart_of_the_broker_neither_loses_nor_repeats_records() {
     );
 }
 
-/// Passes connections on to `broker`, and cuts each when it has brought so many bytes of answers: what the
-/// broker took by then is not answered. Returns how many were cut.
+/// Proxies connections to `broker`, and cuts each after a given number of response bytes, so that some accepted
+/// requests get no response. Returns the number of cut connections.
 fn cut_connections(
     listener: TcpListener,
     broker: SocketAddr,
@@ -741,7 +741,7 @@ fn lost_answers_repeat_nothing_and_keep_the_order() {
     let config = format!("advertised.listeners = \"PLAINTEXT://{at}\"\n");
     let broker = Settings::default().config(&config).start();
     let topic = unique_topic("cut");
-    // Batches are small, so that there are many answers however fast all goes.
+    // Small batches ensure many responses, however fast the machine is.
     let config = [("max.message.bytes", "20000")];
     create_topic_with(&mut broker.wire(), &topic, 1, &config);
     let cuts = cut_connections(listener, broker.ready().kafka.parse().unwrap(), 1500);
@@ -910,7 +910,7 @@ fn a_data_directory_is_verified_offline_and_damage_is_found() {
     let process = format!("(process {})", broker.pid());
     assert!(refused.stderr.contains(&process), "{}", refused.stderr);
 
-    // What only the commit log has after a kill is no loss.
+    // After a kill, records that are only in the commit log do not count as lost.
     broker.kill();
     let killed = verify(&dir).ok().json();
     assert_eq!(killed["is_sound"], true, "{killed}");
@@ -964,7 +964,7 @@ fn a_data_directory_is_verified_offline_and_damage_is_found() {
     let found = verify(&dir);
     assert_eq!(found.code, Some(1), "{}", found.text());
     std::fs::rename(&lost, &first).expect("the segment is back");
-    // A later segment is lost, of which only its index tells.
+    // Simulate a lost later segment, of which only the index remains.
     let orphan = partition.join("00000000000000120000.index");
     std::fs::write(&orphan, b"").expect("an index");
     let found = verify(&dir).json();
@@ -1048,9 +1048,9 @@ fn a_dumped_segment_has_every_record_and_can_be_produced_again() {
     };
     assert_eq!(parsed(&dumped), parsed(consumed.text()));
 
-    // What lies behind a damaged batch can be read still.
+    // The batches after a damaged batch are still readable.
     let mut bytes = std::fs::read(&log).expect("the segment");
-    bytes[63] ^= 1; // behind the header of the first batch
+    bytes[63] ^= 1; // after the header of the first batch
     std::fs::write(&log, bytes).expect("the segment");
     let rest = run(&at, &["log", "dump", &log], b"");
     assert_eq!(rest.code, Some(1));
@@ -1097,7 +1097,7 @@ fn a_group_reads_everything_once_until_its_offsets_are_set_back() {
         lines.sort_unstable();
         lines
     };
-    // What could not be written is not committed.
+    // Records that could not be written to stdout are not committed.
     let full = File::options().write(true).open("/dev/full");
     let mut unwritten = command(&at, &["consume", topic, "--group", group]);
     let ended = unwritten.stdout(full.expect("/dev/full")).status();
@@ -1107,7 +1107,7 @@ fn a_group_reads_everything_once_until_its_offsets_are_set_back() {
     lines.extend(read(&[]));
     lines.sort_unstable();
     assert!(lines.iter().copied().eq(0..300), "{lines:?}");
-    // A group of ours waits three seconds for more members; that is no silence of the broker.
+    // A new group waits three seconds for more members. That delay must not count towards the timeout.
     assert_eq!(read(&["--timeout", "2"]), [0_usize; 0]);
 
     let describe = || {

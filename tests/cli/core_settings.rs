@@ -33,7 +33,7 @@ fn ringmain(broker: &Broker, line: &str) -> Ended {
     run(&broker.bootstrap(), &words, b"")
 }
 
-/// The first series that starts so; 0 before it is published.
+/// Returns the first series with this prefix, or 0 before it is published.
 fn metric(broker: &Broker, series: &str) -> f64 {
     let (body, prefix) = (broker.admin_get("/metrics").1, format!("ringmain_{series}"));
     let line = body.lines().find(|it| it.starts_with(&prefix));
@@ -44,7 +44,7 @@ fn of_cores(broker: &Broker, name: &str) -> [f64; 2] {
     [0, 1].map(|shard| metric(broker, &format!("{name}{{shard=\"{shard}\"")))
 }
 
-/// Use and limit in MiB, of both cores together.
+/// Returns usage and limit in MiB, summed over both cores.
 fn memory(broker: &Broker, class: &str) -> [f64; 2] {
     ["memory_bytes", "memory_limit_bytes"]
         .map(|name| metric(broker, &format!("{name}{{class=\"{class}\"")) / MIB)

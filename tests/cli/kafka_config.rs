@@ -34,7 +34,7 @@ impl Drop for Running {
 fn serve(home: &Path, properties: &str) -> Command {
     let path = home.join("server.properties");
     let (reservation, free) = crate::support::reserve_port();
-    // For as long as the broker may start.
+    // Keep the port reserved for as long as the broker may start.
     std::mem::forget(reservation);
     fs::write(
         &path,

@@ -81,7 +81,7 @@ fn offset(broker: &Broker, topic: &str, time: i64) -> i64 {
     calls::list_offsets(&mut broker.wire(), topic, 0, time).offset
 }
 
-/// Those with records, without their leader epochs.
+/// Returns the batches that have records, without their leader epochs.
 fn batches(broker: &Broker, topic: &str) -> Vec<(i64, Vec<u8>)> {
     let all = calls::fetch_all(
         &mut broker.wire(),
@@ -133,7 +133,7 @@ impl Pair {
         Self::start_with(SETTINGS, topics)
     }
 
-    /// For tests that count polls, or must get ahead of the next one.
+    /// For tests that count polls, or must act before the next poll.
     fn with_default_timers(topics: &[&str]) -> Self {
         let lines = SETTINGS.split_inclusive('\n');
         let settings: String = lines.filter(|it| !it.contains("ringmain.links.")).collect();
@@ -284,7 +284,7 @@ fn a_migration_keeps_batches_transactions_settings_and_offsets() {
         response.groups[0].topics[0].partitions[0].committed_leader_epoch,
         -1
     );
-    // The source's last batch of this producer had these very numbers.
+    // The producer's last batch at the source had exactly this epoch and sequence.
     let colliding = Batch::of(&["c", "d"]).producer(id, epoch, 8);
     assert_eq!(write(target, "t", &colliding), 15);
     pair.target.kill_and_restart();
@@ -323,7 +323,7 @@ fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
     for _ in 0..5 {
         write(&pair.source, "t", &Batch::of(&["lost"]));
     }
-    // One batch passes the throttle, and tells of the others.
+    // One batch passes the throttle, and its fetch response reveals the remaining lag.
     pair.target.start_again();
     wait_until("a lag", || pair.status()["lag"].as_u64() > Some(0));
     pair.source.kill();
@@ -344,7 +344,7 @@ fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
 fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
     let topics = ["deleted", "recreated", "outrun", "taken"];
     let mut pair = Pair::start(&topics);
-    // As Kafka Streams creates and purges it.
+    // A repartition topic, as Kafka Streams creates and purges it.
     let purged = "app-repartition";
     calls::create_topic_with(
         &mut pair.source.wire(),
@@ -628,7 +628,7 @@ fn a_mirror_of_a_compacted_topic_does_not_roll_for_each_segment_ms() {
     output(&pair.source, "topic alter c -c segment.ms=100");
     pair.create("");
     pair.await_copy("c");
-    // Until then, the last segment may be in the commit log alone.
+    // Until a clean stop, the last segment may exist only in the commit log.
     pair.target.stop();
     let has_segment = |base: &i64| {
         pair.target

@@ -8,7 +8,7 @@ mod clients;
 #[path = "../support/confine.rs"]
 mod confine;
 #[path = "../cluster/harness/network.rs"]
-#[allow(dead_code)] // its faults
+#[allow(dead_code)] // the fault injection is unused here
 mod network;
 
 mod admin;

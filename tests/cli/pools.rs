@@ -46,7 +46,7 @@ fn by_core(broker: &Broker, field: &str) -> Vec<u64> {
     shards.map(|it| it[field].as_u64().expect(field)).collect()
 }
 
-/// How many of the topic's partitions each core has.
+/// Waits until each core has the expected number of the topic's partitions.
 #[track_caller]
 fn wait_placed(broker: &Broker, topic: &str, expected: [usize; 3]) {
     wait_equal(topic, expected, || {
@@ -146,7 +146,7 @@ fn coordinators_leave_a_pool_with_their_offsets_and_open_transactions() {
             wait_equal(id, (0, 7), || groups::committed(&mut wire, id, "t", 0));
         }
     }
-    // A core that has sent fewer markers goes on where the coordinator's former core has stopped.
+    // Marker numbering continues from the coordinator's former core, even on a core that has sent fewer markers.
     let log = broker.stderr();
     assert!(!log.contains("a later marker"), "{log}");
     assert_eq!(fetch_all(&mut wire, "t", 0, 0).len(), 9, "one marker each");

@@ -46,7 +46,7 @@ impl Home {
         self.feed(line, "")
     }
 
-    /// Everything that a terminal shows.
+    /// Runs the command on a terminal, and returns all its output.
     fn on_terminal(&self, line: &str, answer: &str) -> String {
         let mut command = Command::new("script");
         let line = format!("{} {line}", broker_binary());
@@ -353,7 +353,7 @@ fn an_empty_or_replaced_address_is_not_the_profiles() {
     ] {
         assert_fails(home.run(line), 2, expected);
     }
-    // Declined, so the default registry gets no request.
+    // The prompt is declined, so the default registry gets no request.
     let shown = home.on_terminal("schema delete s --registry ''", "n\n");
     assert!(shown.contains("at http://127.0.0.1:8081.\n"), "{shown}");
 

@@ -24,7 +24,7 @@ impl Ended {
         serde_json::from_slice(&self.stdout).expect("JSON on stdout")
     }
 
-    /// The output of a command that went well.
+    /// Asserts that the command succeeded.
     #[track_caller]
     pub fn ok(self) -> Self {
         assert_eq!(self.code, Some(0), "stderr: {}", self.stderr);
@@ -48,7 +48,7 @@ pub fn command(bootstrap: &str, words: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end with an input.
+/// Runs a command to completion, with `input` on stdin.
 pub fn run(bootstrap: &str, words: &[&str], input: &[u8]) -> Ended {
     finish(command(bootstrap, words), input)
 }
@@ -58,7 +58,7 @@ pub fn finish(mut command: Command, input: &[u8]) -> Ended {
     let mut child = command.spawn().expect("it starts");
     let mut stdin = child.stdin.take().expect("stdin is piped");
     let input = input.to_vec();
-    // A command that fails early does not read it.
+    // A command that fails early does not read its input.
     let writer = thread::spawn(move || drop(stdin.write_all(&input)));
     let stdout = read_to_end(child.stdout.take().expect("stdout is piped"));
     let stderr = read_to_end(child.stderr.take().expect("stderr is piped"));

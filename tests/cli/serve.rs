@@ -120,12 +120,12 @@ fn a_signal_stops_it_at_any_point_of_its_start() {
     let home = temp_dir();
     for after_ms in (5..300).step_by(12) {
         let after = format!("{}", f64::from(after_ms) / 1000.0);
-        // It kills what is there 30 seconds later.
+        // `timeout` kills the process if it still runs 30 seconds later.
         let words = ["timeout", "--preserve-status", "--kill-after=30", &after];
         let ended = Settings::default()
             .wrapper(&words)
             .run_to_end(&home.path().join("data"));
-        // Before it listens to signals, SIGTERM itself ends it.
+        // Before the signal handlers are installed, SIGTERM terminates the process.
         let codes = [Some(0), Some(128 + 15)];
         assert!(codes.contains(&ended.code), "{after_ms} ms: {ended:?}");
     }
@@ -207,7 +207,7 @@ fn where_a_core_s_time_goes_and_what_its_ring_did_shows_in_the_metrics() {
             .iter()
             .all(|part| broker.seconds(&format!("{part}_seconds_total")) > 0.0)
     });
-    // The heartbeat after the flush has both.
+    // The first heartbeat after the flush publishes both metrics.
     wait_until("a flush", || broker.metric("flushes_total") > 0);
     let submissions = broker.metric("ring_submissions_total");
     assert!(submissions > 0);
@@ -262,7 +262,7 @@ fn larger_batches_go_to_their_segment_at_once() {
         wait_until("the count of entries", || {
             broker.metric("commit_log_entries_total") >= BATCHES
         });
-        // Of a direct batch the commit log has a reference, in a block.
+        // For a direct batch, the commit log has only a reference, which takes one block.
         let logged = broker.metric("commit_log_bytes_total");
         assert_eq!(
             logged < BATCHES * BATCH_BYTES / 2,
@@ -394,7 +394,7 @@ fn a_value_of_the_wrong_type_names_the_key_and_what_it_takes() {
     );
     let twice = refused_config("ringmain.placement.pinned = \"a-0:0,a-1:0,a-0:1\"\n");
     assert_refused(&twice, 2, &["ringmain.placement.pinned", "a-0:1"]);
-    // A flush interval of nothing, a segment below the smallest.
+    // A segment size below the minimum.
     assert_refused(
         &refused_config("log.segment.bytes = 1\n"),
         2,
@@ -621,7 +621,7 @@ fn settings_of_the_running_broker_reach_its_topics() {
         let answer = produce(&mut wire, &topic, partition, large());
         assert_eq!(answer.error_code, code::MESSAGE_TOO_LARGE);
     }
-    // What is set for one broker goes before what is set for all, and stays.
+    // A per-broker setting takes precedence over the cluster default, and persists.
     assert_eq!(alter_brokers(&mut wire, &["1"], key, "4000"), [code::NONE]);
     produce_ok(&mut wire, &topic, 1, large());
     broker.kill_and_restart();
@@ -696,7 +696,7 @@ fn data_goes_where_the_command_line_says() {
     let exists = |name: &str| assert!(Path::new(&partition).join(name).exists(), "{name}");
     exists("leader-epoch-checkpoint");
     exists("partition.metadata");
-    broker.stop(); // moves what the commit log has to the segment, and writes its indexes
+    broker.stop(); // writes the commit log's records to the segment, and writes its indexes
     exists("00000000000000000000.log");
     exists("00000000000000000000.index");
     exists("00000000000000000000.timeindex");

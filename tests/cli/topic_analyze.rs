@@ -1,4 +1,4 @@
-//! `topic analyze`: its figures, and that advice ends once it is followed.
+//! `topic analyze`: its figures, and that advice disappears once it is followed.
 
 use std::time::{Duration, Instant};
 
@@ -91,7 +91,7 @@ impl Load {
         topic
     }
 
-    /// The report, which must have just this advice, and the load that follows it.
+    /// Returns the report, which must have exactly this advice, and a load that follows the advice.
     fn advised(self, broker: &Broker, setting: &str) -> (Value, Self) {
         let report = analyze(broker, &self.produce(broker), &[]);
         let advice = report["advice"].as_array().expect("advice");
@@ -254,7 +254,7 @@ fn a_small_sample_biases_neither_rates_nor_sizes() {
     let text = analyze_text(&broker, &topic, &["--until", &format!("@{start_ms}")]);
     assert!(text.contains("; a later --until includes them"), "{text}");
 
-    // As retention by size would do.
+    // Simulate retention by size.
     let words = [
         "topic",
         "delete-records",

@@ -96,7 +96,7 @@ fn follow_topics_that_come_and_go(options: &[&str]) {
     pass(&b, "after the deletion");
     create_topic(wire, &a, 1);
     pass(&a, "from the start of the new topic");
-    // At once, and with more records than the old topic had.
+    // Recreate the topic immediately, with more records than the old topic had.
     delete_topic(wire, &a);
     create_topic(wire, &a, 1);
     produce_ok(wire, &a, 0, Batch::of(&["11", "12", "13"]).build());

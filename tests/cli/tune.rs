@@ -19,7 +19,7 @@ fn tune_check_judges_this_machine_for_programs_and_people() {
     let is_fit = report["is_fit"].as_bool().expect("a verdict");
     assert_eq!(judged.code, Some(i32::from(!is_fit)), "{}", judged.stderr);
     let points = report["points"].as_array().expect("points");
-    // The broker of the other tests runs here.
+    // The other tests run brokers on this machine, so these checks must pass.
     for point in ["kernel", "open files", "free space", "direct I/O"] {
         let found = points.iter().find(|it| it["point"] == point);
         let level = &found.expect("the point")["level"];
@@ -118,7 +118,7 @@ fn bad_options_are_refused_before_anything_runs() {
     }
 }
 
-/// What wins depends on the machine; the rules for that have unit tests.
+/// The winning settings depend on the machine. The selection rules have unit tests.
 fn assert_profile_is_what_was_tried(goal: &str) {
     let home = temp_dir();
     let [data, config, profile, json] =

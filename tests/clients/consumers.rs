@@ -1,5 +1,5 @@
-//! Unmodified librdkafka consumers in groups: they share a topic, go on after the broker was killed,
-//! and come back to their place.
+//! Unmodified librdkafka consumers in groups: they share a topic, continue after the broker is killed, and get their
+//! partitions back after a restart.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -64,10 +64,10 @@ fn partitions_of(consumer: &GroupConsumer) -> BTreeSet<i32> {
         .collect()
 }
 
-/// Partitions and offsets of all records that came.
+/// The partitions and offsets of all received records.
 type Seen = RefCell<BTreeSet<(i32, i64)>>;
 
-/// Polls all until `done`, and notes what comes meanwhile.
+/// Polls all consumers until `done`, and adds the received records to `seen`.
 fn poll_until(consumers: &[&GroupConsumer], seen: &Seen, what: &str, done: impl Fn() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !done() {
@@ -81,7 +81,7 @@ fn poll_until(consumers: &[&GroupConsumer], seen: &Seen, what: &str, done: impl 
     }
 }
 
-/// Each partition has exactly one owner, and everybody owns something.
+/// Whether each partition has exactly one owner, and each consumer owns a partition.
 fn is_shared(consumers: &[&GroupConsumer]) -> bool {
     let owned: Vec<_> = consumers.iter().map(|it| partitions_of(it)).collect();
     let count: usize = owned.iter().map(BTreeSet::len).sum();
@@ -158,8 +158,8 @@ fn two_members_share_a_topic_and_go_on_after_sigkill() {
     assert_eq!(committed(&broker, &topic), [Offset::Offset(350); 4]);
 }
 
-/// Commits how far each has read. Where partitions changed hands since, the new owner begins at the
-/// last commit, and has nothing to say before it has read something.
+/// Commits each consumer's position. If a partition was reassigned, its new owner starts at the last commit, and has
+/// nothing to commit until it has read a record.
 fn commit(consumers: &[&GroupConsumer]) {
     for consumer in consumers {
         match consumer.commit_consumer_state(CommitMode::Sync) {
@@ -169,7 +169,7 @@ fn commit(consumers: &[&GroupConsumer]) {
     }
 }
 
-/// KIP-345: a member that restarts within its session time costs the others nothing.
+/// KIP-345: a member that restarts within its session timeout causes no rebalance.
 #[test]
 #[ignore = "gate"]
 fn a_static_member_comes_back_to_its_partitions() {

@@ -1,4 +1,4 @@
-//! What a record costs between the cores, with librdkafka's consumers at the tail.
+//! The cross-core cost of a record, with librdkafka consumers that are caught up.
 
 use std::thread;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PARTITIONS: usize = 96;
 const RECORDS: usize = 1_000;
 
-/// Messages and wakeups. A sleeping core is woken by a write to an eventfd; records take other system calls.
+/// Returns the counts of messages and wakeups. A sleeping core is woken by a write to an eventfd; records use other
+/// system calls.
 fn counts(broker: &Broker) -> [u64; 2] {
     [
         broker.metric("cross_core_messages_total"),

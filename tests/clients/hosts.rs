@@ -96,12 +96,12 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
     );
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     if ringmain_io::probe::parse_release(&release) >= Some((6, 12)) {
-        // Also where the kernel charges no rings, so that the startup proves nothing.
+        // Needed because some kernels do not charge rings to the limit, so a successful startup proves nothing.
         assert_eq!(broker.memory_bytes("VmPin"), 0);
     }
     write(&broker, "wide", 128, &[10, 200_000, 10]);
     check(&broker, "wide", 128, &[10, 200_000, 10]);
-    // The kernel picks the shard of each connection, and each keeps the pipes that it may.
+    // The kernel picks the shard of each connection, and each shard keeps as many pipes as it may.
     write(&broker, "large", 1, &[900_000; 3]);
     for _ in 0..60 {
         let before = broker.metric("fetched_spliced_bytes_total");
@@ -220,7 +220,7 @@ fn the_memory_setting_bounds_the_process_under_load_and_in_recovery() {
     if lacks_own_process(&current_test()) {
         return;
     }
-    // The comment keeps the harness from setting the size.
+    // The TOML comment keeps the harness from setting the commit log size.
     let config = format!("ringmain.memory.bytes = {LIMIT_BYTES}\n# commit.log.bytes is derived");
     let mut broker = Settings::default().config(&config).start();
     let loads = [

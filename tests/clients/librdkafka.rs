@@ -27,7 +27,7 @@ use crate::support::{Broker, eventually, sized, unique_topic, wait_until};
 const PARTITIONS: i32 = 12;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The parts of record `number`: everything about it follows from its number.
+/// The parts of a record, all derived from its number.
 struct Parts {
     partition: i32,
     timestamp_ms: i64,
@@ -38,7 +38,7 @@ struct Parts {
 
 impl Parts {
     fn of(number: usize, base_ms: i64) -> Self {
-        // Half text that compresses, half bytes that do not.
+        // Half compressible text, and half incompressible bytes.
         let mut value =
             format!("record {number:09} of a million, over twelve partitions;").into_bytes();
         let mut random = SimRandom::new(number as u64);
@@ -55,7 +55,7 @@ impl Parts {
     }
 }
 
-/// Takes in one record with the length of each part, so that no two sequences look alike.
+/// Hashes one record, including the length of each part, so that different sequences cannot collide.
 fn digest(hash: &mut Sha256, offset: i64, timestamp_ms: i64, parts: [&[u8]; 3]) {
     hash.update(offset.to_be_bytes());
     hash.update(timestamp_ms.to_be_bytes());
@@ -66,7 +66,7 @@ fn digest(hash: &mut Sha256, offset: i64, timestamp_ms: i64, parts: [&[u8]; 3]) 
 }
 
 fn many_records_survive(compression: &str) {
-    // Either way, a partition gets more than two full batches hold.
+    // With either size, a partition gets more than two full batches.
     records_survive(compression, sized(100_000, 1_000_000));
 }
 
@@ -227,7 +227,7 @@ fn options() -> AdminOptions {
         .operation_timeout(Some(Duration::from_secs(20)))
 }
 
-/// Creates a topic and waits until each partition answers.
+/// Creates a topic and waits until each partition is served.
 fn create(bootstrap: &str, topic: &str, partitions: i32) {
     let new = NewTopic::new(topic, partitions, TopicReplication::Fixed(1));
     let results = block_on(admin(bootstrap).create_topics([&new], &options()));
@@ -458,7 +458,7 @@ fn every_topic_config_is_described_and_can_be_altered() {
     for (name, default) in defaults {
         match entries.get(name) {
             Some(entry) if entry.value.as_deref() == Some(default) => {
-                // Kafka's own formatter stores this one as a dynamic default.
+                // Kafka's storage formatter stores this setting as a dynamic default.
                 let stored = broker.is_foreign() && name == "min.insync.replicas";
                 if !entry.is_default && !stored {
                     wrong.push(format!("{name} is not marked as a default: {entry:?}"));
@@ -485,7 +485,7 @@ fn every_topic_config_is_described_and_can_be_altered() {
     assert_eq!(policy.source, ConfigSource::DynamicTopic);
     assert!(!policy.is_default);
 
-    // AlterConfigs replaces all overrides: what it does not name returns to its default.
+    // AlterConfigs replaces all overrides, so omitted settings return to their defaults.
     let alter = AlterConfig::new(ResourceSpecifier::Topic(&topic)).set("retention.ms", "1000");
     let results = block_on(admin.alter_configs([&alter], &options())).unwrap();
     assert!(results[0].is_ok(), "{results:?}");
@@ -494,7 +494,7 @@ fn every_topic_config_is_described_and_can_be_altered() {
         entries["retention.ms"].value.as_deref() == Some("1000")
             && entries["cleanup.policy"].value.as_deref() == Some("delete")
     });
-    // rdkafka drops the errors of single resources here, so this one is looked at on the wire.
+    // rdkafka drops per-resource errors here, so this case is checked with a raw request.
     let bad = AlterableConfig::default()
         .with_name(text("retention.ms"))
         .with_value(Some(text("soon")));

@@ -23,7 +23,7 @@ use crate::support::{
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Where the partitions came to that moved last, and why.
+/// Returns the destination core and the reason for each recently moved partition.
 fn moved(broker: &Broker) -> BTreeMap<String, (usize, String)> {
     let (status, body) = broker.admin_get("/v1/status");
     assert_eq!(status, 200, "{body}");
@@ -52,7 +52,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
     const PARTITIONS: usize = 4;
     const PRODUCERS: usize = 3;
     const RECORDS_A_ROUND: usize = 1_500;
-    // Every eighth has a kill.
+    // Every eighth round kills the broker.
     let rounds: usize = sized(10, 24);
     let mut broker = Settings::default()
         .config("ringmain.placement.interval.ms = 0\n")
@@ -82,7 +82,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
                     while record >= allowed.load(Ordering::Relaxed) {
                         producer.poll(Duration::from_millis(1));
                     }
-                    // Now and then a batch that goes directly into its segment.
+                    // Occasionally, a batch large enough for a direct write to its segment.
                     let filling = "x".repeat(if record % 97 == 0 {
                         60_000
                     } else {
@@ -127,13 +127,13 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
         let core = cores[round % 2];
         pin(&mut broker.wire(), &topic, &[core; PARTITIONS]);
         if round % 8 == 7 {
-            // In the middle of it, or just before or after.
+            // Kill the broker during the move, or just before or after it.
             thread::sleep(Duration::from_millis(round as u64));
             broker.kill_and_restart();
         }
         eventually("the partitions are on their core", PATIENCE, || {
             let places = moved(&broker);
-            // After a start, half of them are there already.
+            // After a restart, half of the partitions are already on that core.
             places.len() >= PARTITIONS / 2 && places.values().all(|place| place.0 == core)
         });
         assert!(
@@ -201,7 +201,7 @@ fn a_skewed_load_evens_out_by_itself() {
         .config("ringmain.placement.interval.ms = 500\n")
         .start();
     let topic = unique_topic("skewed");
-    // Their core compresses what comes, which is much to do.
+    // The broker compresses the incoming batches, which keeps their core busy.
     create_topic_with(
         &mut broker.wire(),
         &topic,
@@ -254,6 +254,6 @@ fn a_set_moves_with_the_messages_of_one_partition() {
         });
         broker.metric("cross_core_messages_total") - before
     });
-    // A slow disk may leave some for further sets.
+    // With a slow disk, the partitions may move in several sets.
     assert!((1..=4 * messages[0]).contains(&messages[1]), "{messages:?}");
 }

@@ -1,4 +1,4 @@
-//! What the broker reads for librdkafka's consumers, against what they get.
+//! The bytes that the broker reads for librdkafka consumers, compared with the bytes that it delivers.
 
 use std::fs::File;
 
@@ -81,7 +81,7 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
         let located = broker.metric("fetch_located_bytes_total");
         println!("{delivered} bytes delivered, {located} located, {read} read");
         assert!((delivered..=delivered / 5 * 6).contains(&located));
-        // Without 512-byte sectors, the header that a partition begins with takes a block.
+        // Without 512-byte sectors, reading a partition's first header costs a whole block.
         let headers = if has_small_sectors(&broker) {
             0
         } else {
@@ -93,7 +93,8 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
     }
 }
 
-/// A disk reads whole sectors and the kernel whole pages, so each range costs a little more, in whichever response it is.
+/// A disk reads whole sectors and the kernel whole pages, so each range has a small overhead, whichever response it is
+/// in.
 #[test]
 #[ignore = "gate, release"]
 fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {

@@ -1,16 +1,16 @@
-//! A checker of rebalances, for groups of both protocols. Members join, leave, die, stall and return
-//! while records are produced and the broker is killed. They speak the protocol themselves, so that each
-//! knows its generation, which the newer protocol calls epoch.
+//! A rebalance checker for groups of both protocols. Members join, leave, die, stall and return while records are
+//! produced and the broker is killed. They use the wire protocol directly, so that each knows its generation (its
+//! epoch, in KIP-848).
 //!
-//! Promises:
+//! Invariants:
 //! - no partition has two owners in one generation;
-//! - who takes a partition over finds every offset that was acknowledged before;
-//! - committed offsets never go back;
-//! - in the end all that was produced is committed.
+//! - a partition's new owner sees every offset commit that was acknowledged before;
+//! - committed offsets never decrease;
+//! - in the end, all produced records are committed.
 //!
-//! The gate runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --profile checked --test clients rebalance:: -- --ignored`
-//! runs it longer. A failure prints its seed, which `RINGMAIN_REBALANCE_SEED` repeats: the choices, not
-//! the order of threads.
+//! The gate runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --profile checked --test clients
+//! rebalance:: -- --ignored` runs it longer. A failure prints its seed. `RINGMAIN_REBALANCE_SEED` repeats the random
+//! choices, but not the thread schedule.
 
 mod classic;
 mod consumer;
@@ -37,12 +37,12 @@ const PARTITIONS: i32 = 8;
 const MEMBERS: u64 = 6;
 const SESSION: Duration = Duration::from_millis(1500);
 
-/// What all threads know together.
+/// The state that all threads share.
 struct Shared {
     address: SocketAddr,
     topic: String,
-    /// Owners by generation and partition. Generations begin anew when the group was lost, which it
-    /// must not be: so one map for the whole run.
+    /// Owners by generation and partition. Generations restart only if the group is lost, which must not happen, so one
+    /// map covers the whole run.
     owners: Mutex<HashMap<(i32, i32), String>>,
     /// The greatest offset of each partition whose commit was acknowledged.
     acknowledged: Vec<AtomicI64>,
@@ -67,10 +67,10 @@ impl Link {
     }
 }
 
-/// Why a member has to begin anew.
+/// Why a member has to start over.
 enum Trouble {
     Broken,
-    /// The code of a refusal, after which the member joins again, with its id or without.
+    /// An error code, after which the member rejoins, with or without its id.
     Refused(i16),
     Over,
 }
@@ -81,15 +81,15 @@ impl From<io::Error> for Trouble {
     }
 }
 
-/// What a member does now and then.
+/// A fault that a member injects at random.
 enum Mischief {
-    /// It leaves, and somebody else comes.
+    /// The member leaves, and a new member joins.
     Leave,
-    /// The same without a word.
+    /// The member disappears without leaving, and a new member joins.
     Die,
-    /// It comes back as the member that it was.
+    /// The member reconnects with the same member id.
     Disconnect,
-    /// For longer than its session lasts: it is told that it is no member any more, or was in time.
+    /// The member pauses for longer than its session timeout. It may or may not be removed from the group.
     Stall(Duration),
 }
 
@@ -107,7 +107,7 @@ impl Shared {
         Err(Trouble::Refused(error_code))
     }
 
-    /// A member was told that these are its partitions.
+    /// Records the partitions that a member was assigned.
     fn own(&self, generation: i32, partitions: impl Iterator<Item = i32>, id: &str) {
         let mut owners = self.owners.lock().unwrap();
         for partition in partitions {
@@ -119,7 +119,7 @@ impl Shared {
             .fetch_max(generation as usize, Ordering::Relaxed);
     }
 
-    /// Where a new owner of a partition begins.
+    /// Returns the offset at which a partition's new owner starts.
     fn committed(&self, link: &mut Link, partition: i32) -> Result<i64, Trouble> {
         let known = self.acknowledged[partition as usize].load(Ordering::SeqCst);
         let request = groups::fetch_request(8, &self.topic, &self.topic, partition);
@@ -133,7 +133,7 @@ impl Shared {
         Ok(offset)
     }
 
-    /// Reads on in a partition, and commits what it found.
+    /// Reads more records from a partition, and commits the new position.
     fn work(
         &self,
         link: &mut Link,
@@ -155,7 +155,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Each sort comes once in so many calls.
+    /// Each kind of fault occurs once in `one_in` calls, on average.
     fn mischief(&self, random: &mut SimRandom, one_in: u64) -> Option<Mischief> {
         if self.is_calm.load(Ordering::Relaxed) {
             return None;
@@ -176,7 +176,7 @@ fn pause(milliseconds: u64) {
     thread::sleep(Duration::from_millis(milliseconds));
 }
 
-/// The offset behind what a partition has from `position` on.
+/// Fetches from `position`, and returns the offset after the received records.
 fn read(link: &mut Link, shared: &Shared, partition: i32, position: i64) -> Result<i64, Trouble> {
     let answer = link.call(12, &fetch_request(&shared.topic, partition, position))?;
     let found = &answer.responses[0].partitions[0];
@@ -202,7 +202,7 @@ fn produce_all(shared: &Shared) {
         };
         let batch = Batch::of(&["a", "b", "c"]).build();
         let answer = open.call(9, &produce_request(&shared.topic, next, -1, batch));
-        // Where the answer is lost the records may be there: the end is asked for in the end.
+        // If the response is lost, the records may still be stored, so the final check queries the end offsets.
         if answer.is_err() {
             link = None;
         }
@@ -211,7 +211,7 @@ fn produce_all(shared: &Shared) {
     }
 }
 
-/// Somebody who only looks: what is committed never goes back.
+/// An observer that checks that committed offsets never decrease.
 fn watch(shared: &Shared) {
     let mut seen = vec![-1; PARTITIONS as usize];
     let mut link = None;
@@ -332,7 +332,7 @@ fn run(live: fn(&Shared, SimRandom)) {
     for partition in 0..PARTITIONS {
         total += wait_for(&format!("the last commit of partition {partition}"), || {
             assert_unbroken();
-            // Asked each time: the last request of the producer may still be under way.
+            // Query the end offsets each time, because the producer's last request may still be in flight.
             let latest = support::calls::LATEST;
             let produced =
                 support::calls::list_offsets(&mut wire, &shared.topic, partition, latest).offset;

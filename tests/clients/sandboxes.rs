@@ -1,4 +1,4 @@
-//! Hosts that refuse io_uring, or much more.
+//! Hosts that block io_uring, or many more system calls.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ use crate::hosts::{check, with_memlock, with_shards, write};
 use crate::support::skip::{current_test, lacks_io_uring};
 use crate::support::{Broker, Settings, broker_binary, lacks_own_process, run_to_end, temp_dir};
 
-/// Through the commit log, and straight to the segment.
+/// Record sizes for both write paths: through the commit log, and direct to the segment.
 const LENGTHS: [usize; 4] = [100, 900_000, 3_000, 700_000];
 
 fn backend(broker: &Broker) -> Value {

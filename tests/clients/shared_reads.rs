@@ -62,7 +62,7 @@ fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
                     let consumer = clients::consumer(&at, &topic, 1);
                     clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
                 });
-                // The distance between the consumers is the subject.
+                // The test is about the distance between the consumers, so this sleep is deliberate.
                 std::thread::sleep(Duration::from_millis(500));
             }
         });
@@ -72,7 +72,7 @@ fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
             (0.9..=1.2).contains(&times_read),
             "{consumers}: {times_read}"
         );
-        // The kernel's readahead at the end of a file goes later.
+        // The pages that the kernel read ahead at the end of a file are dropped later.
         wait_for("the pages are dropped", || match cached_bytes(&segments) {
             bytes if bytes <= LOG_BYTES / 16 => Ok(()),
             bytes => Err(bytes),
@@ -91,7 +91,8 @@ fn a_lone_reader_gets_direct_reads_until_another_comes() {
         .start();
     let mut wire = broker.wire();
     create_topic(&mut wire, "t", 1);
-    // One part of a splice. Behind a second one, a reader that starts again would have pages ahead of it.
+    // The log fits in one splice part. With a second part, a reader that starts over would have cached pages ahead of
+    // it.
     let values = ["x".repeat(RECORD_BYTES)];
     produce_ok(&mut wire, "t", 0, Batch::of(&[&values[0]]).build());
     broker.restart();
@@ -101,7 +102,7 @@ fn a_lone_reader_gets_direct_reads_until_another_comes() {
         (2, "fetched_spliced_bytes_total"),
     ] {
         let before = broker.metric(metric);
-        // The second reader alone would bring half of the bytes.
+        // The second reader alone would account for half of the bytes.
         let mut read = 0;
         wait_for(metric, || {
             for _ in 0..40 {

@@ -44,7 +44,7 @@ impl Clients {
         self.count += 1;
     }
 
-    /// The record that was written last is the next one.
+    /// Asserts that the next record is the one written last.
     fn read(&self) {
         self.producer.flush(PATIENCE).unwrap();
         assert_eq!(self.deliveries.acknowledged_count(), self.count);
@@ -60,7 +60,7 @@ fn sibling(node: &Node, last: i32) -> String {
     format!("{}.{last}", node.host.rsplit_once('.').unwrap().0)
 }
 
-/// From its next start.
+/// Takes effect at the node's next start.
 pub fn bind_at(node: &mut Node, last: i32) {
     node.host = sibling(node, last);
     node.set("listeners", &node.listeners());
@@ -273,7 +273,8 @@ fn nodes_missing_from_super_users_say_so_in_few_warnings() {
         wait_reason(node, "User:ANONYMOUS lacks ClusterAction");
         node.wait_log(&["not ready", "lacks ClusterAction", "super.users"]);
     }
-    // The subject is what happens over time: a flood would have written hundreds of lines, and a duplicate been blamed.
+    // This tests behaviour over time: by now, unlimited warnings would fill hundreds of lines, and a duplicate node
+    // would have been blamed.
     std::thread::sleep(Duration::from_secs(6));
     for node in &cluster.nodes {
         let log = node.log();

@@ -1,6 +1,6 @@
-//! A node of a cluster is refused; the test does what the message says, and then produces and consumes.
+//! A cluster node fails to start. Each test follows the advice in the error message, and then produces and consumes.
 //!
-//! `restores`, `bad_input`, `dedicated` and `disk_failures` do so for the messages of their subjects.
+//! `restores`, `bad_input`, `dedicated` and `disk_failures` do the same for their own error messages.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,10 +20,10 @@ use crate::support::sized;
 const VOTERS: &str = "controller.quorum.voters";
 const QUORUM_LOG: &str = "metadata/quorum.log";
 
-/// Works on the cluster while the node of the test is down.
+/// An action on the cluster while the node under test is down.
 type Step = fn(&mut Cluster);
 
-/// With a new topic that only this node has.
+/// Checks with a new topic whose only replica is on this node.
 pub fn assert_serves(cluster: &Cluster, id: i32) {
     cluster.create("own", &[id], &[("min.insync.replicas", "1")]);
     write(cluster, "own", "new");
@@ -180,7 +180,7 @@ fn a_new_node_joins_once_its_mistakes_are_corrected() {
     node.wipe();
     node.set(VOTERS, &format!("1@{one},2@{three},3@{two}"));
     node.assert_refused(&["voters disagree", "use the same list"]);
-    // With every address wrong, no voter can end it.
+    // With every address wrong, no voter can make the node exit.
     node.set(VOTERS, &format!("1@{two},2@{three},3@{one}"));
     node.spawn();
     node.wait_log(&["node 1 answers there", "correct the address"]);
@@ -271,7 +271,7 @@ fn the_only_voter_takes_the_metadata_of_a_broker() {
     }
 }
 
-/// With their contents.
+/// Returns all files below `dir`, with their contents.
 fn files_below(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
     let files = paths.flat_map(|path| match path.is_dir() {
@@ -366,7 +366,7 @@ fn one_of_two_voters_gets_its_metadata_from_the_other() {
     cluster.create("t", &[3], &[("min.insync.replicas", "1")]);
     write(&cluster, "t", "old");
 
-    // The survivor must have all that the broker has.
+    // The surviving voter's metadata must be at least as new as the broker's.
     cluster[3].stop();
     let kept = cluster.controller();
     let damaged = 3 - kept;

@@ -1,5 +1,5 @@
-//! Each verdict of `ringmain bench all`, on a set-up that is made for it. Every limit is far below the
-//! machine's. `.ci/long bottlenecks` runs them.
+//! Each verdict of `ringmain bench all`, on a dedicated setup. Every limit is far below the machine's. `.ci/long
+//! bottlenecks` runs them.
 
 #[allow(dead_code)]
 #[path = "../support/cgroup.rs"]
@@ -19,7 +19,7 @@ use cgroup::Cgroup;
 
 const TAIL_CACHE_BYTES: &str = "16777216";
 
-/// For a broker on one core, which leaves the generator another.
+/// Settings for a broker on one core, which leaves another core for the load generator.
 fn settings(wrapper: Vec<String>) -> Option<Settings> {
     let settings = Settings {
         cores: pair_of_cores()?[0].to_string(),
@@ -70,7 +70,7 @@ fn assert_bound(run: &Value, bound: &str) {
     }
 }
 
-/// The load's first share whose label starts so.
+/// Returns the load's first `shares` entry whose label starts with `label`.
 fn share<'a>(load: &'a Value, label: &str) -> &'a Value {
     let mut shares = load["shares"].as_array().expect("shares").iter();
     let found = shares.find(|it| it["label"].as_str().is_some_and(|it| it.starts_with(label)));
@@ -81,7 +81,7 @@ fn number(value: &Value) -> f64 {
     value.as_f64().expect("a number")
 }
 
-/// Broker and generator on a disk of 1 GiB with these limits a second.
+/// Runs the broker and the generator on a 1 GiB disk with these per-second limits.
 fn on_slow_disk(bytes: u64, writes: u64, options: &str) -> Option<Value> {
     if is_unavailable(&skip::current_test(), false) {
         return None;
@@ -126,7 +126,7 @@ fn a_disk_with_little_bandwidth() {
 #[test]
 #[ignore = "long: bottlenecks"]
 fn a_disk_with_few_operations() {
-    // With group commit, 100 operations a second are enough to fill a slow core.
+    // With group commit, 100 operations per second are enough to saturate a slow core.
     if let Some(run) = on_slow_disk(10_000_000_000, 30, "--loads small") {
         assert_bound(&run, "disk");
         // A write and a separate fsync would be two operations, and the limit half of what the broker reaches.
@@ -194,7 +194,7 @@ fn a_slow_link() {
         let share = number(&share(load, "network link")["share"]);
         assert!((0.8..1.15).contains(&share), "{load}");
     }
-    // As from another host, with no limit known: only where the requests wait shows the link.
+    // As if from another host, with no known limit: only the place where requests wait reveals the network bottleneck.
     assert_bound(&bench(&[], &broker, "--loads default,tail"), "link");
 }
 

@@ -27,7 +27,7 @@ fn ask(cluster: &Cluster, asked: i32, arguments: &str) -> Result<(), String> {
         .ok_or_else(|| String::from_utf8(output.stderr).unwrap())
 }
 
-/// Fails at the first yes. A slow machine may give other reasons first.
+/// Fails as soon as the stop is allowed. On a slow machine, other reasons may appear first.
 #[track_caller]
 fn assert_refused(cluster: &Cluster, asked: i32, node: i32, reason: &str) {
     wait_until(reason, || {

@@ -148,7 +148,7 @@ fn a_copy_of_a_compacted_log_does_not_roll_for_each_segment_ms() {
     cluster.wait_healthy();
     cluster.stop_and_compare(&["t", "u"]);
     for partition in ["t-0", "u-0"] {
-        // The leader's two, and one for the last batch of a response.
+        // The leader's two segments, and possibly one more for the last batch of a response.
         let segments = cluster[3].segments(partition);
         assert!((2..=3).contains(&segments.len()), "{segments:?}");
     }

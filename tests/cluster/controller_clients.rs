@@ -64,7 +64,7 @@ fn start_pair() -> Cluster {
     cluster
 }
 
-/// Of almost 4 MiB. The response has each name twice, which is more than a socket holds.
+/// Returns a request of almost 4 MiB. The response has each name twice, which is more than a socket buffers.
 fn large_request() -> DescribeConfigsRequest {
     let resource = |index| {
         DescribeConfigsResource::default()
@@ -167,7 +167,7 @@ fn the_tls_settings_of_a_broker_can_be_deleted_while_it_is_down() {
     cluster[1].stop();
     assert_eq!(calls::alter_brokers(wire, &["1"], key, "/other"), [invalid]);
     assert_eq!(delete_override(wire, "1", key), 0);
-    // This would be accepted as no change if the value were still there.
+    // If the value were still set, this would be accepted as a no-op.
     assert_eq!(calls::alter_brokers(wire, &["1"], key, "/none"), [invalid]);
 }
 
@@ -240,7 +240,7 @@ fn a_dedicated_controller_changes_configs_and_reassignments_while_all_brokers_ar
         [unknown; 3000]
     );
 
-    // The cancellation turns the move back, which ends when the partition has a leader again.
+    // The cancellation reverses the reassignment, which completes when the partition has a leader again.
     for (replicas, removing) in [(Some(vec![1.into(), 2.into()]), 0), (None, 1)] {
         let partition = ReassignablePartition::default().with_replicas(replicas);
         let topic = ReassignableTopic::default()
@@ -351,7 +351,7 @@ fn a_controller_is_unregistered_once_it_is_no_voter() {
         .with_voter_id(other);
     assert_eq!(at_controller.call(0, &remove).error_code, 0);
 
-    // It would run on without its dynamic settings.
+    // Unregistering is rejected while it has dynamic settings, because it would keep running without them.
     let id = other.to_string();
     assert_eq!(
         calls::alter_brokers(at_controller, &[&id], BYTES_MAX, "5000"),

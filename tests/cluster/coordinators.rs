@@ -127,7 +127,7 @@ fn a_topic_that_is_created_again_while_its_coordinator_is_paused_has_no_offsets(
 
     cluster[node].pause();
     recreate(&cluster, &others);
-    // This has it fenced without the wait for its session's end.
+    // The kill gets the node fenced without waiting for its session timeout.
     cluster[node].kill();
     producer.commit_transaction(PATIENCE).unwrap();
 

@@ -1,4 +1,5 @@
-//! Leaders that lose the other nodes, but not their clients. The clients have librdkafka's defaults.
+//! Leaders that are partitioned from the other nodes, but not from their clients. The clients have librdkafka's
+//! defaults.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -50,8 +51,9 @@ fn next_value(consumer: &BaseConsumer) -> Option<String> {
 
 /// A member that has its assignment.
 ///
-/// librdkafka 2.12 drops its connection to a broker that Metadata no longer lists. If the lookup for its first join was in
-/// flight there, it does not repeat that for minutes. That hits about one new member in fifty on a busy machine.
+/// librdkafka 2.12 drops its connection to a broker that Metadata no longer lists. If the lookup for its first join was
+/// in flight on that connection, it does not retry for minutes. That affects about one new member in fifty on a busy
+/// machine.
 fn assigned_member(node: &Node, group: &str, values: &mut Vec<String>) -> BaseConsumer {
     let mut attempts = (1..=3).map(|attempt| {
         println!("new member {attempt}");
@@ -141,7 +143,7 @@ fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
         assert_eq!(error, code::NOT_LEADER_OR_FOLLOWER);
     }
     assert_eq!(cluster[1].produce("single", -1, 10_000, "kept"), 0);
-    // It names both followers in turn, and each for a second.
+    // The isolated node names the two followers alternately as the coordinator, each for a second.
     let (started, mut named) = (Instant::now(), Vec::new());
     wait_until("both followers to be named", || {
         let request = FindCoordinatorRequest::default().with_key(calls::text(&group));
@@ -152,7 +154,7 @@ fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
     let turns_max = started.elapsed().as_secs() + 2;
     assert!(named.len() as u64 <= turns_max, "{named:?}");
 
-    // A new member knows only the old leader, and its committed offset is of an epoch that this has never seen.
+    // A new member knows only the old leader, and its committed offset has an epoch that the old leader has never seen.
     drop((producers, consumer));
     let leader = calls::describe_topic(&mut cluster[2].wire(), "t").partitions[0].leader_id;
     assert_eq!(cluster[leader.0].produce("t", -1, 10_000, "last"), 0);

@@ -190,7 +190,7 @@ fn the_quorum_is_recovered_from_one_controller() {
     cluster.revive();
     cluster.create("t", &[1], &[]);
     cluster.write("t", "kept");
-    // The survivor must have all that the broker has.
+    // The surviving controller's metadata must be at least as new as the broker's.
     let survivor = cluster.controller();
     cluster[1].stop();
     for id in (2..=4).filter(|id| *id != survivor) {

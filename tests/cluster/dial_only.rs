@@ -105,7 +105,7 @@ fn wait_reason(node: &Node, words: &str) {
     wait_until(words, || node.get("/readyz").1.contains(words));
 }
 
-/// All that a port says to this preamble before it closes the connection.
+/// Sends this preamble, and returns everything that the port sends before it closes the connection.
 fn response_to(address: SocketAddr, magic: &[u8], version: u8) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -138,7 +138,7 @@ fn a_broker_starts_and_refuses_strangers() {
         cluster[1].address(CONTROLLER_PORT),
         cluster[1].address(INTERNAL_PORT),
     );
-    // Replication, and the console's link.
+    // The replication protocol, and the console's connection.
     for magic in [b"\xF2RMP", b"\xF3RMC"] {
         let response = response_to(internal, magic, 1);
         assert!(
@@ -330,7 +330,7 @@ fn a_broker_follows_controllers_that_move_and_leaves_their_former_addresses() {
     cluster.revive();
     open_topic(&cluster, "restarted");
 
-    // It would dial every 100 ms.
+    // A broker that still used the former addresses would dial them every 100 ms.
     let heirs = Vec::from_iter(former.iter().map(|it| TcpListener::bind(it).unwrap()));
     for heir in &heirs {
         heir.set_nonblocking(true).unwrap();

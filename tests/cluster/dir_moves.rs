@@ -166,7 +166,7 @@ fn a_replica_stays_if_its_target_fills_hangs_or_fails_and_can_leave_a_full_disk(
     fill(&cluster);
     let mut batch_count = 4;
     let mut assert_served = || {
-        // The cores learn of a stall's end a moment after the node.
+        // The cores learn that a stall has ended a moment after the node does.
         wait_equal("a write", 0, || node.produce(TOPIC, -1, 30_000, "a"));
         batch_count += 1;
         assert_eq!(cluster.batches(TOPIC).len(), batch_count);

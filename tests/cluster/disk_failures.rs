@@ -88,7 +88,7 @@ impl Writer {
         assert_eq!(self.deliveries.with(|it| it.failed.clone()), []);
     }
 
-    /// Every record is there once, where it was acknowledged.
+    /// Asserts that every record is stored exactly once, at its acknowledged offset.
     fn assert_consumed(&self, cluster: &Cluster) {
         let consumer = clients::consumer(&cluster.bootstrap(), "t", PARTITIONS);
         let mut read = BTreeSet::new();
@@ -242,7 +242,7 @@ fn frozen_disks_resume_with_the_topics_that_came_and_went_meanwhile() {
     calls::delete_topic(wire, "passing");
     calls::delete_topic(wire, "reused");
     (1..=3).for_each(|node| cluster[node].wait_for_disk("stalled", true));
-    // It lies on the disks that work, and is in service at once.
+    // The new topic is placed on the working disks, and is served at once.
     cluster.create("reused", &[1, 2, 3], &[]);
     assert_eq!(cluster.write("reused", "new"), 0);
     drop(frozen);
@@ -320,7 +320,7 @@ fn a_dead_letter_waits_for_the_hung_disk_that_has_its_record() {
 
     cluster[2].second_disk().hang();
     assert_eq!(produce(&cluster[2], &jobs), RequestTimedOut.code());
-    // It may time out while the offsets topic leaves that disk, and takes effect all the same.
+    // The request may time out while the offsets topic leaves that disk, but still takes effect.
     one.acknowledge(&[(0, 0, REJECT)]);
     cluster[2].wait_log(&["cannot read the records", "does not respond"]);
     cluster[2].second_disk().heal();

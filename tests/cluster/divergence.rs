@@ -37,7 +37,7 @@ fn copy_of(node: &Node, name: &str) -> PathBuf {
     node.data_dir.with_extension(name)
 }
 
-/// After node 3. Node 1 goes last, without a quorum, so it stays the leader in the metadata.
+/// Call after node 3 has stopped. Node 1 stops last, without a quorum, so it stays the leader in the metadata.
 fn stop_the_rest(cluster: &mut Cluster) {
     cluster[2].stop();
     cluster[1].stop();
@@ -47,7 +47,7 @@ fn stop_the_rest(cluster: &mut Cluster) {
 #[ignore = "gate, release"]
 fn replicas_from_another_history_are_set_aside_and_copied_again() {
     let mut cluster = Cluster::start(&[("auto.leader.rebalance.enable", "false")]);
-    // What a topic gets in the history that is given up and in the one that goes on, and the cause.
+    // Each case has a topic's records in the abandoned and in the surviving history, and the expected cause.
     let other_records = "the leader has other records";
     let cases: [(&str, &[&str], &[&str], &str); 5] = [
         ("equal", &["x"], &["a"], other_records),

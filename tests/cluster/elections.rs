@@ -1,4 +1,4 @@
-//! Who may lead, and what becomes of the other replicas' logs.
+//! Which replicas may become the leader, and what happens to the other replicas' logs.
 
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -149,7 +149,7 @@ fn leadership_returns_to_the_preferred_replica_by_itself() {
 #[ignore = "gate"]
 fn every_unclean_election_takes_the_best_running_log() {
     let mut cluster = Cluster::start(&[]);
-    // These do not vote, so the quorum outlasts the failures.
+    // These nodes do not vote, so the quorum survives the failures.
     (0..2).for_each(|_| cluster.add_node(3).start());
     let topics = ["command", "setting", "api-1", "api-2", "api-5"];
     for topic in topics {
@@ -169,7 +169,7 @@ fn every_unclean_election_takes_the_best_running_log() {
         cluster.wait_state(topic, NO_LEADER, &[]);
     }
 
-    // Any node decides a request.
+    // Any node can serve the request.
     for id in [1, 2, 5] {
         let partitions = TopicPartitions::default()
             .with_topic(calls::name(&format!("api-{id}")))
@@ -248,7 +248,7 @@ fn groups_read_the_records_that_take_the_offsets_of_lost_ones() {
     wait_equal("the group's offset", (0, 3), || committed(&cluster));
 }
 
-/// librdkafka, from the group's offset, which it commits with the leader epoch.
+/// Returns a librdkafka consumer that starts at the group's offset, and commits with the leader epoch.
 fn group_consumer(cluster: &Cluster) -> BaseConsumer {
     let mut config = clients::config(&cluster.bootstrap());
     config

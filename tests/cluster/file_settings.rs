@@ -83,7 +83,7 @@ impl ProducerContext for Deliveries {
     }
 }
 
-/// Of one record from librdkafka, with `acks=all`.
+/// Produces one record with librdkafka and `acks=all`, and returns its delivery error.
 fn delivery_error(cluster: &Cluster, topic: &str) -> Option<RDKafkaErrorCode> {
     let (sender, delivered) = mpsc::channel();
     let producer: BaseProducer<_> = ClientConfig::new()

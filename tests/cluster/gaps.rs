@@ -1,4 +1,4 @@
-//! Partitions of which no replica is whole.
+//! Partitions in which every replica is missing records.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -105,7 +105,7 @@ fn stopped_with_segments(cluster: &mut Cluster) -> Vec<String> {
     values.into()
 }
 
-/// With their indexes, so that a startup does not miss them.
+/// Also removes their indexes, so that startup does not notice the missing segments.
 fn remove_segments(node: &Node, nths: &[usize]) {
     let segments = node.segments("t-0");
     for nth in nths {

@@ -17,7 +17,7 @@ fn count(problems: &Value, kind: &str) -> usize {
     problems.filter(|it| it["kind"] == kind).count()
 }
 
-/// Node `affected` has the problem, or nobody does. Another node is asked about the cluster.
+/// Waits until node `affected` reports the problem, or until no node does. Queries another node for the cluster's view.
 #[track_caller]
 fn wait_reported(cluster: &Cluster, affected: i32, kind: &str, is_expected: bool) {
     let other = &cluster[affected % 3 + 1];

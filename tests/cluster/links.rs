@@ -43,7 +43,7 @@ fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
     });
     promotion.kill().unwrap();
     promotion.wait().unwrap();
-    // It ends the drains.
+    // Node 1 is the node that completes the drains.
     target[1].kill();
     wait_equal("the state", json!("promoted"), || {
         target.json("link status l")["state"].clone()
@@ -67,7 +67,7 @@ fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
 fn a_first_copy_skips_deleted_records_after_elections_on_both_sides() {
     let (mut source, mut target) = (Cluster::start(&[]), Cluster::start(&[]));
     source.create("t", &[1, 2, 3], &[]);
-    // Each uses up many minutes of a leader's throttle.
+    // Each batch uses up many minutes of a leader's throttle.
     let value = "x".repeat(2000);
     for _ in 0..9 {
         source.write("t", &value);
@@ -109,7 +109,7 @@ fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
     target.run(&format!("link create l --source {}", source.bootstrap()));
     wait_equal("the copy", 1, || target.offset("t", LATEST));
 
-    // The link still reaches it, and asks it first.
+    // The link can still reach the isolated leader, and tries it first.
     for other in [2, 3] {
         network.filter(1, other, "drop");
         network.filter(other, 1, "drop");

@@ -120,7 +120,7 @@ fn changes_that_the_other_nodes_would_refuse_are_refused() {
             "{key}"
         );
     }
-    // These fit each other, but not the other nodes.
+    // These settings are consistent with each other, but not with the other nodes.
     let all = [
         (CONTROLLER_KEYS, &*foreign),
         (INTERNAL_KEYS, &foreign),

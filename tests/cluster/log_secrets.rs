@@ -9,7 +9,7 @@ use crate::harness::Cluster;
 const KEYS: &str = r#"{"keys":[{"kid":"a","kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 const TOKEN: &str = r#"{"access_token":"hush.hush.hush","expires_in":3600}"#;
 
-/// Answers GET with the keys and POST with the token, until the test process ends.
+/// Serves the keys for GET and the token for POST, until the test process ends.
 fn start_issuer() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());

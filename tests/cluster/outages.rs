@@ -1,4 +1,4 @@
-//! A node that starts while the DNS or an OAuth issuer is out waits for it.
+//! A node that starts while DNS or an OAuth issuer is down waits for it.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -17,7 +17,7 @@ const ISSUER_PORT: u16 = 19099;
 const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const KEY_SET: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"a","x":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAE"}]}"#;
 
-/// Answers the next request.
+/// Responds to the next request.
 fn respond(issuer: &TcpListener, status: u16, body: &str) {
     issuer.set_nonblocking(true).unwrap();
     let (mut stream, _) = wait_for("a request to the issuer", || issuer.accept());
@@ -84,7 +84,7 @@ fn a_node_waits_for_the_issuers_keys() {
     node.wait_log(&["WARN", JWKS, "refused"]);
     node.stop();
 
-    // It accepts connections and is silent.
+    // The issuer accepts connections, but never responds.
     let issuer = TcpListener::bind(node.address(ISSUER_PORT)).unwrap();
     node.spawn();
     wait_reason(node, &[JWKS]);
@@ -167,7 +167,8 @@ fn with_own_hosts(node: &mut Node, home: &Path) -> PathBuf {
         r#"exec unshare --mount sh -ec '{mounts}; exec "$@"' sh {:?} "$@""#,
         node.binary
     );
-    // A child writes it: a file that this process holds open while another test forks cannot be executed.
+    // Write the script in a child process: a file that this process holds open while another test forks cannot be
+    // executed.
     let write = r#"printf '#!/bin/sh\n%s\n' "$0" >"$1""#;
     let written = Command::new("sh")
         .args(["-c", write, &run])

@@ -27,7 +27,7 @@ struct Application {
     leaders: Vec<(Wire, Vec<i32>)>,
     consumer: BaseConsumer,
     rounds: i32,
-    /// Of a value, at least.
+    /// The minimum size of a value.
     value_bytes: usize,
 }
 
@@ -105,7 +105,7 @@ impl Application {
         }
     }
 
-    /// Whether each node appends on so many cores.
+    /// Whether each node appends on exactly `cores` cores.
     fn runs_on(&mut self, cores: usize) -> bool {
         let appended = |cluster: &Cluster| -> Vec<Value> {
             cluster
@@ -128,7 +128,7 @@ impl Application {
             })
     }
 
-    /// Of all nodes, per record.
+    /// Returns the metric's growth per record, summed over all nodes.
     fn count(&mut self, metric: &str) -> f64 {
         const ROUNDS: i32 = 25;
         let sum = |cluster: &Cluster| cluster.up().map(|it| it.metric(metric)).sum::<f64>();
@@ -158,7 +158,7 @@ fn packs_and_spreads(nodes: i32, shards: u32) {
         "{fsyncs} against {fsyncs_alone}"
     );
     assert!(wakeups <= 1.0, "{wakeups}");
-    // A new connection starts on the host.
+    // A new connection starts on the host core.
     for _ in 0..2 {
         application.leaders[0].0 = application.cluster[1].wire();
         application.round();
@@ -204,7 +204,7 @@ fn packing_keeps_pins_and_pools_and_refuses_no_producer() {
     let in_use = |it: &Application| status(&it.cluster, 1)["cores_in_use"]["cores"].clone();
     assert_eq!(in_use(&application), json!([0, 4, 5]));
 
-    // In one request, more than one core has room for.
+    // More producers in one request than one core's budget allows.
     const PRODUCERS: i64 = 20;
     let mut request = produce_request("t", 0, -1, Default::default());
     let data = &mut request.topic_data[0].partition_data;

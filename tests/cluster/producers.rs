@@ -14,7 +14,7 @@ use crate::support::calls;
 
 const BUDGET: &str = "ringmain.producer.state.bytes";
 const EXPIRATION: &str = "producer.id.expiration.ms";
-/// 200 producers.
+/// The budget for 200 producers.
 const BUDGET_BYTES: u32 = 76_800;
 
 fn batch(producer: i64, timestamp_ms: i64) -> Batch {
@@ -42,7 +42,7 @@ fn known_producers(cluster: &Cluster) -> Vec<i64> {
     producers.iter().map(|it| it.producer_id.0).collect()
 }
 
-/// With librdkafka, on another topic of the node's only core.
+/// Checks with librdkafka, on another topic of the node's only core.
 fn assert_admits_new_producers(cluster: &Cluster, node: &Node) {
     let mut config = clients::config(&cluster.bootstrap());
     let deliveries = Deliveries::default();
@@ -85,7 +85,7 @@ fn rebuild_and_fail_over(cluster: &mut Cluster) {
 #[test]
 #[ignore = "gate, release"]
 fn expired_producers_stay_expired_on_a_rebuilt_node_and_after_its_crash() {
-    // Their timestamps tell nothing.
+    // The timestamps are in the future, so they cannot be used to expire the producers.
     let mut cluster = start(now_ms() + 1_800_000);
     set(&cluster, EXPIRATION, "1");
     set(&cluster, BUDGET, &BUDGET_BYTES.to_string());

@@ -132,7 +132,8 @@ fn leader_and_follower_answer_fetches_by_rack() {
         NotLeaderOrFollower.code()
     );
 
-    // These would wait for longer than the test does: a redirection ends the wait, in a session too, and so does a commit.
+    // These fetches would wait longer than the test does. A redirect ends the wait, also in a session, and so does a
+    // commit.
     let waiting = request("rack-2", 1)
         .with_max_wait_ms(600_000)
         .with_session_epoch(0);
@@ -161,7 +162,7 @@ fn leader_and_follower_answer_fetches_by_rack() {
     );
 }
 
-/// Without a quorum the ISR stays as it is, so only the silence can tell.
+/// Without a quorum the ISR cannot shrink, so the nodes must detect the lost contact themselves.
 #[test]
 fn consumers_go_to_the_leader_while_it_and_the_follower_do_not_hear_each_other() {
     let mut cluster = start();

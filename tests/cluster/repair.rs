@@ -28,7 +28,7 @@ pub fn write_segments(cluster: &Cluster, topic: &str) -> Vec<String> {
     values.to_vec()
 }
 
-/// With librdkafka, which checks the CRCs.
+/// Consumes with librdkafka, which checks the CRCs.
 #[track_caller]
 pub fn assert_consumed(cluster: &Cluster, topic: &str, expected: &[impl AsRef<[u8]>]) {
     let consumer = clients::consumer(&cluster.bootstrap(), topic, 1);
@@ -178,7 +178,7 @@ fn a_last_copy_that_cannot_be_opened_keeps_its_files() {
 fn a_replica_that_meets_damage_while_it_truncates_is_rebuilt() {
     let mut cluster = Cluster::start(&[NO_SCRUBBING, ("broker.session.timeout.ms", "3000")]);
     cluster.create("t", &[1, 2], &[]);
-    // The cut reads only the second one, and the replay both.
+    // The truncation reads only the second batch, and the replay reads both.
     let values = ["a", "c"].map(|letter| letter.repeat(200_000));
     for value in &values {
         cluster.write("t", value);
@@ -320,7 +320,7 @@ fn a_requested_election_on_any_node_passes_over_a_damaged_follower() {
     cluster.wait_state("t", 2, &[1, 2, 4]);
     cluster[4].kill();
     cluster.wait_state("t", 2, &[1, 2]);
-    // The heartbeat that reports this one reports the earlier damage too.
+    // The heartbeat that reports this partition's damage also reports the earlier damage.
     cluster.create("later", &[3, 1], &[SMALL_SEGMENTS]);
     write_segments(&cluster, "later");
     flip(&cluster[1].segments("t-0")[0], FIRST_RECORD);

@@ -110,7 +110,7 @@ fn leaders_and_followers_move_between_cores_while_producers_wait() {
             let request = calls::produce_request(topic, 0, -1, Batch::sized(1, 100).build());
             let asked = wire.send(PRODUCE_BY_NAME, &request);
             calls::pin(&mut cluster[1].wire(), topic, &[cores[round % 2]]);
-            // In the first round it may be there already.
+            // In the first round, the partition may already be on that core.
             if round > 0 {
                 wait_equal(
                     "the last move",
@@ -363,7 +363,7 @@ fn every_replica_answers_the_debugging_replica_id() {
         code::NOT_LEADER_OR_FOLLOWER
     );
 
-    // Also one that has no leader.
+    // A replica also serves the debugging replica id while the partition has no leader.
     cluster.create("alone", &[1, 2], &[("min.insync.replicas", "1")]);
     cluster[2].stop();
     cluster.write("alone", "a");

@@ -29,7 +29,7 @@ fn restore(node: &Node) {
     copy(&backup_of(node), &node.data_dir);
 }
 
-/// With an idempotent librdkafka producer.
+/// Writes with an idempotent librdkafka producer.
 pub fn write(cluster: &Cluster, topic: &str, value: &str) {
     let deliveries = Deliveries::default();
     let mut config = clients::config(&cluster.bootstrap());
@@ -62,7 +62,8 @@ fn assert_topics(cluster: &Cluster, expected: &str) {
     }
 }
 
-/// Before the copy of node N, the topic `tN` is created and the record `N` is written to `t1`. Ends with all restored.
+/// Before node N is copied, the topic `tN` is created and the record `N` is written to `t1`. Returns with all nodes
+/// restored.
 fn restored_from_a_rolling_backup() -> Cluster {
     let mut cluster = Cluster::start(&[SHORT_SESSIONS]);
     for id in 1..=3 {

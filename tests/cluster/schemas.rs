@@ -37,7 +37,7 @@ fn code(result: Result<impl std::fmt::Debug, Value>) -> Value {
     result.unwrap_err()["error_code"].take()
 }
 
-/// With librdkafka. The error is its description.
+/// Produces with librdkafka. The error is librdkafka's description.
 fn produce(
     config: &ClientConfig,
     topic: &str,

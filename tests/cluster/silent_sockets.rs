@@ -1,4 +1,4 @@
-//! Sockets that send nothing, or a few bytes, lock nobody out.
+//! Sockets that send nothing, or only a few bytes, do not lock out other clients.
 //!
 //! Instead of measuring time, the tests check that a client is served while the silent sockets are still open.
 
@@ -79,7 +79,7 @@ fn log_in(wire: &mut Wire) {
     log_in_together(std::slice::from_mut(wire));
 }
 
-/// On a busy machine, a thousand in turn would take longer than the broker allows for a log-in.
+/// On a busy machine, a thousand sequential log-ins would exceed the broker's log-in timeout.
 fn log_in_together(wires: &mut [Wire]) {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
     let ids = Vec::from_iter(wires.iter_mut().map(|wire| wire.send(1, &handshake)));
@@ -101,7 +101,7 @@ fn a_probe_is_answered_from_the_address_of_more_silent_sockets_than_fit() {
     }
     let authority = Authority::create();
     for (protocol, bytes) in [("SASL_PLAINTEXT", &b"GET /he"[..]), ("SASL_SSL", TLS_START)] {
-        // Room for 512.
+        // This file limit allows 512 connections.
         let broker = start(&authority, protocol, 8192);
         let admin = broker.ready().admin.parse().unwrap();
         let silent = stall(admin, 1, 900, bytes);
@@ -124,7 +124,7 @@ fn clients_log_in_beside_more_silent_sockets_than_fit() {
     }
     let authority = Authority::create();
     for (protocol, bytes) in [("SASL_PLAINTEXT", FRAME_START), ("SASL_SSL", TLS_START)] {
-        // Room for about 1,200.
+        // This file limit allows about 1,200 connections.
         let broker = start(&authority, protocol, 4096);
         let silent = stall(broker.address(), 2, 1600, bytes);
         log_in(&mut connect(&authority, protocol, broker.address()));

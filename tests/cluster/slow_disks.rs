@@ -10,7 +10,7 @@ use crate::support::skip::current_test;
 
 const COMMIT_LOG_BYTES: usize = 4 << 20;
 const REQUEST_BYTES: usize = 2 << 20;
-/// What a core keeps in memory for a disk before it takes no more.
+/// The most unwritten bytes that a core buffers for a disk before it applies back-pressure.
 const UNWRITTEN_BYTES_MAX: usize = COMMIT_LOG_BYTES + REQUEST_BYTES;
 const TOPICS: [&str; 2] = ["a", "b"];
 const ONE_COPY: &[(&str, &str)] = &[
@@ -36,7 +36,7 @@ fn start(nodes: i32) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// Stops the second disk of `node`, and fills the memory for it by writes to `leader`. `write` must still complete writes to
+/// Hangs the second disk of `node`, and fills its buffer with writes to `leader`. `write` must still complete writes to
 /// the topic on the other disk.
 fn assert_independent(leader: &Node, node: &Node, write: impl Fn(&str, i64)) {
     let is_slow = |topic: &&str| !node.on_second_disk(topic).is_empty();

@@ -1,4 +1,4 @@
-//! What clients are told about a partition whose only replica is on a failed disk.
+//! What clients see of a partition whose only replica is on a failed disk.
 
 use std::fs;
 

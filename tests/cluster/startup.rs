@@ -65,7 +65,7 @@ fn metadata_lists_a_broker_throughout_a_restart_of_all_nodes() {
     cluster.end_all(libc::SIGTERM);
     cluster.nodes.iter_mut().for_each(Node::spawn);
     let request = encode_request(12, 1, &MetadataRequest::default());
-    // Asks often: a node is registered but fenced for only one metadata write.
+    // Poll rapidly, because a node is registered but fenced only for the duration of one metadata write.
     let first_response = |node: &Node| {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -145,7 +145,7 @@ fn clients_get_the_addresses_of_the_listener_that_they_came_by() {
     }
 }
 
-/// `cluster dev`, which is told to stop its nodes if the test fails.
+/// A `cluster dev` process, which stops its nodes if the test fails.
 struct Dev(Child);
 
 impl Drop for Dev {

@@ -61,7 +61,7 @@ fn the_status_opens_with_the_dead_nodes_and_fits_a_screen() {
     let all = cluster.run(&format!("{line} --all"));
     assert_eq!(all.matches(": not in sync: broker 3").count(), 40, "{all}");
 
-    // Nobody is left to fence node 2, so the metadata goes on listing it.
+    // No controller is left to fence node 2, so the metadata still lists it.
     cluster[2].kill();
     let text = wait_status(&cluster, &line, &["has no controller"]);
     assert!(

@@ -74,7 +74,7 @@ fn start_on(mut cluster: Cluster, store: &ObjectStore) -> Cluster {
     cluster
 }
 
-/// Three records, three of which fill a segment.
+/// Returns a batch of three records. Three such batches fill a segment.
 fn large_batch() -> Batch {
     Batch::sized(3, 100_000)
 }
@@ -119,7 +119,7 @@ fn no_replica_guesses_the_end_of_a_remote_epoch_while_the_store_is_down() {
     }
     let (_, epoch) = listed(&cluster[2], EARLIEST_LOCAL).unwrap();
     store.stop();
-    // They forget their manifests.
+    // A restart makes the nodes drop their cached manifests.
     for (id, leader) in [(1, 2), (2, 1)] {
         cluster[id].stop();
         cluster[id].start();
@@ -185,7 +185,7 @@ fn wait_local_start(cluster: &Cluster, offset: i64) {
     });
 }
 
-/// As a consumer in the node's rack, which never gets OFFSET_OUT_OF_RANGE.
+/// Reads as a consumer in the node's rack, and must never get OFFSET_OUT_OF_RANGE.
 fn read(node: &Node, mut offset: i64, end: i64) -> Vec<Received> {
     let mut all = Vec::new();
     wait_until("the records", || {
@@ -240,7 +240,7 @@ fn wait_catalog(store: &ObjectStore, topic: &str) {
     });
 }
 
-/// Both streams of a command that must fail.
+/// Returns stdout and stderr of a command that must fail.
 fn failure_of(cluster: &Cluster, line: &str) -> String {
     let output = cluster.command(line).output().unwrap();
     assert!(!output.status.success(), "{line}: {output:?}");
@@ -464,7 +464,7 @@ fn an_outage_loses_nothing(new_store: NewStore) {
     wait_local_start(&cluster, 108);
     assert_eq!(bases(&read(&cluster[1], 0, 111)), every_batch(0, 111));
 
-    // With a store, the first answer after a restart has the leader epoch.
+    // With a working object store, the first response after a restart has the leader epoch.
     cluster[1].kill();
     cluster[1].set("remote.fetch.max.wait.ms", "60000");
     cluster[1].start();

@@ -1,4 +1,4 @@
-//! A node starts although its stored dynamic settings cannot be used, and admits nobody whom they exclude.
+//! A node starts even if its stored dynamic settings are unusable, and still rejects the clients that they exclude.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn set_path(node: &Node, key: &str, path: &Path) {
     assert_eq!(alter_brokers(&mut node.wire(), &[&id], key, &path), [0]);
 }
 
-/// Makes the listener INTERNAL one with mutual TLS.
+/// Configures mutual TLS on the listener INTERNAL.
 fn with_tls(cluster: &mut Cluster, authority: &Authority) {
     for node in &mut cluster.nodes {
         let keys = authority.keystore(&format!("node-{}", node.id), &[&node.host]);

@@ -68,7 +68,7 @@ fn three_voters_grow_to_five_and_shrink_under_load() {
 }
 
 fn grow_and_shrink(cluster: &mut Cluster) {
-    // One has the old list and one the new.
+    // One new node has the old voter list, and the other has the new list.
     cluster.add_node(3).start();
     cluster.add_node(5).start();
     cluster[5].wait_log(&["controller.quorum.voters disagrees", "add-voter"]);

@@ -1,5 +1,5 @@
-//! A single node refuses to start, or takes a disk offline; the test does what the message says, and then produces and
-//! consumes. Most runs end with a kill, so the newest records are only in commit logs.
+//! A single node refuses to start, or takes a disk offline. Each test follows the advice in the message, and then
+//! produces and consumes. Most runs end with a kill, so the newest records are only in commit logs.
 
 use std::any::Any;
 use std::fs::{self, File};
@@ -29,7 +29,7 @@ const CHECKPOINT: &str = "a/core-000/checkpoint";
 const REBUILD: &str = "ringmain cluster rebuild-metadata";
 
 type Step = fn(&mut Node);
-/// The cause, parts of the message, and the remedies that it offers, each with its words there.
+/// The cause, parts of the expected message, and the remedies that it offers, each with its wording in the message.
 type Row = (Step, &'static str, &'static [(&'static str, Step)]);
 
 /// A stopped node. Paths are relative to the parent of its data directories.
@@ -39,7 +39,7 @@ struct Node {
     config: String,
     listen: String,
     admin: String,
-    /// Sockets, locks and processes that are in the node's way.
+    /// Sockets, locks and processes that keep the node from starting.
     obstacles: Vec<Box<dyn Any>>,
     /// A file that seems to be of another release, and the bits in which it differs.
     forgery: (&'static str, Vec<u8>),
@@ -159,7 +159,7 @@ impl Node {
         self.remove(path);
     }
 
-    /// After a backup of `saved`.
+    /// Backs up `saved`, and then changes `file`.
     fn change(&self, saved: &str, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
         self.back_up(saved);
         let mut bytes = fs::read(self.path(file)).unwrap();
@@ -180,7 +180,7 @@ impl Node {
         self.forgery = (file, xor(original, &forged));
     }
 
-    /// Stands for running the other release. Unlike a restore, it keeps whatever the refused start has written.
+    /// Simulates running the other release. Unlike a restore, this keeps whatever the failed startup has written.
     fn undo_forgery(&mut self) {
         let (path, bits) = (self.path(self.forgery.0), &self.forgery.1);
         fs::write(&path, xor(fs::read(&path).unwrap(), bits)).unwrap();
@@ -233,7 +233,7 @@ impl Node {
         fs::set_permissions(self.path(path), fs::Permissions::from_mode(mode)).unwrap();
     }
 
-    /// Its port stays reserved when the listener goes.
+    /// The port stays reserved after the listener is dropped.
     fn occupy_port(&mut self) -> String {
         let (reservation, address) = reserve_port();
         self.obstacles = vec![Box::new(reservation)];
@@ -607,7 +607,7 @@ fn the_remedies_for_metadata_of_format_1_keep_the_records() {
         cause(&mut node);
         node.assert_refused(&words);
         remedy(&mut node);
-        // It was only in the commit log.
+        // This record was only in the commit log.
         let batches = calls::fetch_all(&mut node.serve().wire(), "codecs", 0, 0);
         let key = &batches.last().unwrap().records[0].key;
         assert_eq!(key.as_deref(), Some(&b"last-record-0"[..]));

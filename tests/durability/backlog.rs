@@ -144,7 +144,7 @@ fn a_partition_moves_with_its_backlog_and_an_idle_broker_writes_it_back() {
     broker.restart();
     assert_ne!(backlog_files(broker.data_dir()).len(), 0);
     pin(&mut broker.wire(), "known", &[cores[0]; 2]);
-    // The load keeps write-back away.
+    // The load prevents write-back.
     Load::connect(broker.wire(), broker.data_dir())
         .until("a move", || broker.metric("partition_moves_total") > 0);
     model.check(broker.address(), 0);

@@ -1,4 +1,4 @@
-//! SIGKILL at any moment: what was acknowledged stays, once and in order.
+//! After a SIGKILL at any moment, acknowledged records are present exactly once and in order.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -143,7 +143,7 @@ fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
         );
         last[partition] = Some(number);
         let told = places.get(&(message.partition(), message.offset()));
-        // librdkafka reports no offset where the broker answered a retry as a duplicate.
+        // librdkafka reports no offset if the broker treated a retry as a duplicate.
         assert!(
             told.is_none_or(|told| *told == number),
             "{told:?} was told of {number}"
@@ -159,10 +159,10 @@ fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
     }
 }
 
-/// What the metadata must still know: topic to id, partitions and `retention.ms`.
+/// The expected metadata: each topic's id, partition count and `retention.ms`.
 type Model = HashMap<String, (Uuid, i32, Option<String>)>;
 
-/// What a command may have done when its answer never came.
+/// A command that may or may not have taken effect, because it got no response.
 enum Pending {
     Nothing,
     Create(String, i32),
@@ -170,7 +170,7 @@ enum Pending {
     Delete(String),
 }
 
-/// The answer, or `None` where the connection broke first.
+/// Returns the response, or `None` if the connection broke first.
 fn try_call<R: Request>(wire: &mut Wire, version: i16, request: &R) -> Option<R::Response> {
     let frame = support::wire::encode_request(version, 1, request);
     wire.send_frame(&frame).ok()?;
@@ -285,7 +285,7 @@ fn retain(topic: &str, retention: &str) -> IncrementalAlterConfigsRequest {
     ])
 }
 
-/// The unanswered command happened or did not; the model follows what is there.
+/// Updates the model according to whether the pending command took effect.
 fn settle(wire: &mut Wire, model: &mut Model, pending: Pending) {
     match pending {
         Pending::Nothing => {}
@@ -391,8 +391,8 @@ fn a_kill_right_after_the_answer_keeps_topic_and_record() {
     }
 }
 
-/// Small batches on many partitions share the commit log's groups; its small files are used again
-/// many times in each round. The next start has another number of cores, and so other owners.
+/// Small batches on many partitions share commit groups, and the small commit log files are recycled many times in each
+/// round. Each restart uses a different number of cores, and so different owners.
 #[test]
 #[ignore = "gate, release"]
 fn kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions() {
@@ -450,14 +450,14 @@ fn kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions(
     assert!(ends.iter().all(|end| *end > 0), "{ends:?}");
 }
 
-/// A record's value follows from its place.
+/// Derives a record's value from its partition and offset.
 fn value_at(partition: i32, offset: i64) -> String {
     let filler = "y".repeat(40 + (offset * 37 % 400) as usize);
     format!("{partition}/{offset}/{filler}")
 }
 
-/// Small batches to the partitions, of which only this thread appends to any; where the
-/// acknowledged records end when the connection breaks.
+/// Produces small batches to partitions that no other thread writes, until the connection breaks. Returns the end
+/// offsets of the acknowledged records.
 fn produce_until_broken(
     address: SocketAddr,
     topic: &str,
@@ -479,7 +479,7 @@ fn produce_until_broken(
         };
         let answer = &response.responses[0].partition_responses[0];
         if answer.error_code != 0 {
-            // What a broker that is being stopped may answer: the batch is not there, or it may be.
+            // The errors that a stopping broker may return: the batch is not stored, or may be stored.
             let expected = [code::NOT_LEADER_OR_FOLLOWER, code::REQUEST_TIMED_OUT];
             assert!(expected.contains(&answer.error_code), "{answer:?}");
             return partitions;
@@ -489,8 +489,8 @@ fn produce_until_broken(
     }
 }
 
-/// Every record from the first to the log's end is in its place, and those below `acknowledged`
-/// are there. The log's end.
+/// Checks that every record up to the log end has the right offset, and that all records below `acknowledged` exist.
+/// Returns the log end offset.
 fn check_sequence(wire: &mut Wire, topic: &str, partition: i32, acknowledged: i64) -> i64 {
     let end = list_offsets(wire, topic, partition, LATEST).offset;
     assert!(

@@ -19,17 +19,17 @@ use crate::support::{Broker, Ended, Settings, broker_binary, lacks_own_process, 
 
 const CONFIG: &str = "ringmain.shards = 1\nringmain.commit.log.bytes = 4194304\n";
 const BLOCK: usize = 4096;
-/// Where a batch has its fields.
+/// The positions of batch header fields.
 const LENGTH_AT: usize = 8;
 const EPOCH_AT: usize = 12;
-/// With such values, a fetch is sent from the file without a look at its bytes.
+/// With values of this size, a fetch is sent from the file without inspecting its bytes.
 const LARGE: usize = 70_000;
 
 fn settings(more: &str) -> Settings {
     Settings::default().config(&format!("{CONFIG}{more}"))
 }
 
-/// With the topic `t`.
+/// Starts a broker with the topic `t`.
 fn start(more: &str, topic: &[(&str, &str)]) -> Option<Broker> {
     let broker = (!lacks_own_process(&skip::current_test())).then(|| settings(more).start())?;
     calls::create_topic_with(&mut broker.wire(), "t", 1, topic);
@@ -127,7 +127,7 @@ fn leader_epoch(broker: &Broker) -> i32 {
     calls::describe_topic(&mut broker.wire(), "t").partitions[0].leader_epoch
 }
 
-/// With librdkafka.
+/// Consumes with librdkafka.
 #[track_caller]
 fn assert_consumed(broker: &Broker, expected: &[&str]) {
     let (consumer, mut found) = (clients::consumer(&broker.bootstrap(), "t", 1), Vec::new());
@@ -330,7 +330,7 @@ fn a_damaged_leader_epoch_is_reported_served_corrected_and_salvaged() {
     broker.stop();
     let path = segment(&broker);
     let intact = fs::read(&path).unwrap();
-    // The first one stays in order, and the last has no successor.
+    // The first damaged epoch is still in order, and the last batch has no successor to compare with.
     flip(&path, len + EPOCH_AT + 3, 1);
     flip(&path, 2 * len + EPOCH_AT + 1, 16);
     assert_verify_finds(&broker, "offset 1 has the leader epoch 0");

@@ -28,7 +28,7 @@ fn descriptors(broker: &Broker, part: &str) -> BTreeMap<PathBuf, usize> {
     counts
 }
 
-/// A client that has been sent the beginning of its response, and that response's correlation id.
+/// Returns a client that has received only the start of its response, and that response's correlation id.
 fn stalled(broker: &Broker, topic: &str, offsets: &[(i32, i64)]) -> (Wire, i32) {
     let mut request = calls::fetch_request(topic, 0, 0);
     request.topics = vec![calls::fetch_topic(topic, offsets)];

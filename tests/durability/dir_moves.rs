@@ -34,7 +34,7 @@ fn set(broker: &Broker, key: &str, value: &str) -> i16 {
     calls::alter_brokers(&mut broker.wire(), &["1"], key, value)[0]
 }
 
-/// Creates the topic in `dir`, by asking for that before it exists.
+/// Creates the topic in `dir`, by requesting that directory before the topic exists.
 fn create_in(broker: &Broker, dir: &Path, configs: &[(&str, &str)]) {
     let wire = &mut broker.wire();
     let code = move_to(wire, TOPIC, 0, dir);
@@ -101,7 +101,7 @@ impl Load {
         });
     }
 
-    /// Each record is there once, in order, after a kill too.
+    /// Checks that each record is stored once and in order, also after a kill.
     fn stop_and_check(self, broker: &mut Broker) {
         self.stops.store(true, Ordering::Relaxed);
         let count = self.thread.join().unwrap();
@@ -272,7 +272,7 @@ fn a_drained_disk_can_be_removed_and_offsets_and_open_transactions_stay() {
     };
     let (wire, path) = (&mut broker.wire(), b.to_str().unwrap());
     create_in(&broker, &b, &[]);
-    // Between them, these names have both partitions of each coordinator.
+    // Together, these ids cover both partitions of each coordinator topic.
     let sessions = ["x", "y"].map(|id| {
         groups::find_coordinator(wire, id);
         assert_eq!(groups::commit(wire, id, (-1, ""), TOPIC, (0, 7)), 0);
@@ -340,7 +340,7 @@ fn a_committed_move_is_finished_by_a_start_without_its_source() {
     assert_eq!(move_to(&mut broker.wire(), TOPIC, 0, &a), 0);
     wait_until("the original is gone", || !b.join("orders-0").exists());
     broker.kill();
-    // As after a crash just behind the commit point.
+    // Simulate a crash just after the commit point.
     let future = a.join(format!("orders.{}.0-future", id.simple()));
     fs::rename(a.join("orders-0"), future).unwrap();
     broker.set_disks(&["a"]);
@@ -418,7 +418,7 @@ fn a_cancelled_drain_leaves_the_replicas_and_lifts_the_cordon() {
         !has_entry(&a, "-future") && !has_entry(&b, "-moving")
     });
 
-    // The throttle has gone with the first command.
+    // The first command has removed the throttle.
     disk_json(&broker, &["drain", path]);
     assert_eq!(places(wire, TOPIC, 0), [Some(a), None]);
 }
@@ -436,7 +436,7 @@ fn deleted_topics_leave_the_stored_map() {
     calls::delete_topic(&mut broker.wire(), TOPIC);
     wait_until("the map is empty", is_empty);
 
-    // One whose deletion the metadata log no longer has.
+    // Add a topic whose deletion is no longer in the metadata log.
     broker.stop();
     let mut map = stored();
     map["replicas"]["J8aAPcfLQt2bqs1JT_rMgQ"] = [0, 1].into();

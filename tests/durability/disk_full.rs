@@ -1,8 +1,7 @@
-//! A full disk: appends are refused with an error that clients retry on, everything else goes on,
-//! nothing that was acknowledged is lost, and writes resume by themselves when there is space.
+//! On a full disk, appends fail with a retriable error, everything else keeps working, no acknowledged record is lost,
+//! and writes resume automatically when there is space.
 //!
-//! Needs root and loop devices; elsewhere the tests say so and pass, unless
-//! `RINGMAIN_REQUIRE_POWER_CUT=1`.
+//! Needs root and loop devices. Without them the tests report a skip and pass, unless `RINGMAIN_REQUIRE_POWER_CUT=1`.
 
 mod last_block;
 mod producers;
@@ -28,17 +27,17 @@ use crate::support::groups;
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, lacks_own_process, temp_dir};
 
-/// Kafka's clients send again after these: KAFKA_STORAGE_ERROR and REQUEST_TIMED_OUT.
+/// The errors on which Kafka clients retry: KAFKA_STORAGE_ERROR and REQUEST_TIMED_OUT.
 const RETRIABLE: [i16; 2] = [56, 7];
 const CONFIG: &str = "ringmain.commit.log.bytes = 4194304\nlog.segment.bytes = 1048576\n";
 const SMALL: (usize, usize) = (2, 300);
 const LARGE: (usize, usize) = (20, 10_000);
-/// Well above what the broker waits before it tries again.
+/// Well above the broker's retry backoff.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A little more than what the broker keeps free, which is an eighth of the disk here.
+/// A little more than the broker's reserve, which is an eighth of the disk here.
 const NEARLY_FULL_BYTES: u64 = DISK_BYTES / 8 + (8 << 20);
 const DISK_BYTES: u64 = 96 << 20;
-/// An append is answered within this, full disk or not.
+/// An append gets a response within this time, even on a full disk.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
 /// A file system of its own, and a broker on it.
@@ -81,7 +80,7 @@ fn mount(image: &Path, kind: Kind, disk_bytes: u64) -> Mounted {
     Mounted::new(image, kind, false)
 }
 
-/// Takes the space that is left but for so many bytes.
+/// Fills the disk until only `left_bytes` are free.
 fn fill_up(mounted: &Mounted, left_bytes: u64) -> PathBuf {
     let path = mounted.path().join("ballast");
     let file = File::options()
@@ -103,7 +102,7 @@ fn fill_up(mounted: &Mounted, left_bytes: u64) -> PathBuf {
     path
 }
 
-/// A partition, and what was acknowledged of it: base offset to the number of the batch there.
+/// A partition and its acknowledged batches, as a map from base offset to batch number.
 struct Log {
     topic: &'static str,
     partition: i32,
@@ -125,7 +124,7 @@ impl Log {
         (0..partitions).map(|it| Self::new(topic, it)).collect()
     }
 
-    /// True where the batch was acknowledged; otherwise it was refused in a way that clients retry.
+    /// Returns true if the batch was acknowledged. Any failure must be retriable.
     fn append(&mut self, wire: &mut Wire, (records, bytes): (usize, usize)) -> bool {
         let number = self.next_number;
         self.next_number += 1;
@@ -150,7 +149,7 @@ impl Log {
         false
     }
 
-    /// Every batch that was acknowledged is there, at its offset, and offsets have no gap.
+    /// Checks that every acknowledged batch is at its offset, and that offsets have no gap.
     fn check(&self, wire: &mut Wire) {
         let what = format!("{}-{}", self.topic, self.partition);
         let start = list_offsets(wire, self.topic, self.partition, EARLIEST).offset;
@@ -183,7 +182,7 @@ impl Log {
     }
 }
 
-/// Appends until all partitions have refused many times in a row: the commit log is full too.
+/// Appends until all partitions have failed many times in a row, which means that the commit log is full too.
 fn append_until_refused(wire: &mut Wire, logs: &mut [Log], patience: Duration) {
     let end = Instant::now() + patience;
     let mut refused_in_a_row = 0;
@@ -207,7 +206,7 @@ fn check_all(wire: &mut Wire, logs: &[Log]) {
     }
 }
 
-/// Waits until each partition takes appends again, of both sizes.
+/// Waits until each partition accepts appends of both sizes again.
 fn resume(wire: &mut Wire, logs: &mut [Log]) {
     for log in logs {
         for size in [SMALL, LARGE] {
@@ -248,7 +247,7 @@ fn a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space() {
     let mut wire = full.broker.wire();
     create_topic(&mut wire, "kept", 6);
     let mut kept = Log::all("kept", 6);
-    // Filled by others to the last block, and by the broker itself.
+    // The disk is filled to the last block by another program, and then by the broker itself.
     for left_bytes in [0, NEARLY_FULL_BYTES] {
         resume(&mut wire, &mut kept);
         let ballast = full.fill_up(left_bytes);
@@ -281,7 +280,7 @@ fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
         copy.args(["-a", "--reflink=always"])
             .arg(full.broker.data_dir());
         copy.arg(full.mounted.path().join(format!("copy-{round}")));
-        // It fails if the broker removes a file meanwhile.
+        // The copy fails if the broker removes a file in the meantime.
         if !copy.status().unwrap().success() {
             return false;
         }
@@ -295,7 +294,7 @@ fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
             "--bootstrap",
             &full.broker.bootstrap(),
         ]);
-        // It may be refused, but must not end the broker.
+        // The creation may fail, but must not stop the broker.
         create.output().unwrap();
         logs[1].check(&mut wire);
         remove(&ballast);
@@ -366,7 +365,7 @@ impl Keyed {
         }
     }
 
-    /// The newest record of each key is there, and most others are not.
+    /// Whether the newest record of each key is present, and most other records are gone.
     fn is_compacted(&self, wire: &mut Wire) -> bool {
         let mut found = BTreeMap::new();
         let mut count = 0;
@@ -391,7 +390,7 @@ fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
     if is_skipped("a_disk_that_fills_up_gives_up_what_topics_need_not_keep") {
         return;
     }
-    // Nothing but the lack of space makes old segments go during the test.
+    // During this test, only a lack of space causes old segments to be deleted.
     let patient = "log.retention.check.interval.ms = 3600000\nlog.segment.delete.delay.ms = 3600000\nlog.cleaner.backoff.ms = 100\n";
     let full = Full::start_with(&format!("{CONFIG}{patient}"));
     let mut wire = full.broker.wire();
@@ -404,7 +403,7 @@ fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
         newest: BTreeMap::new(),
     };
     let end = Instant::now() + 4 * PATIENCE;
-    // Twice what the disk has.
+    // Write twice the disk's capacity.
     while passing.acknowledged.len() * LARGE.0 * LARGE.1 < 2 * DISK_BYTES as usize {
         assert!(Instant::now() < end, "the disk is full of old records");
         passing.append(&mut wire, LARGE);
@@ -464,7 +463,7 @@ fn a_full_disk_refuses_offsets_and_takes_them_again_when_there_is_space() {
         next += 1;
         match groups::commit(wire, "group", (-1, ""), "kept", (0, next)) {
             0 => acknowledged = next,
-            // All of them are retried: loading, not available, not the coordinator.
+            // All are retriable: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
             error_code => assert!((14..=16).contains(&error_code), "{error_code}"),
         }
         (acknowledged == next, acknowledged)
@@ -534,7 +533,7 @@ fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back_after_a_restart() 
     eventually("offsets are taken", PATIENCE, || {
         commit(&mut wire, "short-lived") == 0 && commit(&mut wire, "kept") == 0
     });
-    // Less than what the broker keeps free, and enough for its start.
+    // Leave less than the broker's reserve, but enough for its startup.
     let ballast = full.fill_up(DISK_BYTES / 8 - (2 << 20));
     let is_refused = |wire: &mut Wire| commit(wire, "kept") == 15;
     eventually("offsets are refused", PATIENCE, || is_refused(&mut wire));
@@ -573,7 +572,7 @@ fn members_that_a_full_disk_refused_are_members_still() {
     eventually("heartbeats are refused", PATIENCE, || {
         wire.call(1, &member.heartbeat()).error_code != 0
     });
-    // For longer than a session.
+    // Together, the pauses exceed the session timeout.
     let pause = || std::thread::sleep(Duration::from_secs(3));
     for _ in 0..6 {
         pause();

@@ -45,7 +45,7 @@ pub fn check(broker: &Broker, topic: &str, rounds: usize) {
     clients::consume(&consumer, rounds * PARTITIONS as usize, PATIENCE, |it| {
         let round = &mut counts[it.partition() as usize];
         assert_eq!(it.payload(), Some(round.to_string().as_bytes()));
-        // A salvage that cannot tell where a log ended skips so many offsets.
+        // If salvage cannot determine where a log ended, it skips `i32::MAX` offsets.
         assert_eq!(it.offset() % i64::from(i32::MAX), *round);
         *round += 1;
     });

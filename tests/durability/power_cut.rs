@@ -1,13 +1,12 @@
-//! A power cut at any moment: what was acknowledged is on the disk, whatever becomes of the writes
-//! that no flush covers.
+//! After a power cut at any moment, acknowledged records are on the disk, whatever happens to unflushed writes.
 //!
-//! The device under the broker's file system records all writes and flushes. From that come images
-//! of what a device may hold after a cut; a broker is started on each, and the power fails once
-//! more while it recovers.
+//! The device under the broker's file system records all writes and flushes. From that recording, the test builds
+//! images of what a device may hold after a cut. A broker is started on each image, and the power fails again while it
+//! recovers.
 //!
-//! Needs root, /dev/fuse and loop devices; elsewhere the tests say so and pass, unless
-//! `RINGMAIN_REQUIRE_POWER_CUT=1`. `RINGMAIN_POWER_SEED` repeats the choices of a run as far as
-//! timing lets it; `RINGMAIN_POWER_CUTS` sets how many cuts are tried.
+//! Needs root, /dev/fuse and loop devices. Without them the tests report a skip and pass, unless
+//! `RINGMAIN_REQUIRE_POWER_CUT=1`. `RINGMAIN_POWER_SEED` repeats a run's random choices as far as timing allows;
+//! `RINGMAIN_POWER_CUTS` sets how many cuts are tried.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -24,12 +23,12 @@ use crate::support::{
 };
 
 const DEVICE_BYTES: usize = 192 << 20;
-/// Cuts of one workload; the next one goes on where the last cut left the disk.
+/// The cuts per workload. The next workload continues on the image of the last cut.
 const CUTS_A_WORKLOAD: usize = 3;
 /// Workloads until the disk is replaced by an empty one, long before it is full.
 const WORKLOADS_A_DISK: usize = 3;
 
-/// Small commit logs and segments, so that files are used again and rolled all the time.
+/// Small commit logs and segments, so that files are recycled and rolled constantly.
 const CONFIG: &str = "ringmain.commit.log.bytes = 4194304\nlog.segment.bytes = 1048576\n";
 
 fn number_from(variable: &str) -> Option<u64> {
@@ -59,7 +58,7 @@ fn start(mounted: &Mounted, cores: &str) -> Broker {
     settings.start()
 }
 
-/// One core or two: a start takes over from any number.
+/// Returns one or two cores. A startup can recover the data of any number of cores.
 fn any_cores(random: &mut Random) -> String {
     let cores = two_cores();
     let single = cores.split(',').next().unwrap_or("0").to_owned();
@@ -215,18 +214,18 @@ fn a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back() {
     }
 }
 
-/// A workload's recording, and from when on a cut is worth while.
+/// A workload's recording, and the range of device times in which a cut is useful.
 struct Run {
     recording: Recording,
-    /// The file system is there.
+    /// When the file system was created.
     made: usize,
-    /// The broker takes requests.
+    /// When the broker began to accept requests.
     ready: usize,
     end: usize,
 }
 
 impl Run {
-    /// Mostly right after an acknowledgement, where a flush that is missing shows.
+    /// Usually cuts right after an acknowledgement, where a missing flush would show.
     fn choose_cut(&self, model: &Model, random: &mut Random) -> usize {
         let mut times = model.acknowledgement_times();
         times.retain(|time| (self.ready..=self.end).contains(time));
@@ -268,8 +267,8 @@ fn record(image: Option<Vec<u8>>, model: &mut Model, random: &mut Random) -> Run
     }
 }
 
-/// Starts a broker on the image and finds all that was acknowledged before the cut; does so again
-/// on an image of a cut during that start. The last image, and what is known to be on it.
+/// Starts a broker on the image, and checks everything that was acknowledged before the cut. Then repeats that on an
+/// image of a cut during this startup. Returns the last image and its known contents.
 fn recover_twice(
     image: Vec<u8>,
     model: &Model,
@@ -284,14 +283,14 @@ fn recover_twice(
         recording.events.len()
     );
     let image = recording.image_after_cut(again, loss, random);
-    // What could be read once has to stay.
+    // Records that were readable once must not disappear.
     let known = if again >= ready { &found } else { model };
     let (recording, _, model) = recover(image, known.clone(), cut, random);
     let end = recording.events.len();
     (recording.image_after_cut(end, Loss::Nothing, random), model)
 }
 
-/// What the device recorded, since when the broker took requests, and what it had.
+/// Returns the device's recording, the time when the broker became ready, and the data that it had.
 fn recover(
     image: Vec<u8>,
     mut model: Model,

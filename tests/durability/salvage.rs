@@ -28,14 +28,14 @@ offsets.topic.num.partitions = 1
 transaction.state.log.num.partitions = 1
 ";
 const ADVICE: &str = "ringmain log salvage";
-/// Behind the last known offset, if later ones may have been handed out.
+/// The offsets that are skipped after the last known offset, if later offsets may have been assigned.
 const SKIPPED: i64 = i32::MAX as i64;
 
 fn settings() -> Settings {
     Settings::default().config(CONFIG)
 }
 
-/// With the topic `t`, whose segments have 1 MiB.
+/// Starts a broker with the topic `t`, whose segments have 1 MiB.
 fn start() -> Option<Broker> {
     let broker = (!lacks_own_process(&skip::current_test())).then(|| settings().start())?;
     create_topic_with(&mut broker.wire(), "t", 1, &[("segment.bytes", "1048576")]);
@@ -50,7 +50,7 @@ fn write(broker: &Broker, names: &[&str], value_bytes: usize) {
     }
 }
 
-/// Produces `new` with librdkafka, which then reads these committed records and that one.
+/// Produces `new` with librdkafka, and then expects to read the `expected` committed records followed by `new`.
 #[track_caller]
 fn assert_serves(broker: &Broker, expected: &[(i64, &str)], new_offset: i64) {
     let deliveries = Deliveries::default();
@@ -126,7 +126,7 @@ fn commit_file_with(data: &Path, text: &str) -> PathBuf {
     all.find(|it| has_text(it).is_some()).expect(text)
 }
 
-/// A file of the core that has logged the record `hit`. Which one that is depends on the topic's id.
+/// Returns a file of the core that logged the record `hit`. The core depends on the topic's id.
 fn beside_records(data: &Path, name: &str) -> PathBuf {
     commit_file_with(data, "hit:").with_file_name(name)
 }
@@ -721,10 +721,10 @@ fn groups_read_the_records_that_follow_a_loss_which_only_their_offsets_show() {
     for is_share_group in [false, true] {
         let Some(mut broker) = start() else { return };
         let data = &broker.data_dir().to_owned();
-        // Retention must not pass the skipped offsets at once.
+        // Retention must not immediately delete past the skipped offsets.
         let altered = calls::alter_topic(&mut broker.wire(), "t", "retention.ms", "3600000");
         assert_eq!(altered, 0);
-        // With relaxed flushing, the next startup could take the group back by itself.
+        // With relaxed flushing, the next startup could rewind the group's offset by itself.
         write(&broker, &["old"; 6], 10);
         let mut wire = broker.wire();
         groups::find_coordinator(&mut wire, "g");

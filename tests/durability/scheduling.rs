@@ -24,7 +24,7 @@ fn total(broker: &Broker, parts: &[&str]) -> f64 {
     values.reduce(|sum, it| sum + it).expect(parts[0])
 }
 
-/// librdkafka appends one small record after the other meanwhile.
+/// Runs `work` while librdkafka appends small records one at a time.
 fn beside_small_appends(broker: &Broker, work: impl FnOnce()) {
     let mut config = clients::config(&broker.bootstrap());
     let producer = clients::producer(config.set("linger.ms", "0"), &Deliveries::default());

@@ -1,5 +1,5 @@
-//! `ringmain log verify` against damage of every kind, planted in every file of a data directory. The broker
-//! is the judge: where it refuses to start, or has not all records, the command must have found damage.
+//! `ringmain log verify` against every kind of damage, injected into every file of a data directory. The broker is the
+//! oracle: if it refuses to start or lacks records, the command must have reported damage.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, broker_binary, eventually, lacks_own_process, temp_dir};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Without the backlog, which would take records from the segments if the machine is busy.
+/// Disables the backlog, which would divert records from the segments on a busy machine.
 const CONFIG: &str = "ringmain.commit.log.bytes = 4194304
 ringmain.backlog.bytes = 0
 log.segment.bytes = 1048576
@@ -26,7 +26,7 @@ log.cleaner.backoff.ms = 100
 const TOPICS: [&str; 4] = ["plain", "other", "keyed", "last"];
 const BATCHES: usize = 70;
 const BLOCK: usize = 4096;
-/// The file of a commit log that a run begins with.
+/// The commit log file that a broker writes first.
 const USED: &str = "commit-1.log";
 
 /// How the broker ended.
@@ -39,7 +39,7 @@ enum End {
     Offline,
 }
 
-/// What is to be said of a file whose path has the first text; the reason has the second.
+/// The expected finding, with a substring of the file's path and a substring of the reason.
 enum Said {
     Damage(&'static str, &'static str),
     Note(&'static str, &'static str),
@@ -174,7 +174,7 @@ const CASES: &[Case] = &[
         |dir| swap(&dir.join("plain-0"), &dir.join("other-0")),
         Damage("plain-0/partition.metadata", "takes the partition offline"),
     ),
-    // What is derived from segments.
+    // Files derived from segments.
     (
         "a flipped bit in an offset index",
         End::Stopped,
@@ -308,7 +308,7 @@ const CASES: &[Case] = &[
         |dir| flip(&dir.join("plain-0/commit-log-entries"), 90),
         Damage("plain-0/commit-log-entries", "it has acknowledged records"),
     ),
-    // Those of a core.
+    // A core's files.
     (
         "a flipped bit in each checkpoint",
         End::Stopped,
@@ -371,7 +371,7 @@ const CASES: &[Case] = &[
         },
         Damage("commit-0.log", "it is of core"),
     ),
-    // The broker's own.
+    // The broker's own files.
     (
         "ringmain.json is missing",
         End::Stopped,
@@ -485,7 +485,7 @@ fn says(findings: &Value, file: &str, reason: &str) -> bool {
             .is_some_and(|text| text.contains(part))
     };
     let findings = findings.as_array().expect("a list");
-    // What is wrong with a commit log is said with its path in the text.
+    // Findings about a commit log have its path in their text.
     findings.iter().any(|finding| {
         has(finding, "what", reason) && (has(finding, "file", file) || has(finding, "what", file))
     })
@@ -519,7 +519,7 @@ impl Made {
         let killed = read_all(&mut wire).expect("all is there");
         broker.kill();
         copy(&data, &home.join("Killed"));
-        // The broker keeps what the commit log has of a partition that it cannot open.
+        // The broker keeps the commit log entries of a partition that it cannot open.
         let last = files(&data.join("plain-0"), "log").pop().unwrap();
         let aside = home.join("aside");
         fs::rename(&last, &aside).expect("a segment is away");
@@ -626,7 +626,7 @@ fn read_topic(wire: &mut Wire, topic: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-// ---- Places ----------------------------------------------------------------------------------
+// ---- Paths -----------------------------------------------------------------------------------
 
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
@@ -638,7 +638,7 @@ fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// A segment of the topic's only partition, from the oldest on.
+/// Returns the `nth` oldest segment of the topic's only partition.
 fn log(dir: &Path, topic: &str, nth: usize) -> PathBuf {
     files(&dir.join(format!("{topic}-0")), "log").swap_remove(nth)
 }
@@ -722,7 +722,7 @@ fn swap(one: &Path, other: &Path) {
     }
 }
 
-/// Files and folders, holes included.
+/// Copies files and folders, preserving holes.
 fn copy(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
     command

@@ -1,5 +1,5 @@
-//! Processes of the test, that can be killed. Each is this test's own binary with a role in its
-//! environment; it prints what it does, and ends when its stdin does.
+//! The test's killable child processes. Each runs this test's own binary with a role in its environment. It prints what
+//! it does, and exits when its stdin closes.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
@@ -14,7 +14,7 @@ use super::support::eventually;
 #[derive(Clone)]
 pub struct Role {
     pub kind: String,
-    /// Its transactional id, which it keeps over its deaths.
+    /// The transactional id, which stays the same across restarts.
     pub id: String,
     pub bootstrap: String,
     pub source: String,
@@ -95,7 +95,7 @@ impl Child {
         let lines = BufReader::new(process.stdout.take().expect("its stdout")).lines();
         let output = thread::spawn(move || {
             let lines = lines.map_while(Result::ok);
-            // The harness ends no line before the first of ours.
+            // libtest prints no newline before the role's first line.
             lines
                 .filter_map(|line| Some(line.split_once(MARK)?.1.to_owned()))
                 .collect()
@@ -128,7 +128,7 @@ impl Child {
         self.said.extend(former.output.join().expect("its output"));
     }
 
-    /// Lets the process end what it does; returns all that it and those before it said.
+    /// Lets the process finish its work. Returns all output of this process and its killed predecessors.
     pub fn finish(mut self) -> Vec<String> {
         drop(self.process.stdin.take());
         let process = &mut self.process;

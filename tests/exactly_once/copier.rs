@@ -1,9 +1,8 @@
-//! A member of a group that copies what it reads: the records, and how far it has read, in one
-//! transaction.
+//! A group member that copies what it reads, and commits the records and its offsets in one transaction.
 //!
-//! The group has an offset of each partition before its first member comes, and each member asks for them itself.
-//! librdkafka 2.12.1 acts on outdated answers after a rebalance: a look-up (ListOffsets) or a committed offset that
-//! was not stable yet makes it begin a partition anew that others have read.
+//! The group has an offset for each partition before its first member joins, and each member fetches the offsets
+//! itself. librdkafka 2.12.1 acts on stale responses after a rebalance: a ListOffsets lookup, or a committed offset
+//! that was not yet stable, makes it reread a partition that other members have read.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,7 +24,7 @@ use super::writer::{Transactional, begin, insist};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What the member is: it stands for the records that it got since then, and for no others.
+/// The member's current group metadata. It is valid only for records received since the last rebalance.
 #[derive(Default)]
 struct Membership {
     current: Mutex<Option<Arc<ConsumerGroupMetadata>>>,
@@ -39,7 +38,7 @@ impl ConsumerContext for Membership {
         self.changes.fetch_add(1, Ordering::SeqCst);
         *self.current.lock().unwrap() = None;
         if let Rebalance::Assign(places) = rebalance {
-            // A broker that is gone at the moment is asked another time.
+            // Retry while the broker is down.
             while locate(consumer, places).is_err() {
                 thread::sleep(Duration::from_millis(50));
             }
@@ -53,7 +52,7 @@ impl ConsumerContext for Membership {
     }
 }
 
-/// Has the group begin at the first record of each partition.
+/// Commits the first offset of each partition for the group.
 pub fn begin_group(bootstrap: &str, group: &str, source: &str) {
     let consumer: BaseConsumer = clients::config(bootstrap)
         .set("group.id", group)
@@ -72,7 +71,7 @@ pub fn run(role: &Role) {
     let is_over = leaving();
     let mut random = SimRandom::new(role.seed);
     while !is_over.load(Ordering::Relaxed) {
-        // Whatever goes wrong beyond a transaction, a new client begins where the group is.
+        // After any error that an abort cannot handle, a new client resumes from the group's offsets.
         let _ = live(role, &is_over, &mut random);
     }
 }
@@ -115,7 +114,7 @@ fn live(role: &Role, is_over: &AtomicBool, random: &mut SimRandom) -> Result<(),
     Ok(())
 }
 
-/// True if the copy is committed, false if it is not and has to be made again.
+/// Returns true if the copy is committed, and false if it must be repeated.
 fn copy(
     role: &Role,
     producer: &Transactional,
@@ -153,7 +152,7 @@ fn copy(
     }
 }
 
-/// Goes back to where the group is.
+/// Seeks back to the group's committed offsets.
 fn rewind(consumer: &BaseConsumer<Membership>) -> Result<(), KafkaError> {
     let places = consumer.assignment()?;
     locate(consumer, &places)?;
@@ -164,7 +163,7 @@ fn rewind(consumer: &BaseConsumer<Membership>) -> Result<(), KafkaError> {
     Ok(())
 }
 
-/// Sets where the group is in these partitions.
+/// Fills in the group's committed offsets for these partitions.
 fn locate(
     consumer: &BaseConsumer<Membership>,
     places: &TopicPartitionList,

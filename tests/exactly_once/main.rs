@@ -1,15 +1,15 @@
-//! Is it exactly once? Processes write numbered records in transactions, and others copy them to a second
-//! topic, with the offsets that they read in the same transaction. All of them, and the broker, are killed
-//! at any moment (SIGKILL).
+//! Checks exactly-once semantics. Some processes write numbered records in transactions. Others copy them to a second
+//! topic, and commit their offsets in the same transaction. All of them, and the broker, are killed with SIGKILL at
+//! random times.
 //!
-//! Promises:
-//! - of each transaction all records are read, or none; none of one that was aborted;
+//! Invariants:
+//! - either all or none of a transaction's records are read, and none of an aborted transaction;
 //! - the copy has each record exactly once;
-//! - the last stable offset never passes an open transaction, and no transaction stays open for good.
+//! - the last stable offset never passes an open transaction, and no transaction stays open forever.
 //!
-//! The gate runs three rounds; `RINGMAIN_EXACTLY_ONCE_ROUNDS=50 cargo test --profile checked --test exactly_once -- --ignored` runs
-//! more. A failure prints its seed, which `RINGMAIN_EXACTLY_ONCE_SEED` repeats: the choices, not their
-//! moments.
+//! The gate runs three rounds; `RINGMAIN_EXACTLY_ONCE_ROUNDS=50 cargo test --profile checked --test exactly_once --
+//! --ignored` runs more. A failure prints its seed. `RINGMAIN_EXACTLY_ONCE_SEED` repeats the random choices, but not
+//! their timing.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -40,7 +40,7 @@ fn from_environment(name: &str, otherwise: u64) -> u64 {
     value.map_or(otherwise, |value| value.parse().expect("a number"))
 }
 
-/// What a process that the test starts does; nothing in the test itself.
+/// The entry point of the child processes. Does nothing when it runs as a test.
 #[test]
 fn child_process() {
     if let Some(role) = Role::from_environment() {
@@ -114,7 +114,7 @@ fn round(broker: &mut Broker, random: &mut SimRandom) -> String {
         }
     }
 
-    // The writers end what they do, which also ends what killed ones left open.
+    // The writers finish their work, which also ends the transactions that killed writers left open.
     let (writers, copiers): (Vec<Child>, Vec<Child>) =
         children.into_iter().partition(|child| child.is("writer"));
     let outcomes: Vec<String> = writers.into_iter().flat_map(Child::finish).collect();
@@ -150,15 +150,15 @@ fn assert_unique(copies: &[String]) {
     );
 }
 
-/// Compares what the writers say of their transactions with what is to be read; returns how many were
-/// committed.
+/// Compares the outcomes that the writers reported with the readable records. Returns the number of committed
+/// transactions.
 fn check_transactions(outcomes: &[String], written: &[String]) -> usize {
     let mut found: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for record in written {
         let (transaction, place) = record.rsplit_once('/').expect("a writer's record");
         found.entry(transaction).or_default().push(place);
     }
-    // What is said last of a transaction counts.
+    // The last reported outcome of each transaction counts.
     let said = outcomes
         .iter()
         .map(|line| line.split_once(' ').expect("two words"));

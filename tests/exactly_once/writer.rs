@@ -1,5 +1,5 @@
-//! Writes numbered records in transactions, some of which it aborts, and says what becomes of them:
-//! `open`, `committing`, `committed` or `aborted`, and the transaction's name.
+//! Writes numbered records in transactions, and aborts some of them. Prints each state change as `open`, `committing`,
+//! `committed` or `aborted`, with the transaction's name.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ pub fn run(role: &Role) {
         let Ok(producer) = begin(role, &deliveries) else {
             continue;
         };
-        // At least one transaction each time: it takes the place of what a killed process left.
+        // Always run at least one transaction, which replaces any that a killed process left open.
         loop {
             number += 1;
             let written = write(role, &producer, &deliveries, &mut random, number);
@@ -53,7 +53,7 @@ pub fn begin(role: &Role, deliveries: &Deliveries) -> Result<Transactional, Kafk
     Ok(producer)
 }
 
-/// Does it again as long as that is allowed.
+/// Retries `act` while its error is retriable.
 pub fn insist(mut act: impl FnMut() -> Result<(), KafkaError>) -> Result<(), KafkaError> {
     loop {
         match act() {
@@ -88,7 +88,7 @@ fn write(
     let mut ended = sent;
     if ended.is_ok() && random.below(4) == 0 {
         ended = producer.flush(PATIENCE);
-        // A broker that is gone at the moment is asked another time.
+        // If the broker is down, skip the check this time.
         let _ = check_stable_offsets(role, deliveries);
     }
     if ended.is_ok() && is_commit {
@@ -110,7 +110,7 @@ fn write(
     Ok(())
 }
 
-/// What is open here is not stable anywhere.
+/// Asserts that no partition's last stable offset has passed the open transaction's records.
 fn check_stable_offsets(role: &Role, deliveries: &Deliveries) -> io::Result<()> {
     let acknowledged = deliveries.with(|it| it.acknowledged.clone());
     let mut wire = Wire::try_connect(role.bootstrap.parse().expect("an address"))?;

@@ -22,17 +22,17 @@ use super::support::wire::{Outcome, Wire};
 use super::support::{Broker, Settings, eventually, lacks_own_process, unique_topic, wait_until};
 use super::{beside_a_good_client, beside_a_good_client_of};
 
-/// Rebalances need no patience here, and what groups may take is little.
+/// No initial rebalance delay, and a small memory budget for groups.
 const GROUPS: &str = "group.initial.rebalance.delay.ms = 0\n\
                       ringmain.coordinator.bytes = 1048576\n";
 
-/// How many of something make a flood.
+/// Scales a count by `RINGMAIN_FLOOD`.
 fn flood(count: usize) -> usize {
     let factor = std::env::var("RINGMAIN_FLOOD").map_or(1, |text| text.parse().expect("a number"));
     count * factor
 }
 
-/// A group of one member that begins generation after generation, assigns and commits, beside the attack.
+/// Runs the attack while a one-member group repeatedly rebalances, assigns and commits.
 fn beside_a_good_group(broker: Broker, attack: impl FnOnce(&Broker)) {
     let topic = unique_topic("group");
     create_topic(&mut broker.wire(), &topic, 1);
@@ -227,7 +227,7 @@ fn groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on() {
             let deleted = wire.call(2, &request);
             assert!(deleted.results.iter().all(|one| one.error_code == 0));
         }
-        // There is room again.
+        // Memory is available again.
         assert_eq!(commit(&mut wire, &taken[0], (-1, ""), &topic, (0, 1)), 0);
     });
 }

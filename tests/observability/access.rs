@@ -1,4 +1,4 @@
-//! Who gets what from the console: Host and Origin, loopback, log-ins, ACLs and certificates.
+//! The console's access control: Host and Origin, loopback, log-ins, ACLs and certificates.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -142,7 +142,7 @@ fn a_throttled_or_waiting_reader_holds_up_nobody() {
             let ended = ended.clone();
             scope.spawn(move || ended.send(follow()).unwrap());
         }
-        // The first refusal shows that the readers have all that they can get. The record ends their wait.
+        // The first 503 shows that the readers hold all available permits. The record ends their wait.
         assert_eq!(statuses.recv().unwrap(), 503);
         http.post(RECORDS, json!({"key": null, "value": "x".repeat(900_000)}))
             .ok();
@@ -235,7 +235,7 @@ fn bad_requests_get_json_errors(broker: &Broker) {
     http.get("/v1/topics/%ff").error(400);
     let response = exchange(connect(broker), "POST /v1/topics", "", "{");
     assert_response(&response, 400, "bad_request");
-    // By position, this would be a tombstone.
+    // If the array were parsed as positional fields, this would be a tombstone.
     let array = exchange(
         connect(broker),
         &format!("POST {RECORDS}"),

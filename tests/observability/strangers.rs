@@ -1,4 +1,4 @@
-//! What a secured node tells callers without rights, and what it keeps out of its settings and its log.
+//! What a secured node reveals to callers without rights, and what it keeps out of its settings and its log.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -168,7 +168,7 @@ fn a_stranger_gets_totals_and_a_user_what_its_acls_allow() {
     }
     assert!(admin.get("/v1/events").text.contains("86400123"));
 
-    // A counter that fell would count as a restart.
+    // A counter that decreased would look like a restart.
     let received = || {
         let total = series(&stranger, "topic_received_records_total").remove(0);
         total

@@ -14,7 +14,7 @@ use crate::support::{Broker, Settings};
 const INVALID_RECORD: i16 = 87;
 const UNKNOWN_SUBSCRIPTION_ID: i16 = 117;
 
-/// Names the software, and returns whether the telemetry APIs are advertised.
+/// Sends the client's software name, and returns whether the telemetry APIs are advertised.
 pub fn introduce(wire: &mut Wire) -> bool {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("tests"))
@@ -33,7 +33,7 @@ fn start() -> (Broker, Wire) {
     (broker, wire)
 }
 
-/// Without their instance ids.
+/// Returns the matching metric lines, without their instance ids.
 fn lines(broker: &Broker, prefix: &str) -> Vec<String> {
     let page = broker.admin_get("/metrics").1;
     let without_id = |line: &str| match line.split_once("client_instance_id=") {

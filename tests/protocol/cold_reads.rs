@@ -1,4 +1,4 @@
-//! Records that memory holds no longer come from the segment files, spliced or copied.
+//! Records that are no longer in memory come from the segment files, spliced or copied.
 
 use kafka_protocol::messages::FetchRequest;
 use ringmain_io::sim_disk::SimRandom;
@@ -24,8 +24,8 @@ fn value(seed: u64, len: usize) -> String {
     text
 }
 
-/// Sizes of batches, in bytes of their one record: below and above a block, a pipe, and what is
-/// copied.
+/// Returns the record sizes of one-record batches, below and above the block size, the pipe size and the copy
+/// threshold.
 fn sizes() -> impl Iterator<Item = usize> {
     [300, 5_000, 70_000, 4_096, 262_144, 900_000, 1, 33_333]
         .into_iter()
@@ -86,8 +86,7 @@ fn cold_records_arrive_whole_in_fetches_of_any_size() {
     assert_eq!(got, expected, "after a restart");
 }
 
-/// Readers follow close behind a producer, so that blocks are read, and cached, which the next
-/// writes fill up.
+/// Readers follow closely behind a producer, so that they read and cache partial blocks that later writes fill up.
 #[test]
 #[ignore = "gate, release"]
 fn a_reader_behind_the_tail_sees_every_byte_of_a_growing_segment() {
@@ -121,8 +120,8 @@ fn a_reader_behind_the_tail_sees_every_byte_of_a_growing_segment() {
     assert_eq!(offset, BATCHES as i64);
 }
 
-/// A peer that asks for everything and reads nothing: others are served as before, and the broker's
-/// memory stays bounded.
+/// While a peer requests everything and reads nothing, other clients are still served, and the broker's memory stays
+/// bounded.
 #[test]
 #[ignore = "gate, release"]
 fn a_peer_that_does_not_read_its_records_is_no_burden() {

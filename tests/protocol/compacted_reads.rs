@@ -100,12 +100,12 @@ fn a_deleted_key_stays_deleted_however_far_its_batch_expands() {
 fn a_response_in_a_socket_outlives_its_segment() {
     let (mut broker, mut wire) = start(&[]);
     put_large(&mut wire, "k");
-    // Out of the tail cache: the response is spliced.
+    // The restart empties the tail cache, so the response is spliced.
     broker.restart();
     let path = broker
         .data_dir()
         .join("compacted-0/00000000000000000000.log");
-    // Tells the size, and does not count as a reader.
+    // An O_PATH descriptor gives the size, and does not count as a reader.
     let segment = rustix::fs::open(path, OFlags::PATH, Mode::empty()).unwrap();
     let size_bytes = || rustix::fs::fstat(&segment).unwrap().st_size;
     let size_before = size_bytes();

@@ -1,6 +1,6 @@
-//! Of each key the newest record stays, at its offset and with its time, and older ones go: the same as
-//! with Apache Kafka, against which this runs too (`tests/interop/with-kafka --config
-//! tests/protocol/compaction.toml cargo test --test protocol compaction:: -- --include-ignored`).
+//! Compaction keeps each key's newest record, with its offset and timestamp, and removes older ones. The tests also run
+//! against Apache Kafka (`tests/interop/with-kafka --config tests/protocol/compaction.toml cargo test --test protocol
+//! compaction:: -- --include-ignored`).
 
 use std::collections::HashMap;
 use std::process::Command;
@@ -33,7 +33,7 @@ struct Row {
     value: Option<Bytes>,
 }
 
-/// What does not become smaller by compression.
+/// Returns incompressible bytes.
 fn noise(seed: usize, len: usize) -> Bytes {
     let mut random = SimRandom::new(seed as u64);
     let mut bytes = Vec::with_capacity(len + 8);
@@ -110,7 +110,7 @@ fn the_newest_record_of_each_key_stays() {
             value: record.value,
         }));
     }
-    // The segment that is written now replaces nothing, and stays whole.
+    // The active segment is not compacted, and its records do not supersede older ones.
     let compacted = all[..active_from].iter();
     let newest: HashMap<&Bytes, i64> = compacted.map(|row| (&row.key, row.offset)).collect();
     let stays = |row: &&Row| row.offset >= active_from as i64 || newest[&row.key] == row.offset;
@@ -149,7 +149,7 @@ fn the_newest_record_of_each_key_stays() {
     }
 }
 
-/// Many times the pause between two looks for what is to be compacted.
+/// Many times the cleaner's backoff.
 const SOME_TIME: Duration = Duration::from_secs(1);
 
 #[test]

@@ -21,7 +21,7 @@ use crate::support::tokens::Token;
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{Broker, Settings, poll, wait_for, wait_until};
 
-/// Between requests: a saturated core takes no connection.
+/// The pause between requests, because a saturated core accepts no moved connection.
 const PAUSE: Duration = Duration::from_millis(4);
 /// Several times what a first move takes.
 const STAY: Duration = Duration::from_secs(2);
@@ -129,7 +129,7 @@ impl Pipeline {
     }
 }
 
-/// Has the connection move there and back with requests in flight.
+/// Makes the connection move to the other core and back, with requests in flight.
 fn move_twice(broker: &Broker, wire: &mut Wire) {
     let remote = remote_partition(broker, wire);
     let [first, second] = by_shard(broker, "connections");

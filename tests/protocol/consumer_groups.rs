@@ -1,5 +1,5 @@
-//! Groups of the newer protocol (KIP-848) against the built broker: what survives a killed one, and what
-//! the settings do. The rules of the protocol are tested where they are decided.
+//! KIP-848 groups against the built broker: what survives a kill, and the effect of the settings. The protocol's rules
+//! are tested in the coordinator.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ASSIGNMENT_INTERVAL: &str = "group.consumer.assignment.interval.ms";
 const UNSUPPORTED_VERSION: i16 = 35;
 
-/// Says what the member has, and does what it is told.
+/// Sends a heartbeat with the owned partitions, and applies the response.
 fn beat(wire: &mut Wire, member: &mut Consumer) -> ConsumerGroupHeartbeatResponse {
     let answer = wire.call(1, &member.heartbeat());
     member.obey(&answer);
@@ -99,7 +99,7 @@ fn members_epochs_and_assignments_survive_a_killed_broker() {
         "partitions that somebody else has"
     );
     beat(&mut wire, &mut one);
-    // The broker knows that `one` has to give up two partitions, and nothing else.
+    // The broker has stored that `one` must revoke two partitions, but `one` has not confirmed that yet.
     broker.kill_and_restart();
     let mut wire = broker.wire();
     find_coordinator(&mut wire, &group);
@@ -221,7 +221,7 @@ fn the_protocol_can_be_switched_off_for_the_cluster_and_for_a_broker() {
     assert_eq!(join(&mut broker.wire()), UNSUPPORTED_VERSION);
 }
 
-/// What a member has before and after a rebalance it has all the time, and it commits at any moment.
+/// A member keeps the partitions that it owns both before and after a rebalance throughout, and can commit at any time.
 #[test]
 fn a_rebalance_does_not_interrupt_partitions_that_stay() {
     const PARTITIONS: i32 = 12;

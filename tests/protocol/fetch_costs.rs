@@ -1,4 +1,5 @@
-//! What a fetch costs the cores that own its partitions, in counts, and that quiet partitions miss no change.
+//! Counts the work that a fetch causes on the cores that own its partitions, and checks that idle partitions miss no
+//! change.
 
 use std::collections::BTreeSet;
 
@@ -101,7 +102,7 @@ fn growth(broker: &Broker, metric: &str, work: impl FnOnce()) -> u64 {
     broker.metric(metric) - before
 }
 
-/// The node's own upkeep sends messages now and then, so this takes the least of several attempts.
+/// The node's background work sends occasional messages, so this returns the minimum of several attempts.
 fn least_messages(broker: &Broker, mut work: impl FnMut()) -> u64 {
     let attempts = (0..10).map(|_| growth(broker, MESSAGES, &mut work));
     attempts.min().unwrap()
@@ -287,7 +288,7 @@ fn a_record_reaches_a_share_member_in_five_messages_and_its_acknowledgement_take
     let one = request.topics[0].partitions[0].clone();
     let all = (0..PARTITIONS).map(|it| one.clone().with_partition_index(it));
     request.topics[0].partitions = all.collect();
-    // The node's upkeep and the renewal of leases add messages now and then, so the best round of each partition counts.
+    // Background work and lease renewals add occasional messages, so only the best round of each partition counts.
     let mut least = [[u64::MAX; 2]; PARTITIONS as usize];
     for partition in 0..PARTITIONS {
         for offset in 0..8 {

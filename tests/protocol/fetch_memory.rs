@@ -25,7 +25,7 @@ use crate::support::{Broker, Settings, broker_binary, wait_until};
 const MIB: u64 = 1 << 20;
 const CLOSED: &str = "does not read its replies";
 
-/// The comment keeps the harness from setting the size.
+/// The TOML comment keeps the harness from setting the commit log size.
 pub fn config(memory_bytes: u64, shards: usize) -> String {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
@@ -43,11 +43,11 @@ fn fill(wire: &mut Wire, partitions: i32, value_bytes: usize) {
     }
 }
 
-/// Each has begun to get a response, and has read nothing of it.
+/// Returns consumers whose responses have begun to arrive, and that have read nothing.
 fn stalled(count: usize, partitions: i32, connect: impl Fn() -> Wire) -> Vec<Consumer> {
     let new = |number| {
         let mut consumer = Consumer::new(connect(), partitions, number % 2 == 0);
-        // At once: a TLS connection that begins no handshake is closed after a while.
+        // Send at once, because a TLS connection that starts no handshake is closed after a while.
         consumer.send(500);
         consumer
     };
@@ -62,7 +62,7 @@ fn catch_up(consumer: &mut Consumer) {
     }
 }
 
-/// What the broker's sockets have not sent yet. Version 1 of control groups does not count it.
+/// Returns the bytes in the broker's socket send buffers, which cgroup v1 does not count.
 fn socket_bytes(broker: &Broker) -> u64 {
     let port = format!(":{:04X}", broker.address().port());
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
@@ -172,7 +172,8 @@ fn stalled_consumers_of_large_batches_are_served_from_files_and_delay_nobody() {
         (wire, id)
     };
     let consumers: Vec<_> = (0..=CONSUMERS).map(&mut ask).collect();
-    // Nobody has read anything. If a fetch had waited for memory, it would be empty, or others would be closed.
+    // No consumer has read anything. If a fetch had waited for memory, it would be empty, or other connections would be
+    // closed.
     for (mut wire, id) in consumers.into_iter().rev() {
         let response = wire.receive::<FetchRequest>(FETCH_BY_NAME, id);
         let records = response.responses[0].partitions[0].records.as_ref();
@@ -182,7 +183,7 @@ fn stalled_consumers_of_large_batches_are_served_from_files_and_delay_nobody() {
     assert!(broker.metric("fetched_memory_bytes_total") < 10 * MIB);
 }
 
-/// Its response has about a megabyte.
+/// Returns a request whose response has about a megabyte.
 fn large_listing(wire: &mut Wire) -> DescribeConfigsRequest {
     let resource = |number| {
         let topic = format!("listed-{number}");
@@ -198,8 +199,8 @@ fn large_listing(wire: &mut Wire) -> DescribeConfigsRequest {
         .with_include_documentation(true)
 }
 
-/// Asks for 64 MiB of responses, and reads each at 40 KB/s for a while. Meanwhile `work` runs again and again. Returns
-/// the most bytes that the broker held.
+/// Requests 64 MiB of responses, and reads each at 40 KB/s for `slow_for`, while `work` runs repeatedly. Returns the
+/// peak bytes that the broker held.
 fn beside_slow_readers<R: Request + Sync>(
     broker: &Broker,
     (version, request): (i16, &R),
@@ -211,7 +212,7 @@ fn beside_slow_readers<R: Request + Sync>(
     let response_bytes = wire.read_frame().unwrap().len();
     let slow_until = Instant::now() + slow_for;
     let read_slowly = |mut wire: Wire| {
-        // The last one waits for `slow_for`, and then for the responses to all others.
+        // The last reader waits for `slow_for`, and then for the responses to all others.
         wire.read_timeout(PATIENCE);
         wire.send(version, request);
         let mut response = vec![0; 4 + response_bytes];

@@ -24,7 +24,7 @@ use crate::support::calls::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, lacks_own_process, unique_topic};
 
-/// Far longer than a `Wire` waits for a response, so a fetch that is answered did not wait it out.
+/// Far longer than a `Wire`'s read timeout, so a fetch that gets a response did not wait this long.
 const LONG_WAIT_MS: i32 = 600_000;
 
 /// A topic of one partition with three batches: offsets 0–2, 3–5, 6–8.
@@ -117,7 +117,7 @@ fn the_first_batch_comes_whole_even_over_max_bytes() {
         assert_eq!(got.len(), 1, "{what}");
         assert_eq!(got[0].base_offset, 1, "{what}");
     }
-    // Two batches fit, the third does not; whatever comes of it, no client sees it whole.
+    // Two batches fit. The third does not, and may be returned only partially.
     let mut request = fetch_request(&topic, 0, 0);
     request.topics[0].partitions[0].partition_max_bytes = 25_000;
     let response = wire.call(FETCH_BY_NAME, &request);
@@ -299,12 +299,12 @@ fn a_session_answers_only_what_changed() {
         "a full fetch answers everything"
     );
 
-    // Nothing new: nothing in the answer.
+    // No new records, so the response is empty.
     let response = wire.call(FETCH_BY_NAME, &in_session(session, 1));
     assert_eq!((response.error_code, response.session_id), (0, session));
     assert_eq!(answered(&response), []);
 
-    // One partition has news: only that.
+    // Only the partition with new records is in the response.
     produce_ok(&mut wire, &topic, 1, Batch::of(&["a"]).build());
     let response = wire.call(FETCH_BY_NAME, &in_session(session, 2));
     assert_eq!(answered(&response), [(topic.clone(), 1)]);
@@ -313,7 +313,7 @@ fn a_session_answers_only_what_changed() {
         ["a"]
     );
 
-    // Its offset moves with the request that says so.
+    // The request updates the partition's fetch offset.
     let mut moved = in_session(session, 3);
     moved.topics = vec![fetch_topic(&topic, &[(1, 1)])];
     let response = wire.call(FETCH_BY_NAME, &moved);
@@ -321,7 +321,7 @@ fn a_session_answers_only_what_changed() {
     let records = answered(&response);
     assert!(records.is_empty() || records == [(topic.clone(), 1)]);
 
-    // A forgotten partition is silent, the others are not.
+    // A forgotten partition is omitted, and the others are not.
     for partition in [0, 2] {
         produce_ok(&mut wire, &topic, partition, Batch::of(&["b"]).build());
     }
@@ -334,8 +334,8 @@ fn a_session_answers_only_what_changed() {
     let response = wire.call(FETCH_BY_NAME, &forget);
     assert_eq!(answered(&response), [(topic.clone(), 2)]);
 
-    // From another connection the session goes on, or is not known there: it lives on the core of
-    // its connection, and clients begin a new one then.
+    // On another connection, the session either continues or is unknown, because it lives on its connection's core.
+    // Clients then open a new session.
     let mut other = broker.wire();
     let response = other.call(FETCH_BY_NAME, &in_session(session, 5));
     let outcome = (response.error_code, response.session_id);
@@ -343,7 +343,7 @@ fn a_session_answers_only_what_changed() {
     assert!(begins_anew || outcome == (0, session), "{outcome:?}");
 }
 
-/// What a client does after it lost its connection: it names its old session and begins anew.
+/// After a lost connection, a client opens a new session with a request that names its old one.
 #[test]
 fn a_first_fetch_that_names_an_old_session_opens_a_new_one() {
     let broker = Broker::start();
@@ -444,7 +444,7 @@ fn list_offsets_finds_the_ends_and_the_times() {
             assert_eq!(answer.leader_epoch, 0, "{timestamp}");
         }
     }
-    // Versions 8 and 9 know the tiers, which a broker without tiers answers like this.
+    // Versions 8 and 9 have tiered storage lookups. These are the responses of a broker without tiered storage.
     let local = wire.call(8, &list_offsets_request(&topic, 0, -4));
     let local = &local.topics[0].partitions[0];
     assert_eq!((local.error_code, local.offset), (0, 0), "earliest local");

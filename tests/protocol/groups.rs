@@ -1,5 +1,4 @@
-//! Groups on the wire: what each state answers, what survives a killed broker, and the topic that it
-//! all lives in.
+//! Groups on the wire: the responses in each state, what survives a kill, and the offsets topic.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -51,7 +50,7 @@ fn leave(wire: &mut Wire, group: &str, member: &str) -> i16 {
     wire.call(5, &request).members[0].error_code
 }
 
-/// Ends a test: what is known of its groups is the same after a kill.
+/// Ends a test by checking that its groups are unchanged after a kill.
 fn survive_a_kill(mut broker: Broker, topic: &str, groups: &[&str]) {
     if broker.is_foreign() {
         return;
@@ -112,7 +111,7 @@ fn each_refusal_has_kafkas_code() {
         code::INCONSISTENT_GROUP_PROTOCOL
     );
 
-    // To a group that does not exist: a generation of its own is wrong, in two ways.
+    // A commit with a generation to an unknown group fails with an error that depends on the version.
     let stray = commit_request("no such group", (3, id), topic, &[(0, 1)]);
     let answers =
         [8, 9].map(|version| wire.call(version, &stray).topics[0].partitions[0].error_code);
@@ -233,7 +232,7 @@ fn groups_are_listed_and_described() {
     survive_a_kill(broker, &group, &[&group, &unknown]);
 }
 
-/// What was answered before is answered after, whatever happened to the broker in between.
+/// Responses are the same before and after the broker is killed.
 #[test]
 #[ignore = "gate, release"]
 fn members_and_offsets_survive_a_killed_broker() {
@@ -297,7 +296,7 @@ fn members_and_offsets_survive_a_killed_broker() {
     }
 }
 
-/// As cooperative members do (KIP-429): what stays with them, they need not give up.
+/// Cooperative members (KIP-429) keep using the partitions that they retain during a rebalance.
 #[test]
 fn a_member_reads_and_commits_while_its_group_waits_for_it() {
     let broker = Broker::start_without_join_delay();
@@ -432,7 +431,7 @@ fn all_offsets_of_several_groups_come_at_once() {
     survive_a_kill(broker, &topic, &[&groups[0], &groups[1]]);
 }
 
-/// Ten offsets that move on for long take the room of ten offsets in the end, not of all that was.
+/// After many commits of ten offsets, compaction shrinks the log to about the size of ten offsets.
 #[test]
 #[ignore = "gate, release"]
 fn the_log_of_the_offsets_topic_stays_short() {

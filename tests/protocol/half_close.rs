@@ -1,4 +1,4 @@
-//! Clients that send their end, and may or may not read on.
+//! Clients that half-close their connection, and may or may not keep reading.
 
 use kafka_protocol::messages::{FetchRequest, JoinGroupRequest, ProduceRequest};
 use rustls::version::{TLS12, TLS13};

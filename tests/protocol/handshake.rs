@@ -29,7 +29,7 @@ fn api_versions(wire: &mut Wire, version: i16) -> ApiVersionsResponse {
     wire.call(version, &request)
 }
 
-/// Key to (min, max) of what the broker says it speaks.
+/// Returns the advertised (min, max) versions by API key.
 fn advertised(wire: &mut Wire, version: i16) -> BTreeMap<i16, (i16, i16)> {
     let response = api_versions(wire, version);
     assert_eq!(response.error_code, 0);
@@ -72,8 +72,8 @@ fn api_versions_answers_with_header_0_in_every_version() {
     }
 }
 
-/// H2: an ApiVersions from the future is answered in version 0, with error 35 and our own range of
-/// ApiVersions, and the connection goes on.
+/// H2: an ApiVersions request with an unknown, newer version gets a version 0 response with error 35 and our range for
+/// ApiVersions. The connection stays open.
 #[test]
 fn an_api_versions_from_the_future_is_answered_in_version_0() {
     let broker = Broker::start();
@@ -167,7 +167,7 @@ fn varint(bytes: &mut Bytes) -> u32 {
 }
 
 /// H5: librdkafka before 2.11 sends uncompressed unless Produce is advertised from 0 (KAFKA-18659);
-/// versions 0 to 2 are refused when somebody uses them.
+/// requests in versions 0 to 2 are rejected.
 #[test]
 fn produce_is_advertised_from_version_0_but_refused_below_3() {
     let broker = Broker::start();
@@ -188,8 +188,8 @@ fn produce_is_advertised_from_version_0_but_refused_below_3() {
     }
 }
 
-/// Kafka closes the connection on a version that it does not speak; an answer with error 35
-/// is as good. Silence is not.
+/// Kafka closes the connection on an unsupported version. A response with error 35 is also acceptable, but silence is
+/// not.
 fn refused(wire: &mut Wire, what: &str) {
     wire.read_timeout(Duration::from_secs(5));
     match wire.outcome() {
@@ -206,7 +206,7 @@ fn refused(wire: &mut Wire, what: &str) {
     }
 }
 
-/// H6: what the clients of the field need to find in each range, where the API is there at all.
+/// H6: each advertised range includes the versions that common clients need.
 #[test]
 fn the_advertised_ranges_overlap_those_of_the_clients_in_use() {
     let broker = Broker::start();
@@ -335,8 +335,8 @@ fn request_headers_are_read_as_key_and_version_demand() {
     api_versions(&mut wire, 3);
 }
 
-/// H12: some clients ignore the ranges. They get an answer or a closed connection at once, other
-/// connections go on, and the log names the API.
+/// H12: some clients ignore the ranges. They get a response or a closed connection at once, other connections are
+/// unaffected, and the log names the API.
 #[test]
 fn a_version_outside_the_range_is_refused_at_once_and_logged() {
     let broker = Broker::start();
@@ -469,7 +469,7 @@ fn a_fetch_by_an_unknown_topic_id_says_so() {
                     .with_partitions(vec![0]),
             ]);
         let error = wire.call(version, &forget).error_code;
-        // Kafka 4.1 trips over it: -1.
+        // Kafka 4.1 fails with UNKNOWN_SERVER_ERROR here.
         let expected = [0, code::UNKNOWN_TOPIC_ID].contains(&error);
         assert!(expected || broker.is_foreign(), "v{version}: {error}");
     }
@@ -519,12 +519,12 @@ fn unknown_tags_are_skipped() {
     let mut odd = broker.wire();
     odd.send(16, &misplaced);
     odd.read_timeout(Duration::from_secs(5));
-    // Kafka closes the connection; an answer would do as well.
+    // Kafka closes the connection. A response is also acceptable.
     assert_ne!(odd.outcome(), Outcome::Silent, "a misplaced tag");
     api_versions(&mut wire, 3);
 }
 
-/// H16: finalized features decide what Java clients use; none may be claimed before it is there.
+/// H16: finalized features decide what Java clients use, so none may be finalized before it is implemented.
 #[test]
 fn no_feature_is_finalized_before_it_is_there() {
     let broker = Broker::start();

@@ -1,4 +1,4 @@
-//! Named listeners: a client is told the address of the listener that it came by.
+//! Named listeners: a client gets the advertised address of the listener that it connected to.
 
 use std::net::{SocketAddr, TcpListener};
 

@@ -1,5 +1,6 @@
-//! Transactions as partitions see them, without a coordinator: WriteTxnMarkers ends them. To ask Apache Kafka
-//! the same: `tests/interop/with-kafka --config tests/protocol/markers.toml cargo test --test protocol markers:: -- --include-ignored`.
+//! Transactions as partitions see them, without a coordinator: WriteTxnMarkers ends them. To run against Apache Kafka:
+//! `tests/interop/with-kafka --config tests/protocol/markers.toml cargo test --test protocol markers:: --
+//! --include-ignored`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -22,7 +23,7 @@ use crate::support::calls::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, broker_binary, foreign_bootstrap, unique_topic};
 
-/// Before version 12 the broker takes no partition into a transaction by itself.
+/// Before version 12, the broker does not add a partition to a transaction implicitly.
 const PRODUCE: i16 = 11;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
@@ -105,7 +106,7 @@ fn fetch_committed(wire: &mut Wire, topic: &str, offset: i64) -> PartitionData {
     response.responses.swap_remove(0).partitions.swap_remove(0)
 }
 
-/// What a consumer shows of an answer: aborted records and markers are left out.
+/// Returns the values that a consumer would deliver, without aborted records and transaction markers.
 fn committed(answer: &PartitionData) -> Vec<String> {
     let mut ahead = answer.aborted_transactions.clone().unwrap_or_default();
     let mut aborted = BTreeSet::new();
@@ -213,7 +214,7 @@ fn read_committed_stops_at_the_first_open_transaction_and_leaves_out_aborted_one
     }
 }
 
-/// What a command prints that succeeds.
+/// Returns the output of a command that must succeed.
 fn ringmain(words: &[&str]) -> String {
     let done = Command::new(broker_binary())
         .args(words)
@@ -264,7 +265,7 @@ fn who_was_replaced_ends_nothing() {
         write_marker(&mut wire, topic, marker),
         TRANSACTION_COORDINATOR_FENCED
     );
-    // Again is no error, and nor is the end of what did not begin.
+    // A repeated marker is not an error, and neither is a marker for a transaction that never began.
     assert_eq!(write_marker(&mut wire, topic, producer.marker(true, 5)), 0);
     let stranger = Producer::new(7009);
     assert_eq!(write_marker(&mut wire, topic, stranger.marker(false, 0)), 0);

@@ -179,7 +179,7 @@ fn large_requests_wait_for_the_byte_limit_until_a_stalled_sender_is_closed() {
     let broker = start("queued.max.request.bytes = 150000");
     create_topic(&mut broker.wire(), "t", 1);
     let began = Instant::now();
-    // One takes the quota, the other the right to exceed it.
+    // One request takes the whole quota, and the other takes the single permit to exceed it.
     let mut stalled = [broker.wire(), broker.wire()];
     for wire in &mut stalled {
         wire.send_bytes(&100_000_i32.to_be_bytes()).unwrap();

@@ -24,7 +24,7 @@ fn now_ms() -> i64 {
     since.as_millis() as i64
 }
 
-/// Nothing of what was refused may be in the log, and the connection goes on.
+/// Asserts the error, that none of the rejected records are in the log, and that the connection stays open.
 fn assert_refused(wire: &mut Wire, topic: &str, records: Bytes, error: i16, what: &str) {
     let before = list_offsets(wire, topic, 0, LATEST).offset;
     let answer = produce(wire, topic, 0, records);
@@ -410,12 +410,12 @@ fn acks_0_is_never_answered() {
         let request = produce_request(&topic, 0, 0, Batch::of(&["a"]).build());
         wire.send(PRODUCE_BY_NAME, &request);
     }
-    // The next answer is that of the next request; `call` checks the correlation id.
+    // The next response belongs to the next request; `call` checks the correlation id.
     wire.call(9, &MetadataRequest::default().with_topics(Some(vec![])));
     support::wait_until("the records arrive", || {
         list_offsets(&mut wire, &topic, 0, LATEST).offset == 10
     });
-    // An error cannot be told, so the connection ends.
+    // With acks=0 an error cannot be returned, so the connection is closed.
     let request = produce_request(&unique_topic("unknown"), 0, 0, Batch::of(&["a"]).build());
     wire.send(PRODUCE_BY_NAME, &request);
     assert!(
@@ -430,7 +430,7 @@ fn responses_keep_the_order_of_the_requests() {
     let mut wire = broker.wire();
     let topic = unique_topic("order");
     create_topic(&mut wire, &topic, 4);
-    // A parked fetch first: what follows is done meanwhile, but answered after it.
+    // Send a waiting fetch first. Later requests are processed in the meantime, but their responses follow it.
     let mut parked = fetch_request(&topic, 3, 0);
     parked.max_wait_ms = 700;
     let parked_id = wire.send(12, &parked);

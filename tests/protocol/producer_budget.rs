@@ -17,7 +17,7 @@ use crate::support::{Broker, Settings, eventually};
 const PATIENCE: Duration = Duration::from_secs(30);
 const TOPIC: &str = "producers";
 const KAFKA_STORAGE_ERROR: i16 = 56;
-/// 200 producers.
+/// The budget for 200 producers.
 const SMALL_BUDGET: &str = "ringmain.producer.state.bytes = 76800";
 
 fn batch(producer: i64, sequence: i32) -> Bytes {

@@ -17,7 +17,7 @@ use crate::support::calls::{
 use crate::support::wire::{Outcome, Wire, encode_request};
 use crate::support::{Broker, Settings, eventually};
 
-/// With a burst of one second, and a topic `t`.
+/// Starts a broker with a quota burst of one second, and a topic `t`.
 fn start() -> Broker {
     let config = "quota.window.num = 1\ncontroller.quota.window.num = 1";
     let broker = Settings::default().config(config).start();

@@ -1,4 +1,4 @@
-//! Records that a topic need not keep go by themselves, and offsets go on.
+//! Retention deletes old records, and offsets continue.
 
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -95,7 +95,7 @@ fn files_of_old_segments_and_deleted_topics_stay_as_long_as_they_should() {
     eventually("old records are gone", PATIENCE, || {
         first_offset(&mut wire, &slow) == BATCHES
     });
-    // What comes later goes before.
+    // The topic with the shorter delay loses its files first, although its records are newer.
     for turn in 1..=2 {
         for _ in 0..BATCHES {
             produce_ok(&mut wire, &quick, 0, batch.clone());

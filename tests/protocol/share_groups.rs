@@ -187,7 +187,7 @@ fn a_fetch_waits_for_min_bytes_without_locks() {
     );
     wire.await_response();
 
-    // When the time is over, it takes what there is.
+    // When the maximum wait expires, the fetch returns what is available.
     let wire = &mut queue.broker.wire();
     let mut epoch = 0;
     produce_ok(wire, TOPIC, 0, Batch::of(&["f"]).build());
@@ -199,7 +199,7 @@ fn a_fetch_waits_for_min_bytes_without_locks() {
     });
 }
 
-/// No partition runs dry, and each poll takes two requests.
+/// No partition runs out of records, and each poll takes two requests.
 #[test]
 #[ignore = "gate"]
 fn a_member_that_acknowledges_explicitly_reads_every_partition_even_if_it_is_slow() {
@@ -398,7 +398,7 @@ fn added_partitions_are_delivered_from_their_first_record() {
     }
 }
 
-/// No request tells a stored level from one that is only offered.
+/// No request distinguishes a stored feature level from one that is only supported.
 #[test]
 fn a_refused_heartbeat_does_not_store_the_feature() {
     let queue = Queue::empty("", &[]);
@@ -444,7 +444,7 @@ fn without_memory_a_window_does_not_grow_to_the_end_of_a_batch() {
         "group.share.session.timeout.ms = 600000\ngroup.share.max.session.timeout.ms = 600000\n",
         &[],
     );
-    // The budget is a core's.
+    // The budget is per core.
     let cores = two_cores();
     queue.broker.set_cores(cores.split(',').next().unwrap());
     queue.broker.restart();
@@ -520,7 +520,7 @@ fn a_fetch_that_waits_for_memory_takes_nothing_once_its_client_has_closed_its_ha
         let id = wire.send(1, &request);
         (wire, id)
     };
-    // Its unread response leaves no room for the second batch.
+    // The unread response leaves no memory for the second batch.
     let (mut slow, slow_id) = send("slow");
     slow.await_response();
     let (mut gone, id) = send("gone");
@@ -769,7 +769,7 @@ fn locks_move_with_their_partition_to_another_core() {
     for offset in 0..3 {
         let before = moves();
         wait_until("a move", || {
-            // Its core is not known, so each is tried for a while.
+            // The partition's current core is unknown, so pin it to each core for a while.
             if rounds.is_multiple_of(100) {
                 pin(
                     &mut queue.broker.wire(),

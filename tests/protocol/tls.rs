@@ -40,7 +40,7 @@ fn records_of_all_sizes_pass_in_both_versions_from_memory_and_from_files() {
     let connect =
         |broker: &Broker, version| broker.wire().with_tls(authority.client(version, None));
     create_topic(&mut connect(&broker, &TLS13), "sizes", 1);
-    // Around a TLS record, the shared read buffer and a chunk.
+    // Sizes around those of a TLS record, the shared read buffer and a chunk.
     let sizes = [1, 16_300, 16_384, 33_000, 262_144, 280_000, 1_000_000];
     for version in [&TLS12, &TLS13] {
         let mut wire = connect(&broker, version);

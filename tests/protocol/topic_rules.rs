@@ -366,7 +366,7 @@ fn topics_are_deleted_by_name_or_by_id() {
             describe_topic(&mut wire, topic).error_code == code::UNKNOWN_TOPIC_OR_PARTITION
         });
     }
-    // Made again under the same name, it is another topic, and empty.
+    // A topic that is recreated under the same name is a new, empty topic.
     let again = create_topic(&mut wire, &first, 2);
     assert_ne!(again, first_id);
     assert_eq!(list_offsets(&mut wire, &first, 0, LATEST).offset, 0);
@@ -391,7 +391,7 @@ fn describe_topic_partitions_pages_with_a_cursor() {
         .chain([&unknown])
         .map(|topic| TopicRequest::default().with_name(name(topic)))
         .collect();
-    named.reverse(); // the answer is sorted all the same
+    named.reverse(); // the response is still sorted
     let mut request = DescribeTopicPartitionsRequest::default()
         .with_response_partition_limit(2)
         .with_topics(named);
@@ -526,7 +526,7 @@ fn alter(wire: &mut Wire, topic: &str, changes: &[Alteration<'_>]) -> i16 {
     wire.call(1, &request).responses[0].error_code
 }
 
-/// Value and source, as soon as they are `expected`.
+/// Waits until the value and its source are `expected`.
 fn assert_config(wire: &mut Wire, topic: &str, key: &str, expected: (&str, i8)) {
     wait_equal(key, (expected.0.to_owned(), expected.1), || {
         let mut result = describe(wire, TOPIC, topic, Some(&[key]));
@@ -728,7 +728,7 @@ fn the_cluster_is_described() {
 fn a_topic_that_clients_are_told_of_takes_their_records() {
     const PARTITIONS: i32 = 8;
     let broker = Broker::start();
-    // Some on each core.
+    // Enough connections that each core has some.
     let mut clients: Vec<Wire> = (0..8).map(|_| broker.wire()).collect();
     for _ in 0..20 {
         let topic = unique_topic("told");

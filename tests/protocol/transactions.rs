@@ -1,5 +1,4 @@
-//! Transactions on the wire: what the coordinator answers, what survives a killed broker, and a real
-//! client.
+//! Transactions on the wire: the coordinator's responses, what survives a kill, and a real client.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -82,7 +81,7 @@ fn a_transaction_ends_whenever_the_broker_is_killed() {
             "CompleteAbort"
         };
         await_state(&mut wire, "tx", state);
-        // Each transaction has its epoch, and a client that missed the answer may ask again.
+        // Each transaction has its own epoch, and a client that missed the response may retry.
         let next = (ended.producer_id.0, ended.producer_epoch);
         assert_eq!(next, (session.0, session.1 + 1));
         let again = end(&mut wire, 5, "tx", session, is_commit);
@@ -261,7 +260,7 @@ fn the_command_line_finds_and_aborts_transactions() {
     find_coordinator(&mut wire, "tx");
     let session = producer(&mut wire, "tx");
     assert_eq!(add(&mut wire, "tx", session, &topic, &[0]), 0);
-    // One that its coordinator has, and one that nobody knows.
+    // One transaction that its coordinator knows, and one hanging transaction.
     for (partition, producer_id) in [(0, session.0), (1, 77_777)] {
         const WITHOUT_ADDING: i16 = 9;
         let mut batch = Batch::of(&["a"]).producer(producer_id, session.1, 0);
@@ -319,7 +318,7 @@ fn reader(broker: &Broker, topic: &str, isolation: &str) -> BaseConsumer {
     consumer
 }
 
-/// What a consumer gets until a certain value comes.
+/// Returns the values that a consumer reads until it gets `last`.
 fn read_until(consumer: &BaseConsumer, last: &str) -> Vec<String> {
     let mut values = Vec::new();
     eventually("the last record", Duration::from_secs(60), || {

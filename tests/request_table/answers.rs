@@ -1,10 +1,10 @@
-//! All answers of a run, and the file that keeps Kafka's.
+//! All responses of a run, and the file that stores Kafka's responses.
 //!
 //! ```text
 //! { "Metadata": { "an unknown topic": { "0-3,5": {"topics": ...}, "4": ... }}}
 //! ```
 //!
-//! One line for each answer, with the versions that gave it.
+//! One line for each response, with the versions that returned it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -64,7 +64,7 @@ impl Answers {
     }
 }
 
-/// Versions with the same value together, in the order of the first.
+/// Groups the versions that have the same value, ordered by each group's first version.
 pub fn group<T: PartialEq>(by_version: &BTreeMap<i16, T>) -> Vec<(String, &T)> {
     let mut groups: Vec<(Vec<i16>, &T)> = Vec::new();
     for (version, value) in by_version {

@@ -16,7 +16,7 @@ const SAME: Change = |_| {};
 
 pub fn ask(table: &mut Table) {
     let topic = &table.topic("assigned", 2);
-    // What the members say when they first join, and what the last of them changes.
+    // What the members send when they first join, and what the last member then changes.
     let rows: [(&str, &[Change], Change); 11] = [
         ("no change", &[RANGE], RANGE),
         ("another assignor", &[UNIFORM], RANGE),

@@ -71,7 +71,7 @@ pub fn ask(table: &mut Table) {
     });
 }
 
-/// For the table of authorization.
+/// For the authorization table.
 pub fn ask_without_rights(table: &mut Table) {
     table.ask("of a subscription", .., |_, _| describe_request("s"));
     table.ask("of a subscription", .., |_, _| {

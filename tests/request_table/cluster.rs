@@ -1,4 +1,4 @@
-//! The cluster: its brokers, who has which partition, and where.
+//! The cluster: its brokers, replica placement and log directories.
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -36,7 +36,7 @@ pub fn ask(table: &mut Table) {
     quotas(table);
 }
 
-/// Comes last: no topic can be created meanwhile.
+/// Must run last, because no topic can be created while the directories are cordoned.
 pub fn ask_cordoned(table: &mut Table) {
     let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
     let dir = table.wire.call(4, &request).results[0].log_dir.to_string();
@@ -216,7 +216,7 @@ fn quotas(table: &mut Table) {
     const EXACT: i8 = 0;
     const DEFAULT: i8 = 1;
     const ANY: i8 = 2;
-    /// Its kind, how it matches, and a name.
+    /// An entity type, a match type and a name.
     type Component<'a> = (&'a str, i8, Option<&'a str>);
     let of = |components: &[Component]| {
         let components = components.iter().map(|(kind, match_type, name)| {

@@ -61,7 +61,7 @@ fn list(table: &mut Table) {
     });
 }
 
-/// What brokers are told on their command lines and in files of their own.
+/// Settings that each broker gets from its command line or its own files.
 const TOLD: [&str; 14] = [
     "advertised.listeners",
     "broker.id",
@@ -79,7 +79,7 @@ const TOLD: [&str; 14] = [
     "ringmain.cores",
 ];
 
-/// Resources that are wrong in themselves, whatever is asked of them.
+/// Resources that are invalid in any request.
 const WRONG: [(&str, i8, &str); 9] = [
     ("an unknown topic", TOPIC, "nobody"),
     ("a name that no topic can have", TOPIC, "a b"),
@@ -139,7 +139,7 @@ fn describe(table: &mut Table, topic: &str) {
     }
 }
 
-/// A setting, or what is wrong with one.
+/// Valid and invalid settings.
 const SETTINGS: [(&str, i8, &str, Option<&str>); 12] = [
     ("a setting", TOPIC, "retention.ms", Some("5000")),
     ("an unknown key", TOPIC, "no.such.key", Some("1")),
@@ -223,7 +223,7 @@ fn replace(table: &mut Table, topic: &str) {
     table.ask("a key twice", .., |_, _| {
         of(vec![resource(TOPIC, topic, &[entry, entry])])
     });
-    // Not here: a topic twice, which Kafka never answers.
+    // Not tested: a duplicate topic, to which Kafka never responds.
 }
 
 fn alter(table: &mut Table, topic: &str) {

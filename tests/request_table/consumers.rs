@@ -25,7 +25,7 @@ pub fn ask(table: &mut Table) {
     features(table);
 }
 
-/// A heartbeat that says nothing new.
+/// Returns a heartbeat without changes.
 pub fn beat(group: &str, member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group_id(group))
@@ -43,7 +43,7 @@ pub fn join(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
         .with_topic_partitions(Some(Vec::new()))
 }
 
-/// A group with the member `one`, and its epoch: brokers begin with different ones.
+/// Returns a group with the member `one`, and its epoch, since brokers start at different epochs.
 fn joined(table: &mut Table, group: &str, topic: &str) -> (String, i32) {
     let group = table.name(group);
     let answer = table.wire.call(1, &join(&group, topic));
@@ -250,7 +250,7 @@ fn features(table: &mut Table) {
         ("no ELR", ELR, 0, DOWNGRADE),
     ];
     for (row, feature, level, change) in rows {
-        // Version 0 cannot ask without changing.
+        // Version 0 has no validate-only mode.
         let from = i16::from(row != "the level that there is");
         table.ask(row, from.., |_, version| {
             let update = FeatureUpdateKey::default()

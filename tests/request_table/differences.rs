@@ -1,4 +1,4 @@
-//! Where two brokers answer differently, and which of that is known and meant.
+//! The differences between two brokers' responses, and which of them are known and intended.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::answers::{Answers, group};
 
-/// One row of the table of differences. In those that are known, a `*` stands for anything.
+/// One row of the table of differences. In a known difference, `*` matches anything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     /// API, row, versions, field, Kafka's value and ours.

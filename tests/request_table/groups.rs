@@ -24,7 +24,7 @@ use super::tree::only;
 
 pub fn ask(table: &mut Table) {
     let topic = &table.topic("read", 2);
-    find_coordinator(&mut table.wire, "first"); // the coordinators are there from now on
+    find_coordinator(&mut table.wire, "first"); // creates the coordinators
     coordinators(table);
     joining(table, topic);
     syncing(table, topic);
@@ -38,7 +38,7 @@ pub fn ask(table: &mut Table) {
     deleting(table, topic);
 }
 
-/// Of a member that stays however slow the machine is.
+/// Returns the request of a member whose session never times out, however slow the machine is.
 fn join_request(group: &str, member: &str, topic: &str) -> JoinGroupRequest {
     const TIMEOUT_MS: i32 = 1_000_000;
     groups::join_request(group, member, topic)
@@ -81,7 +81,7 @@ fn coordinators(table: &mut Table) {
     });
     table.ask("of no group", 4.., |_, version| of(version, 0, &[]));
     table.ask("of an empty name", .., |_, version| of(version, 0, &[""]));
-    // Kafka's first answer is "not yet".
+    // Kafka's first response is COORDINATOR_NOT_AVAILABLE.
     let transaction = of(4, 1, &["a-transaction"]);
     eventually("an answer", Duration::from_secs(30), || {
         const COORDINATOR_NOT_AVAILABLE: i16 = 15;
@@ -116,7 +116,7 @@ fn joining(table: &mut Table, topic: &str) {
         ("a protocol without a name", 0, |it| {
             it.protocols[0].name = text("")
         }),
-        // Before version 4 Kafka never answers this.
+        // Before version 4, Kafka never responds to this.
         ("a protocol twice", 4, |it| {
             let again: JoinGroupRequestProtocol = it.protocols[0].clone();
             it.protocols.push(again);

@@ -1,4 +1,4 @@
-//! Clients that close their half of the connection behind their requests, and then read.
+//! Clients that half-close the connection after their requests, and then read.
 
 use kafka_protocol::messages::MetadataRequest;
 use serde_json::json;

@@ -1,17 +1,17 @@
-//! The request table: each API that we advertise, in each version, with good and bad input, and what
-//! Apache Kafka answers to it.
+//! The request table: each API that we advertise, in each version, with valid and invalid input, compared with Apache
+//! Kafka's responses.
 //!
-//! `cargo test` compares our answers with those in `kafka.json`. Every difference stands in
-//! `differences.md` with its reason; one that does not, or that is gone, is a failure.
+//! `cargo test` compares our responses with those in `kafka.json`. Every difference is listed in `differences.md` with
+//! its reason. An unlisted difference, or a listed one that no longer occurs, is a failure.
 //!
 //! ```text
 //! tests/interop/with-kafka --config tests/request_table/broker.toml \
 //!     cargo test --test request_table requests_are_answered
 //! ```
 //!
-//! asks Kafka itself, whose answers must be those of the file. `RINGMAIN_RECORD_ANSWERS=1` before it
-//! writes the file anew. There are three more tables: [`authorization`] for a broker with SASL and ACLs, [`tokens`] for
-//! one that also issues delegation tokens, and [`controller`] for the controller listener.
+//! runs against Kafka itself, whose responses must match the file. With `RINGMAIN_RECORD_ANSWERS=1`, it rewrites the
+//! file. There are three more tables: [`authorization`] for a broker with SASL and ACLs, [`tokens`] for one that also
+//! issues delegation tokens, and [`controller`] for the controller listener.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -122,7 +122,7 @@ fn compare(table: &Table, folder: &str) {
     table.assert_complete(folder == "tokens/");
     let found = differences::between(&Answers::read(&recorded), &table.answers);
     let known = if table.is_foreign() {
-        Vec::new() // the file is Kafka's own word
+        Vec::new() // the file was recorded from Kafka itself
     } else {
         differences::known(&file(&format!("{folder}differences.md")))
     };

@@ -1,5 +1,5 @@
-//! Sends and reads the versions that `kafka-protocol` lacks, by way of the version before. It shares no code with the
-//! broker, and Kafka's recorded answers show that it is right.
+//! Sends and reads the versions that `kafka-protocol` lacks, by transcoding the previous version. It shares no code
+//! with the broker, and Kafka's recorded responses validate it.
 
 use bytes::{Buf, BufMut, Bytes};
 use kafka_protocol::messages::ApiKey;
@@ -27,7 +27,7 @@ enum Part {
 }
 
 const OFFSETS: Part = Array(&[Topic, Array(&[Fixed(16), Text])]);
-/// An array of bytes is laid out like a text.
+/// A byte array is encoded like a string.
 const ACKNOWLEDGEMENTS: Part = Array(&[Fixed(16), Array(&[Fixed(4), Array(&[Fixed(16), Text])])]);
 
 /// The request and the response; `None` where nothing has changed.

@@ -23,7 +23,7 @@ use super::support::calls::{
 };
 use super::table::Table;
 
-/// The same at each run, as answers tell it.
+/// A fixed timestamp, because it appears in the responses.
 const OLD_MS: i64 = 1_700_000_000_000;
 const KEPT: &[(&str, &str)] = &[("retention.ms", "-1")];
 
@@ -46,7 +46,7 @@ pub fn ask(table: &mut Table) {
 fn produce(table: &mut Table) {
     let batch = || Batch::of(&["one", "two"]);
     let good = batch().build();
-    // The topic by name, or by id where that is what the version has.
+    // Identifies the topic by name or by id, depending on the version.
     let of =
         |table: &Table, version: i16, topic: &str, partition: i32, acks: i16, records: Bytes| {
             let mut request = produce_request(topic, partition, acks, records);
@@ -109,7 +109,7 @@ fn produce(table: &mut Table) {
             of(table, version, topic, 0, -1, records.clone())
         });
     }
-    // Not here: null records, which Kafka never answers.
+    // Not tested: null records, to which Kafka never responds.
     table.ask("no topics", .., |_, _| {
         ProduceRequest::default()
             .with_acks(-1)
@@ -414,7 +414,7 @@ fn delete(table: &mut Table) {
     table.ask("no partitions", .., |_, _| of(topic, &[]));
     table.ask("no topics", .., |_, _| DeleteRecordsRequest::default());
     table.ask("of an internal topic", .., |table, _| {
-        // It is there once somebody asked for a group.
+        // The offsets topic exists once a group's coordinator has been requested.
         super::support::groups::find_coordinator(&mut table.wire, "a-group");
         of("__consumer_offsets", &[(0, 0)])
     });

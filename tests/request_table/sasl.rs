@@ -6,7 +6,7 @@ use super::support::calls::text;
 use super::support::wire::Wire;
 use super::table::Table;
 
-/// That of all users of the authorization table.
+/// The password of all users in the authorization table.
 pub const PASSWORD: &str = "table-secret";
 
 fn handshake(mechanism: &str) -> SaslHandshakeRequest {

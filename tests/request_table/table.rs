@@ -1,4 +1,4 @@
-//! The broker that is asked, and what it answered.
+//! The broker under test, and its recorded responses.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -21,15 +21,15 @@ use super::support::{Broker, Settings, foreign_bootstrap, reserve_port};
 use super::tree::{Names, prune};
 use super::{newer, sasl};
 
-/// Worth a word on stderr: rows should not wait for timeouts.
+/// Slower rows are reported on stderr, since no row should wait for a timeout.
 const SLOW: Duration = Duration::from_secs(2);
 
 pub struct Table {
     broker: Broker,
     pub wire: Wire,
-    /// In the table that asks the controller listener.
+    /// Set in the table that tests the controller listener.
     controller: Option<SocketAddr>,
-    /// Who has logged in on `wire`; the name comes before that of each row.
+    /// The user that is logged in on `wire`. It prefixes each row's name.
     user: Option<String>,
     names: Names,
     names_given: usize,
@@ -105,7 +105,7 @@ impl Table {
         &mut self.broker
     }
 
-    /// The following rows are asked as this user.
+    /// Sends the following rows as this user.
     pub fn log_in(&mut self, user: &str) {
         self.wire = self.wire_of(user);
         self.user = Some(user.to_owned());
@@ -117,13 +117,13 @@ impl Table {
         wire
     }
 
-    /// A name that nobody had before; in the answers it stands as it is here.
+    /// Returns a unique name, which appears as plain `name` in the recorded responses.
     pub fn name(&mut self, name: &str) -> String {
         self.names_given += 1;
         format!("{name}{}{}", self.names.mark, self.names_given)
     }
 
-    /// A topic of its own.
+    /// Creates a topic with a unique name.
     pub fn topic(&mut self, name: &str, partitions: i32) -> String {
         self.topic_with(name, partitions, &[])
     }
@@ -136,13 +136,13 @@ impl Table {
         topic
     }
 
-    /// The id of a topic made here, or of none.
+    /// Returns the id of a topic created here, or else an id that no topic has.
     pub fn id(&self, topic: &str) -> Uuid {
         const UNKNOWN: Uuid = Uuid::from_u128(0xbad);
         self.topic_ids.get(topic).copied().unwrap_or(UNKNOWN)
     }
 
-    /// Where the version has topic ids instead of names, a topic that was not made here gets an id that none has.
+    /// If the version has topic ids instead of names, a topic that was not created here gets an id that no topic has.
     pub fn encode<R: Request>(&mut self, version: i16, request: &R) -> Bytes {
         newer::encode(version, request, &mut |topic| {
             if let Some(id) = self.topic_ids.get(topic) {
@@ -158,7 +158,7 @@ impl Table {
         })
     }
 
-    /// Asks in each version that we serve and that is in the range, and keeps the answers.
+    /// Sends the request in each served version within the range, and records the responses.
     pub fn ask<R: Request>(
         &mut self,
         row: &str,
@@ -170,7 +170,7 @@ impl Table {
         self.ask_seen(row, range, |_| {}, build);
     }
 
-    /// Likewise, but keeps only what `view` leaves of each answer.
+    /// Like [`Table::ask`], but records only what `view` leaves of each response.
     pub fn ask_seen<R: Request>(
         &mut self,
         row: &str,
@@ -227,7 +227,7 @@ impl Table {
         })
     }
 
-    /// What a frame leads to. The connection is a new one afterwards if it has to be.
+    /// Sends a frame, and returns the outcome. Reconnects afterwards if necessary.
     pub fn outcome(&mut self, frame: &[u8], read: impl FnOnce(Bytes, &Names) -> Value) -> Value {
         let _ = self.wire.send_frame(frame);
         let outcome = self.wire.outcome();
@@ -244,11 +244,11 @@ impl Table {
         }
     }
 
-    /// A range that is not fully there is worse than a small one: in each version of each API that we
-    /// advertise something must have succeeded.
+    /// Asserts that some request has succeeded in each advertised version of each API. An incompletely supported range
+    /// is worse than a small one.
     pub fn assert_complete(&self, has_token_secret: bool) {
         if self.controller.is_some() {
-            // It has the same handlers, and only some of them.
+            // The controller listener serves a subset of the same handlers.
             return;
         }
         let mut poor = Vec::new();
@@ -262,7 +262,7 @@ impl Table {
             if name.ends_with("DelegationToken") != has_token_secret {
                 continue;
             }
-            // Each table answers for its own: these succeed only with SASL and an authorizer.
+            // Each table checks its own APIs. These succeed only with SASL and an authorizer.
             let needs_user = name.starts_with("Sasl") || name.ends_with("Acls") || has_token_secret;
             if needs_user != self.user.is_some() {
                 continue;
@@ -292,7 +292,7 @@ fn as_toml(path: &Path) -> String {
         .collect()
 }
 
-/// Whether there is an answer, and no error anywhere in it.
+/// Whether there is a response, and it has no error anywhere.
 fn is_success(answer: &Value) -> bool {
     match answer {
         Value::Object(fields) => {
@@ -303,7 +303,7 @@ fn is_success(answer: &Value) -> bool {
     }
 }
 
-/// The API's name and the versions that we answer.
+/// Returns the API's name and the versions that we serve.
 pub fn served(key: i16) -> (String, std::ops::RangeInclusive<i16>) {
     let api = versions::find(key).unwrap_or_else(|| panic!("API key {key} is not served"));
     (format!("{:?}", api.key), api.served_min..=api.max)

@@ -1,4 +1,4 @@
-//! Topics: what there is, making, growing and deleting them.
+//! Listing, creating, growing and deleting topics.
 
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -144,7 +144,7 @@ fn creatable(topic: &str) -> CreatableTopic {
     create_topics(topic, 1, &[]).topics.swap_remove(0)
 }
 
-/// Without the settings of the new topics: DescribeConfigs tells of those.
+/// Omits the new topics' settings, which the DescribeConfigs rows cover.
 fn ask_to_create(
     table: &mut Table,
     row: &str,

@@ -22,7 +22,7 @@ use super::support::transactions::{
 };
 use super::table::Table;
 
-/// From here on AddPartitionsToTxn comes from brokers, for many transactions at a time.
+/// From this version on, AddPartitionsToTxn comes from brokers, for many transactions at a time.
 const MANY: i16 = 4;
 
 pub fn ask(table: &mut Table) {
@@ -37,7 +37,7 @@ pub fn ask(table: &mut Table) {
     views(table, topic);
 }
 
-/// An id of its own, whose coordinator is ready, with its producer.
+/// Returns a new transactional id whose coordinator is ready, and its producer.
 fn begin(table: &mut Table, id: &str) -> (String, Session) {
     let id = table.name(id);
     find_coordinator(&mut table.wire, &id);
@@ -45,7 +45,7 @@ fn begin(table: &mut Table, id: &str) -> (String, Session) {
     (id, session)
 }
 
-/// Likewise, with a transaction in partition 0.
+/// Like [`begin`], with an open transaction in partition 0.
 fn begun(table: &mut Table, id: &str, topic: &str) -> (String, Session) {
     let (id, session) = begin(table, id);
     assert_eq!(add(&mut table.wire, &id, session, topic, &[0]), 0);
@@ -93,7 +93,7 @@ fn producers(table: &mut Table) {
     });
 }
 
-/// The same in every version.
+/// Builds the equivalent request in any version.
 fn adding(
     version: i16,
     id: &str,

@@ -1,9 +1,9 @@
-//! From a response to a tree that can be compared: the text that `Debug` derives is read back, and
-//! what differs from run to run is replaced by a word.
+//! Converts a response to a comparable tree, by parsing its derived `Debug` output. Values that differ between runs are
+//! replaced by a placeholder.
 //!
-//! - Elements of an array are told apart by their name or number, not by their place: Kafka's order is
-//!   that of hash tables.
-//! - A field that is 0 or false is left out, and so are the texts of errors: those are for people.
+//! - Array elements are keyed by their name or number, not by their position, because Kafka's order is that of hash
+//!   tables.
+//! - Fields that are 0 or false are omitted, and so are error messages, which are meant for people.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -11,7 +11,7 @@ use std::fmt::Debug;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-/// What tells the elements of an array apart, the first that an element has.
+/// The fields that can key an array's elements. The first one that an element has is used.
 const KEYS: [&str; 16] = [
     "name",
     "topic",
@@ -37,10 +37,10 @@ const LEFT_OUT: [&str; 3] = [
     "batch_index_error_message",
 ];
 
-/// What a run knows of itself.
+/// The names and ids that are specific to one run.
 #[derive(Default)]
 pub struct Names {
-    /// Behind each name that the run made up, with a number after it.
+    /// The suffix of each name that the run generated. A number follows it.
     pub mark: String,
     pub ids: HashMap<Uuid, String>,
 }
@@ -55,7 +55,7 @@ impl Names {
         tree
     }
 
-    /// Names without the run's mark, and ids as whose they are.
+    /// Removes the run's suffix from names, and replaces ids by their topics' names.
     fn plain(&self, text: &str) -> String {
         if let Ok(id) = Uuid::try_parse(text) {
             return match self.ids.get(&id) {
@@ -74,7 +74,7 @@ impl Names {
     }
 }
 
-/// Member ids end with a random one.
+/// Removes the random UUID at the end of a member id.
 fn without_uuid(text: &str) -> String {
     let uuid_at = text.len().checked_sub(36).filter(|at| *at > 0);
     match uuid_at.and_then(|at| text.split_at_checked(at)) {
@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
         word
     }
 
-    /// A literal up to its closing quote, escapes as they are.
+    /// Reads a literal up to its closing quote, leaving escapes unchanged.
     fn quoted(&mut self) -> &'a str {
         let mut is_escaped = false;
         let end = self.rest.bytes().position(|byte| {
@@ -202,7 +202,7 @@ fn take_key(fields: &mut Map<String, Value>) -> String {
     }
 }
 
-/// Without what is 0 or false.
+/// Removes the fields that are 0 or false.
 pub fn prune(tree: Value) -> Value {
     match tree {
         Value::Object(fields) => {
@@ -222,7 +222,7 @@ fn bytes(escaped: &str) -> Value {
     Value::String(format!("bytes with digest {digest:08x}"))
 }
 
-/// Which number it is does not matter, as long as there is one.
+/// Replaces the numbers whose exact value does not matter by a placeholder.
 fn number(field: &str, number: i64) -> Value {
     let is_any = match field {
         "port"
@@ -237,7 +237,7 @@ fn number(field: &str, number: i64) -> Value {
     if is_any { "some".into() } else { number.into() }
 }
 
-/// Likewise for texts.
+/// Replaces the strings whose exact value does not matter by a placeholder.
 fn text(field: &str, text: &str) -> Value {
     let is_any = ["documentation", "cluster_id", "log_dir"].contains(&field);
     if is_any && !text.is_empty() {
@@ -257,7 +257,7 @@ pub fn change_fields(tree: &mut Value, change: &impl Fn(&str, &mut Value)) {
     }
 }
 
-/// Of lists of topics, groups and the like, only these elements: for requests about all that there is.
+/// Keeps only these elements in lists of topics, groups and the like. For requests that list everything.
 pub fn only(kept: &[&str]) -> impl Fn(&mut Value) {
     const LISTS: [&str; 4] = [
         "topics",
@@ -276,7 +276,7 @@ pub fn only(kept: &[&str]) -> impl Fn(&mut Value) {
     }
 }
 
-/// Without the settings with these names; without any where there are none.
+/// Removes the settings with these names, or all settings if `names` is empty.
 pub fn without_configs(names: &[&str]) -> impl Fn(&mut Value) {
     move |tree| {
         change_fields(tree, &|field, value| {

@@ -15,7 +15,7 @@ use super::waiting::PATIENCE;
 use super::wire::{Wire, encode_request};
 use super::{Broker, wait_until};
 
-/// A record of this size is a run, and is too small for a direct write.
+/// A record of this size forms a backlog run by itself, and is too small for a direct write.
 pub const RUN_BYTES: usize = 30_000;
 
 /// Fills the topic `load` as fast as the broker takes it.
@@ -35,7 +35,7 @@ impl Load {
         Self::connect(broker.wire(), broker.data_dir())
     }
 
-    /// The topic exists, and this node leads it.
+    /// The topic must exist, and this node must lead it.
     pub fn connect(wire: Wire, data_dir: &Path) -> Self {
         let batch = Batch::sized(1, RUN_BYTES).build();
         let mut request = produce_request(Self::TOPIC, 0, -1, batch);

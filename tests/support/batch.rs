@@ -1,5 +1,5 @@
-//! Record batches (magic 2) made and read by hand, so that a test decides every field and no
-//! codec of the broker's judges itself.
+//! Record batches (magic 2), built and parsed by hand, so that a test controls every field and the broker's codecs are
+//! checked independently.
 //!
 //! ```text
 //! base offset 8 | length 4 | leader epoch 4 | magic 1 | crc 4 | attributes 2 | last offset delta 4
@@ -49,7 +49,7 @@ pub struct Batch {
     pub count: Option<i32>,
 }
 
-/// Older records would not be kept.
+/// Batches use the current time, because retention would delete older records.
 pub fn now_ms() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     since_epoch.expect("a clock that is set").as_millis() as i64
@@ -298,8 +298,8 @@ impl Received {
     }
 }
 
-/// The whole batches of a fetch response, checksums checked; a cut last one is left out, as every
-/// client does.
+/// Parses the complete batches of a fetch response, and verifies their checksums. Like every client, it ignores a
+/// truncated last batch.
 pub fn read_batches(mut bytes: Bytes) -> Vec<Received> {
     let mut batches = Vec::new();
     while bytes.len() >= HEADER_BYTES {

@@ -80,7 +80,7 @@ impl Bundle {
         assert!(self.json(&path("events.json"))["events"]["lines"].is_array());
     }
 
-    /// In plain text, hex or Base64, in either case.
+    /// Asserts that the secret does not appear in plain text, hex or Base64, ignoring case.
     #[track_caller]
     pub fn assert_lacks(&self, secret: &str) {
         let hex = secret.bytes().map(|it| format!("{it:02x}")).collect();

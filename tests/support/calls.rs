@@ -64,7 +64,7 @@ pub mod code {
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
 }
 
-/// Names in requests up to here; ids from the version after it.
+/// The last versions that identify topics by name. Later versions use ids.
 pub const PRODUCE_BY_NAME: i16 = 12;
 pub const FETCH_BY_NAME: i16 = 12;
 
@@ -163,7 +163,7 @@ pub fn produce_request(topic: &str, partition: i32, acks: i16, records: Bytes) -
         ])
 }
 
-/// Produces with acks=all and returns the partition's answer, whatever it is.
+/// Produces with acks=all, and returns the partition's response even if it is an error.
 pub fn produce(
     wire: &mut Wire,
     topic: &str,
@@ -189,7 +189,7 @@ pub fn produce_ok(wire: &mut Wire, topic: &str, partition: i32, records: Bytes) 
     answer.base_offset
 }
 
-/// A fetch of one partition outside any session, answered at once.
+/// Returns a sessionless fetch of one partition that does not wait.
 pub fn fetch_request(topic: &str, partition: i32, offset: i64) -> FetchRequest {
     FetchRequest::default()
         .with_replica_id(BrokerId(-1))
@@ -264,7 +264,7 @@ pub fn fetch_all_unless_deleted(
         );
         let got = batches(&answer);
         let Some(last) = got.last() else {
-            // A fetch waits only half a second for the write-back of small runs. Clients then ask again.
+            // A fetch waits only half a second for the write-back of small runs. Clients then retry.
             if offset < answer.high_watermark && progress_at.elapsed() < super::waiting::PATIENCE {
                 continue;
             }
@@ -317,7 +317,7 @@ pub fn init_producer_id(wire: &mut Wire, version: i16) -> InitProducerIdResponse
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_transaction_timeout_ms(60_000);
-    // Kafka's first answer may be "not yet, ask again".
+    // Kafka's first response may be a retriable error.
     let response = wait_for("a producer id", || {
         let response = wire.call(version, &request);
         match response.error_code {
@@ -339,7 +339,7 @@ pub fn delete_topic(wire: &mut Wire, topic: &str) {
     assert_eq!(response.responses[0].error_code, 0, "delete {topic}");
 }
 
-/// Sets a setting of a broker, or of all where the name is empty; one error code a resource.
+/// Sets a config on each of the brokers; an empty name means the cluster default. Returns one error code per resource.
 pub fn alter_brokers(wire: &mut Wire, brokers: &[&str], key: &str, value: &str) -> Vec<i16> {
     const BROKER: i8 = 4;
     alter_resources(wire, BROKER, brokers, key, value)
@@ -367,7 +367,7 @@ fn alter_resources(wire: &mut Wire, kind: i8, names: &[&str], key: &str, value: 
     responses.into_iter().map(|it| it.error_code).collect()
 }
 
-/// Says on which core each of a topic's partitions belongs.
+/// Pins each of a topic's partitions to a core.
 pub fn pin(wire: &mut Wire, topic: &str, cores: &[usize]) {
     let pins: Vec<String> = (cores.iter().enumerate())
         .map(|(partition, core)| format!("{topic}-{partition}:{core}"))

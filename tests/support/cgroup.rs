@@ -14,7 +14,7 @@ pub struct Cgroup {
 }
 
 impl Cgroup {
-    /// None, with a report of the skip, where this machine cannot do it.
+    /// Returns `None` and reports a skip if this machine does not support it.
     pub fn with_cpu_percent(percent: u32) -> Option<Self> {
         let quota = percent * 200;
         let v1 = [
@@ -34,7 +34,7 @@ impl Cgroup {
         Self::new("pids", std::slice::from_ref(&limit), limit.clone())
     }
 
-    /// As if other processes had taken the rest.
+    /// Simulates other processes using up the remaining threads.
     pub fn refuse_threads(&self) {
         fs::write(self.dir.join("pids.max"), "1").unwrap();
     }
@@ -88,7 +88,7 @@ impl Cgroup {
         }
     }
 
-    /// The words to put before a command.
+    /// Returns the command prefix that joins the group.
     pub fn wrapper(&self) -> Vec<String> {
         let procs = self.dir.join("cgroup.procs").display().to_string();
         let words = ["sh", "-c", r#"echo $$ > "$0" && exec "$@""#, &procs];

@@ -21,7 +21,7 @@ pub fn config(bootstrap: &str) -> ClientConfig {
     config
         .set("bootstrap.servers", bootstrap)
         .set("broker.address.family", "v4")
-        // A killed broker is back within a second: look for it as often.
+        // A killed broker is back within a second, so reconnect quickly.
         .set("reconnect.backoff.ms", "20")
         .set("reconnect.backoff.max.ms", "200")
         .set("topic.metadata.refresh.fast.interval.ms", "50");
@@ -32,7 +32,7 @@ pub fn admin(bootstrap: &str) -> AdminClient<DefaultClientContext> {
     config(bootstrap).create().expect("an admin client")
 }
 
-/// What became of each record: its number, and the offset that it got.
+/// The delivery reports, with each record's number and offset.
 #[derive(Clone, Default)]
 pub struct Deliveries(Arc<Mutex<Delivered>>);
 
@@ -75,7 +75,7 @@ pub fn producer(config: &ClientConfig, deliveries: &Deliveries) -> BaseProducer<
         .expect("a producer")
 }
 
-/// Hands a record over, serving delivery reports while the queue is full.
+/// Enqueues a record, and serves delivery reports while the queue is full.
 pub fn send(
     producer: &BaseProducer<Deliveries>,
     mut record: BaseRecord<'_, [u8], [u8], Box<usize>>,
@@ -92,7 +92,7 @@ pub fn send(
     }
 }
 
-/// A consumer of these partitions from their beginning. There is no group behind it.
+/// Returns a consumer that is assigned these partitions from their beginning, without joining a group.
 pub fn consumer(bootstrap: &str, topic: &str, partitions: i32) -> BaseConsumer {
     consumer_with(config(bootstrap), topic, partitions)
 }
@@ -143,7 +143,7 @@ pub fn consume(
     }
 }
 
-/// Errors that a client rides out by itself: a broken connection, and no coordinator to be found.
+/// Whether the client recovers from the error by itself: a broken connection, or no available coordinator.
 fn is_passing(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),

@@ -1,18 +1,18 @@
-//! Children with less than they ask for: system calls that fail, or little locked memory.
+//! Restricts child processes, with failing system calls or little locked memory.
 #![allow(dead_code)]
 
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// What container runtimes answer to a call that they block.
+/// What container runtimes return for a system call that they block.
 pub const EPERM: u32 = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
 
 /// A system call that gets a seccomp action instead of running.
 #[derive(Debug, Clone, Copy)]
 pub struct Rule {
     pub call: libc::c_long,
-    /// Only where its third argument has this value.
+    /// If set, the rule applies only if the call's third argument has this value.
     pub third_argument: Option<u32>,
     pub action: u32,
 }

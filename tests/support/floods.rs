@@ -15,7 +15,7 @@ pub fn ask(wire: &mut Wire) {
     wire.call(9, &MetadataRequest::default().with_topics(Some(vec![])));
 }
 
-/// Asks for ids that nobody will join with: half of them in one group.
+/// Requests member ids that are never used to join, half of them in one group.
 pub fn ask_for_member_ids(broker: &Broker, count: usize) {
     let crowd = unique_topic("crowd");
     let mut wire = broker.wire();
@@ -30,7 +30,7 @@ pub fn ask_for_member_ids(broker: &Broker, count: usize) {
     }
 }
 
-/// The only member of a group wants a new generation again and again, and never asks for its assignment.
+/// Makes a group's only member rejoin repeatedly, without ever sending SyncGroup.
 pub fn join_again_and_again(broker: &Broker, count: usize) {
     let group = unique_topic("restless");
     let mut wire = broker.wire();
@@ -44,7 +44,7 @@ pub fn join_again_and_again(broker: &Broker, count: usize) {
     }
 }
 
-/// Commits an offset for each of so many groups; returns those that had room.
+/// Commits an offset for each of `count` groups. Returns the groups that fit in the coordinator's memory.
 pub fn commit_for_many_groups(broker: &Broker, topic: &str, count: usize) -> Vec<String> {
     let prefix = unique_topic("many");
     let mut wire = broker.wire();
@@ -59,7 +59,7 @@ pub fn commit_for_many_groups(broker: &Broker, topic: &str, count: usize) -> Vec
     taken
 }
 
-/// Makes so many topics, a hundred at a time, and deletes them.
+/// Creates `count` topics, a hundred at a time, and deletes them.
 pub fn come_and_go_with_topics(broker: &Broker, count: usize) {
     let prefix = unique_topic("flood");
     let mut wire = broker.wire();

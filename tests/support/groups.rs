@@ -1,4 +1,4 @@
-//! What members of groups say, on the wire.
+//! The wire requests of group members.
 #![allow(dead_code)] // each test binary uses its own part of this module
 
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-/// Asks for the group's coordinator until there is one; Kafka's first answers are "not yet".
+/// Retries FindCoordinator until it succeeds. Kafka's first responses are retriable errors.
 pub fn find_coordinator(wire: &mut Wire, group: &str) {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
     eventually("a coordinator", Duration::from_secs(30), || {
@@ -136,7 +136,7 @@ pub fn join_request(group: &str, member: &str, topic: &str) -> JoinGroupRequest 
         .with_protocols(vec![protocol])
 }
 
-/// Joins as a new member would: twice where the first answer only brings an id.
+/// Joins as a new member would, with a second request if the first response only assigns a member id.
 pub fn join(wire: &mut Wire, version: i16, mut request: JoinGroupRequest) -> JoinGroupResponse {
     let response = wire.call(version, &request);
     if response.error_code != code::MEMBER_ID_REQUIRED {
@@ -256,7 +256,7 @@ pub fn fetch_request(version: i16, group: &str, topic: &str, partition: i32) -> 
     ])
 }
 
-/// A consumer of the newer protocol (KIP-848) as it sees itself.
+/// The client-side state of a KIP-848 consumer.
 pub struct Consumer {
     pub id: String,
     pub group: String,
@@ -274,7 +274,7 @@ impl Consumer {
         }
     }
 
-    /// A heartbeat that says nothing new but what the member has.
+    /// Returns a heartbeat that has only the owned partitions.
     pub fn heartbeat(&self) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group_id(&self.group))
@@ -285,14 +285,14 @@ impl Consumer {
             .with_topic_partitions(Some(self.has.clone()))
     }
 
-    /// One that says all, as members do that join or missed an answer.
+    /// Returns a heartbeat with all fields, as a member sends when it joins or has missed a response.
     pub fn full_heartbeat(&self, topic: &str) -> ConsumerGroupHeartbeatRequest {
         self.heartbeat()
             .with_rebalance_timeout_ms(60_000)
             .with_subscribed_topic_names(Some(vec![name(topic)]))
     }
 
-    /// Does what the answer says.
+    /// Applies a heartbeat response.
     pub fn obey(&mut self, answer: &ConsumerGroupHeartbeatResponse) {
         if answer.error_code != 0 {
             return;
@@ -308,7 +308,7 @@ impl Consumer {
         }
     }
 
-    /// The partitions that it has, of whatever topic.
+    /// Returns the owned partitions of all topics.
     pub fn partitions(&self) -> impl Iterator<Item = i32> + '_ {
         self.has.iter().flat_map(|topic| &topic.partitions).copied()
     }

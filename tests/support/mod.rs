@@ -1,9 +1,9 @@
 //! What the integration tests share: the built broker as a child process, a raw wire client, and
 //! record batches made by hand.
 //!
-//! With `RINGMAIN_TEST_BOOTSTRAP=HOST:PORT` set, the tests that only need *a* broker use the one
-//! that listens there instead of starting ours. Pointed at Apache Kafka this tells whether a test
-//! expects what Kafka does; tests that need their own process then say so and pass.
+//! With `RINGMAIN_TEST_BOOTSTRAP=HOST:PORT` set, the tests that work with any broker use that one instead of starting
+//! ours. Against Apache Kafka, this shows whether a test expects Kafka's behaviour. Tests that need their own process
+//! then report a skip and pass.
 #![allow(dead_code)] // each test binary uses its own part of this module
 
 pub mod backlog;
@@ -60,12 +60,12 @@ pub fn sized<T>(small: T, full: T) -> T {
     }
 }
 
-/// The address of the broker that the person wants tested, if not the built one.
+/// Returns the address of the external broker under test, if any.
 pub fn foreign_bootstrap() -> Option<String> {
     std::env::var("RINGMAIN_TEST_BOOTSTRAP").ok()
 }
 
-/// True, after a word on stderr, where a test cannot run against a foreign broker.
+/// Returns true and reports a skip if the broker is external, since the test needs its own process.
 pub fn lacks_own_process(test: &str) -> bool {
     let foreign = foreign_bootstrap().is_some();
     if foreign {
@@ -144,7 +144,7 @@ pub fn pair_of_cores() -> Option<[usize; 2]> {
 /// How to start a broker. The default: two cores, free ports, a fresh data directory.
 pub struct Settings {
     pub config: Option<String>,
-    /// What `--profile` names; no option where there is none.
+    /// The value of `--profile`. `None` omits the option.
     pub profile: Option<String>,
     pub data_dir: Option<PathBuf>,
     /// Folders of the data directory that are given as `log.dirs` in its place.
@@ -223,7 +223,7 @@ impl Settings {
     pub fn command(&self, data_dir: &Path) -> Command {
         let mut toml = self.config.clone().unwrap_or_default();
         if !toml.contains("commit.log.bytes") {
-            // Quickly made, and its files are used again and again.
+            // A small commit log is quick to create, and its files are recycled often.
             toml.insert_str(0, "ringmain.commit.log.bytes = 16777216\n");
         }
         let path = data_dir.with_extension("toml");
@@ -261,7 +261,7 @@ impl Settings {
         self.try_start().unwrap_or_else(|log| panic!("{log}"))
     }
 
-    /// The same, or what a broker says that does not start.
+    /// Like [`Self::start`], but returns the broker's error output if it does not start.
     pub fn try_start(mut self) -> Result<Broker, String> {
         let mut reserved_ports = Vec::new();
         for address in [&mut self.listen, &mut self.admin] {
@@ -376,7 +376,7 @@ impl Broker {
         }
     }
 
-    /// The same, but ours does not make a new group wait for more members.
+    /// Like [`Self::start`], but our broker has no initial rebalance delay.
     pub fn start_without_join_delay() -> Self {
         match foreign_bootstrap() {
             Some(_) => Self::start(),
@@ -435,7 +435,7 @@ impl Broker {
         signal(self.pid(), name);
     }
 
-    /// Waits for the end; the exit code, or a panic that shows the log.
+    /// Waits for the process to exit, and returns its exit code. On a timeout, panics with the log.
     pub fn wait_end(&mut self) -> Option<i32> {
         let status = wait(&mut self.process_mut().child, STOP_WAIT_MAX);
         let stderr = self.stderr();
@@ -445,7 +445,7 @@ impl Broker {
             .code()
     }
 
-    /// SIGTERM, and the end that must follow: exit code 0.
+    /// Sends SIGTERM, and expects exit code 0.
     pub fn stop(&mut self) {
         self.signal("TERM");
         let stderr = self.stderr();
@@ -472,7 +472,7 @@ impl Broker {
         self.process = None;
     }
 
-    /// Starts again on the data directory and the ports of before.
+    /// Starts again with the same data directory and ports.
     pub fn start_again(&mut self) {
         if let Some(process) = &self.process {
             self.settings.listen = process.ready.kafka.clone();
@@ -506,7 +506,7 @@ impl Broker {
         self.start_again();
     }
 
-    /// One of `/metrics`, of all cores together: any may have a partition.
+    /// Returns a metric summed over all cores, since any core may own a partition.
     pub fn metric(&self, name: &str) -> u64 {
         self.sum_of_shards(name)
     }
@@ -527,7 +527,7 @@ impl Broker {
         values.reduce(|sum, value| sum + value).expect(&prefix)
     }
 
-    /// Waits until that many fetches are parked. A foreign broker has no such metric, and gets a moment instead.
+    /// Waits until that many fetches are parked. An external broker has no such metric, so this sleeps briefly instead.
     pub fn wait_parked(&self, fetches: u64) {
         if self.is_foreign() {
             return thread::sleep(Duration::from_millis(300));

@@ -63,7 +63,7 @@ pub fn offsets_request(group: &str) -> DescribeShareGroupOffsetsRequest {
     DescribeShareGroupOffsetsRequest::default().with_groups(vec![group.with_topics(None)])
 }
 
-/// Of the group's first partition, once the coordinator has one.
+/// Returns the start offset of the group's first partition, once the coordinator has one.
 pub fn start_offset(wire: &mut Wire, group: &str) -> Option<i64> {
     let response = wire.call(0, &offsets_request(group));
     let topic = response.groups[0].topics.first()?;
@@ -123,13 +123,13 @@ pub fn acquired(partition: &PartitionData) -> Vec<(i64, i16)> {
         .collect()
 }
 
-/// Only a session: brokers do not ask whether its member is in the group.
+/// Only a share session. Brokers do not check whether its member is in the group.
 pub struct Member {
     pub wire: Wire,
     pub epoch: i32,
-    /// Of all responses.
+    /// The batches of all responses.
     pub batches: Vec<Received>,
-    /// Of the last fetch.
+    /// The throttle time of the last fetch.
     pub throttle_ms: i32,
     group: String,
     id: String,
@@ -178,7 +178,7 @@ impl Member {
         fetch_request((&self.group, &self.id, self.epoch), self.topic, 0)
     }
 
-    /// `kafka-protocol` lacks that version. It adds ShareAcquireMode and IsRenewAck behind BatchSize.
+    /// `kafka-protocol` lacks that version. It adds ShareAcquireMode and IsRenewAck after BatchSize.
     fn fetch_in_version_2(
         &mut self,
         request: &ShareFetchRequest,
@@ -198,7 +198,7 @@ impl Member {
         assert_eq!(response.error_code, 0, "{response:?}");
         self.epoch += 1;
         self.throttle_ms = response.throttle_time_ms;
-        // Kafka leaves out a partition without news.
+        // Kafka omits a partition without changes.
         let Some(topic) = response.responses.first() else {
             return Ok(Vec::new());
         };
@@ -211,7 +211,7 @@ impl Member {
         }
     }
 
-    /// Fetches until it has at least so many records.
+    /// Fetches until it has at least `count` records.
     pub fn take(&mut self, count: usize) -> Vec<(i64, i16)> {
         let mut records = Vec::new();
         wait_for("records of a share group", || {

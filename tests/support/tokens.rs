@@ -26,7 +26,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// For the caller, with the longest lifetime.
+    /// Creates a token for the caller, with the maximum lifetime.
     pub fn create(wire: &mut Wire) -> Self {
         Self::create_by(wire, &CreateDelegationTokenRequest::default())
     }
@@ -108,7 +108,7 @@ pub fn scram_log_in(
     last.unwrap()
 }
 
-/// `call` sends a message, and returns the server's unless that is a refusal.
+/// `call` sends a message, and returns the server's reply unless that is an error.
 pub fn scram_exchange(
     mechanism: &str,
     user: &str,

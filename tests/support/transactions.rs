@@ -1,4 +1,4 @@
-//! Requests of transactions, and who answers them.
+//! Transaction requests, and finding their coordinator.
 #![allow(dead_code)] // each test binary uses its own part of this module
 
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub fn transactional_id(id: &str) -> TransactionalId {
     TransactionalId(text(id))
 }
 
-/// Asks for the coordinator of a transactional id until it knows what its log has.
+/// Waits until the transactional id's coordinator exists and has loaded.
 pub fn find_coordinator(wire: &mut Wire, id: &str) {
     let request = FindCoordinatorRequest::default()
         .with_key_type(1)
@@ -57,7 +57,7 @@ pub fn init_request(id: &str, timeout_ms: i32) -> InitProducerIdRequest {
         .with_transaction_timeout_ms(timeout_ms)
 }
 
-/// Asks again while the transaction before is being ended.
+/// Retries while the previous transaction is still completing.
 pub fn init(
     wire: &mut Wire,
     version: i16,
@@ -77,7 +77,7 @@ pub fn init(
     response
 }
 
-/// The one producer of an id.
+/// Initializes the transactional id's producer.
 pub fn producer(wire: &mut Wire, id: &str) -> Session {
     let response = init(wire, 4, &init_request(id, 60_000));
     assert_eq!(response.error_code, 0, "{response:?}");
@@ -100,7 +100,7 @@ pub fn add_request(
         .with_v3_and_below_topics(vec![topic])
 }
 
-/// The first error code; asks again while the transaction before is being ended.
+/// Returns the first error code. Retries while the previous transaction is still completing.
 pub fn add(wire: &mut Wire, id: &str, session: Session, topic: &str, partitions: &[i32]) -> i16 {
     let request = add_request(id, session, topic, partitions);
     let mut ask = || {

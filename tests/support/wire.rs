@@ -1,5 +1,4 @@
-//! A client that shows the wire: it sends what it is told, well-formed or not, and hands back the
-//! bytes that come.
+//! A raw wire client. It sends any bytes, well-formed or not, and returns the bytes that it receives.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -11,7 +10,7 @@ use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use rustls::{ClientConfig, ClientConnection};
 
-/// Every request in these tests is answered well within this.
+/// Every request in these tests gets a response well within this time.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub struct Wire {
@@ -25,7 +24,7 @@ impl Wire {
         Self::try_connect(address).expect("the broker accepts connections")
     }
 
-    /// For a broker that may be gone at the moment.
+    /// For a broker that may be down.
     pub fn try_connect(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true).expect("TCP_NODELAY");
@@ -78,7 +77,7 @@ impl Wire {
             .expect("a read timeout");
     }
 
-    /// Bytes as they are, without a length before them.
+    /// Sends raw bytes, without a length prefix.
     pub fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(tls) = &mut self.tls else {
             return self.stream.write_all(bytes);
@@ -112,7 +111,7 @@ impl Wire {
         correlation_id
     }
 
-    /// The next response, which must be for `correlation_id` and hold no byte too many.
+    /// Reads the next response, which must be for `correlation_id` and have no trailing bytes.
     pub fn receive<R: Request>(&mut self, version: i16, correlation_id: i32) -> R::Response {
         let frame = self
             .read_frame()
@@ -171,7 +170,7 @@ impl Wire {
 pub enum Outcome {
     Answered(Bytes),
     Closed,
-    /// Neither an answer nor an end within the read timeout.
+    /// Neither a response nor a close within the read timeout.
     Silent,
 }
 

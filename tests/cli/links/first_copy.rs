@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The first append behind the gap fails too, since the gap is too short to abort both transactions.
+/// The first append after the gap fails too, since the gap is too short to abort both transactions.
 #[test]
 #[ignore = "gate"]
 fn a_first_copy_skips_deleted_records_through_restarts_and_a_later_gap_stops_the_mirror() {
@@ -40,7 +40,8 @@ fn an_empty_mirror_that_was_caught_up_stops_at_records_that_it_has_missed_while_
     let mut pair = Pair::start(&["idle", "t"]);
     pair.create("");
     pair.await_status("caught up");
-    // An empty fetch outlasts the retry for a replica that opened late, so the fetch that gets the record has `idle` too.
+    // Wait for some empty fetches. They outlast the retry of a replica that opened late, so the fetch that gets the
+    // record includes `idle` too.
     let fetches = || traffic::requests(&pair.source, "Fetch");
     let before = fetches();
     wait_until("empty fetches", || fetches() >= before + 3);

@@ -13,7 +13,7 @@ fn new_id(broker: &Broker) -> i64 {
     calls::init_producer_id(&mut broker.wire(), 4).producer_id.0
 }
 
-/// All of `t`, by librdkafka.
+/// Reads all values of `t` with librdkafka.
 fn values(broker: &Broker) -> Vec<String> {
     let consumer = clients::consumer(&broker.bootstrap(), "t", 1);
     let (count, mut values) = (offset(broker, "t", LATEST) as usize, Vec::new());
@@ -55,7 +55,7 @@ fn librdkafka_keeps_running_through_a_failover_and_all_that_is_acknowledged_is_s
     send(&old, &["old 0"]);
     follow_and_fail_over(&pair);
     send(&start(&pair.target), &["new 0", "new 1", "new 2"]);
-    // As a change in DNS would do it.
+    // Simulate a DNS change.
     pair.target.stop();
     pair.source.kill();
     let target = standby().listen(&address).start();

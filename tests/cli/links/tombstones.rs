@@ -103,7 +103,7 @@ fn a_mirror_among_many_stops_compacting_with_the_next_pass() {
     await_pass(1);
     assert!(is_compacted());
     output(source, "topic alter z -c cleanup.policy=delete");
-    // This one may have begun before the change.
+    // This pass may have begun before the change.
     await_pass(2);
     await_pass(3);
     assert!(!is_compacted());

@@ -35,7 +35,7 @@ fn a_copy_keeps_what_json_does_not_show() {
     it.register("d", "json", r#"{"properties":{"id":{"type":"integer"}}}"#);
     let rows: &[(&[u8], Value)] = &[
         (b"\0\0\0\0\x01\x04\x04\xE2", json!({"price": "12.50"})),
-        // With more bytes than it needs, and beyond its precision.
+        // A decimal with redundant bytes, and one that exceeds its precision.
         (b"\0\0\0\0\x01\x06\0\x04\xE2", json!({"price": "12.50"})),
         (b"\0\0\0\0\x01\x0A12.50", json!({"price": "2112952865.76"})),
         // A key twice, and a NaN with a payload.

@@ -1,4 +1,4 @@
-//! Somebody else's registry, and which credentials it gets.
+//! An external registry, and which credentials it gets.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -228,7 +228,7 @@ fn the_clusters_password_goes_only_where_it_belongs() {
     }
 }
 
-/// Linux connects 0.0.0.0 to this machine, while a command cannot tell that from another host.
+/// Linux connects 0.0.0.0 to this machine, but the command treats it as another host.
 #[test]
 fn credentials_go_unencrypted_to_another_host_only_with_consent() {
     let dir = temp_dir();

@@ -1,4 +1,4 @@
-//! Members of the classic protocol: one of them assigns.
+//! Members of the classic protocol, in which the group leader computes the assignment.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -35,7 +35,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// One connection's time: joins as often as it has to.
+    /// Runs for the lifetime of one connection, and rejoins as often as needed.
     fn live(&mut self) -> Result<(), Trouble> {
         let mut link = Link::connect(self.shared)?;
         loop {
@@ -93,7 +93,7 @@ impl<'a> Member<'a> {
         Ok(partitions)
     }
 
-    /// Reads and commits until something happens.
+    /// Reads and commits until an error or a fault interrupts it.
     fn work(
         &mut self,
         link: &mut Link,

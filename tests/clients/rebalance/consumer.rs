@@ -1,4 +1,5 @@
-//! Members of the newer protocol (KIP-848): the broker assigns, and nobody waits for the others.
+//! Members of the consumer protocol (KIP-848), in which the broker computes the assignment and members do not wait for
+//! each other.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +8,14 @@ use ringmain_io::sim_disk::SimRandom;
 use super::{Link, Mischief, Shared, Trouble, pause};
 use crate::support::groups::{Consumer, code};
 
-/// What a member says that leaves for good.
+/// The member epoch that a member sends to leave the group.
 const LEAVES: i32 = -1;
 
 pub struct Member<'a> {
     shared: &'a Shared,
     random: SimRandom,
     consumer: Consumer,
-    /// Where it reads on, in each partition that it has.
+    /// The fetch position in each assigned partition.
     positions: BTreeMap<i32, i64>,
 }
 
@@ -54,14 +55,14 @@ impl<'a> Member<'a> {
         self.positions.clear();
     }
 
-    /// One connection's time, which the member outlives with all that it has.
+    /// Runs for the lifetime of one connection. The member keeps its state across connections.
     fn live(&mut self) -> Result<(), Trouble> {
         let mut link = Link::connect(self.shared)?;
         loop {
             self.beat(&mut link)?;
             for _ in 0..5 {
                 match self.work(&mut link) {
-                    // It missed an answer: the next heartbeat tells its epoch.
+                    // The member missed a response. The next heartbeat returns its epoch.
                     Err(Trouble::Refused(code::STALE_MEMBER_EPOCH)) => break,
                     other => other?,
                 }
@@ -85,7 +86,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Tells what it has, gives up what it is told to, and goes on where others were.
+    /// Reports the owned partitions, gives up revoked ones, and starts new ones at their committed offsets.
     fn beat(&mut self, link: &mut Link) -> Result<(), Trouble> {
         let request = self.consumer.full_heartbeat(&self.shared.topic);
         let answer = link.call(1, &request)?;

@@ -36,7 +36,7 @@ pub struct History {
     pub acknowledged: Vec<Located>,
     /// By group, in the order of reading.
     pub reads: BTreeMap<String, Vec<Located>>,
-    /// Errors that no fault excuses.
+    /// Errors that no injected fault can explain.
     pub errors: Vec<String>,
 }
 

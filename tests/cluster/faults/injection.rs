@@ -30,7 +30,7 @@ pub enum Fault {
     DamageSegment,
     DamageCommitLog,
     DamageMetadata,
-    /// Of the one node that has a file system of its own.
+    /// Applies to the one node that has its own file system.
     FullDisk,
     /// The second disk of the node that has two gives errors. The node is restarted once the disk works again.
     DiskErrors,
@@ -45,7 +45,7 @@ pub enum Fault {
     Reassign,
     /// Each node is stopped and started in turn, as soon as `cluster status` allows it.
     RollingRestart,
-    /// The largest minority loses the other nodes. Clients reach both sides, as in all cuts.
+    /// The largest minority is partitioned from the other nodes. As in all network faults, clients reach both sides.
     Split,
     /// Packets are dropped in one direction.
     DropOneWay,
@@ -217,7 +217,7 @@ impl Fault {
         )
     }
 
-    /// Whether it takes a copy away, so that the others must be complete.
+    /// Whether the fault destroys a replica, so that the other replicas must be complete.
     pub fn needs_healthy_cluster(self) -> bool {
         matches!(
             self,

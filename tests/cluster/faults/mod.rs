@@ -2,7 +2,8 @@
 //!
 //! - `RINGMAIN_FAULTS`: how many faults; by default each kind once.
 //! - `RINGMAIN_FAULT_NODES`: 3 by default.
-//! - `RINGMAIN_FAULT_CONTROLLERS`: so many dedicated controllers beside those nodes, which are then only brokers.
+//! - `RINGMAIN_FAULT_CONTROLLERS`: the number of additional dedicated controllers. The other nodes are then only
+//!   brokers.
 //! - `RINGMAIN_FAULT_SECURED`: with 1, peers and clients authenticate, and clients work under ACLs.
 //! - `RINGMAIN_FAULT_TIERED`: with 1, the topic is tiered to a MinIO, which is killed during some of the faults.
 //! - `RINGMAIN_FAULT_SEED`: repeats the order of faults, but not their timing; random by default.
@@ -46,7 +47,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("replica.lag.time.max.ms", "2000"),
     ("ringmain.console.allow.remote", "true"),
     ("ringmain.scrub.bytes.per.second", "134217728"),
-    // A pass leaves out a partition that is moving between cores.
+    // A scrub pass skips a partition that is moving between cores.
     ("ringmain.scrub.interval.ms", "5000"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
@@ -219,7 +220,7 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
         } else if matches!(fault, Fault::Reassign | Fault::DamageCommitLog) {
             nodes.retain(|id| cluster[*id].is_broker());
         } else if fault == Fault::KillMajority {
-            // Of dedicated controllers, if there are any, all but one are among the first.
+            // If there are dedicated controllers, order all but one of them first.
             let spared = nodes.iter().copied().rfind(|id| !cluster[*id].is_broker());
             nodes.sort_by_key(|id| (Some(*id) == spared, cluster[*id].is_broker()));
         } else if fault == Fault::FullDisk {

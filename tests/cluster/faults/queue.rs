@@ -1,4 +1,4 @@
-//! Members of a share group, and the checker of what they were given.
+//! Members of a share group, and the checker of their deliveries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ struct Holding {
     received_at: Instant,
     acknowledged_at: Instant,
     confirmed_at: Option<Instant>,
-    /// If the leader had the same before and after.
+    /// Set if the leader epoch was the same before and after the delivery.
     leader_epoch: Option<i32>,
 }
 
@@ -75,7 +75,7 @@ impl Queue {
         queue
     }
 
-    /// Visits the partitions in turn, each with a session of its own. Any failure ends all of them.
+    /// Visits the partitions in turn, each with its own share session. Any failure ends all sessions.
     fn work(&self, worker: &Worker) -> Option<()> {
         let mut cluster = worker.connect().ok()?;
         let topic = cluster.topic(EVENTS).ok()?;
@@ -100,7 +100,7 @@ impl Queue {
             if data.acquired_records.is_empty() {
                 continue;
             }
-            // Long enough for the other member to ask meanwhile.
+            // Long enough for the other member to fetch in the meantime.
             worker.pace(20);
             let ranges = data.acquired_records.iter();
             let ranges: Vec<_> = ranges
@@ -137,7 +137,7 @@ impl Queue {
         None
     }
 
-    /// Once the writers have stopped.
+    /// Call after the writers have stopped.
     pub fn check(&self, clients: &Worker) {
         let state = readers::final_state(clients);
         wait_for("the share group to get every record", || {

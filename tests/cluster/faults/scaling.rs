@@ -36,7 +36,7 @@ fn clients_lose_nothing_while_the_cluster_grows_and_shrinks() {
     check_end_state(&mut cluster, writers, readers);
 }
 
-/// Of all partitions, the internal ones too.
+/// Returns the replicas of all partitions, including internal ones.
 fn replicas(cluster: &Cluster) -> Vec<Vec<i32>> {
     let partitions = cluster[1]
         .metadata()
@@ -84,7 +84,7 @@ fn grow_to_five(cluster: &mut Cluster) {
     cluster.wait_moving();
     drop(killed);
 
-    // This one takes over the running moves, and loses the only node that it was told of.
+    // This command takes over the running moves, and then loses its only bootstrap node.
     let controller = cluster.controller();
     let resumed = Background::start(
         cluster,
@@ -97,7 +97,7 @@ fn grow_to_five(cluster: &mut Cluster) {
     cluster[controller].kill();
     cluster.wait_moving();
     cluster.revive();
-    // The command sets its throttle again if the kill took the response.
+    // The command sets its throttle again if the response was lost in the kill.
     wait_equal("the moves", json!([]), || {
         cluster.json("cluster reassignments --throttle off")["moves"].take()
     });

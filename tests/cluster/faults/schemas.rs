@@ -77,7 +77,7 @@ impl Schemas {
         let registry = |step: usize| &self.registries[(node + step) % self.registries.len()];
         let id = registry(0).try_register(name, &schema(name))?;
         self.note(worker, id, name);
-        // Another node has it at once, or says that it cannot tell.
+        // Another node must return the schema at once, or report that it is unavailable.
         match registry(1).get(&format!("/schemas/ids/{id}")) {
             Ok(found) if found["schema"] == schema(name)["schema"] => {}
             Err(error) if is_outage(&error) => {}

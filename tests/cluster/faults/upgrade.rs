@@ -69,7 +69,7 @@ fn clients_lose_nothing_during_a_rolling_upgrade() {
     check_end_state(&mut cluster, writers, readers);
 }
 
-/// A node of 32224f7 would drop their records.
+/// A node of release 0.1.1 would drop share groups' records.
 fn check_share_groups_are_refused(cluster: &Cluster, upgraded: i32) {
     let wire = &mut cluster[upgraded].wire();
     let codes = [

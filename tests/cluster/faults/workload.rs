@@ -51,7 +51,7 @@ impl Worker {
         self.state.lock().unwrap()
     }
 
-    /// Sleeps, which keeps the load light; false once the worker should end.
+    /// Sleeps, which keeps the load light. Returns false once the worker should stop.
     pub fn pace(&self, pause_ms: u64) -> bool {
         thread::sleep(Duration::from_millis(pause_ms));
         !self.is_stopping.load(Ordering::Relaxed)

@@ -186,9 +186,9 @@ fn fill(producer: &Arc<Writer>, write: &Write) -> KafkaResult<()> {
     producer.flush(PATIENCE)
 }
 
-/// librdkafka 2.12 looks a group coordinator up again only when some connection goes up or down. If the one that it
-/// was given is fenced before it connects, the call ignores its timeout and never returns. So the call has a thread
-/// of its own, which keeps such a producer while a new one takes over.
+/// librdkafka 2.12 looks up a group coordinator again only when some connection goes up or down. If the coordinator is
+/// fenced before the client connects, the call ignores its timeout and never returns. So the call runs on its own
+/// thread, which keeps the stuck producer while a new producer takes over.
 fn send_offsets(producer: &Arc<Writer>, group: &str) -> KafkaResult<()> {
     let limit = PATIENCE / 3;
     let consumer: BaseConsumer = ClientConfig::new().set("group.id", group).create()?;

@@ -11,7 +11,7 @@ use crate::support::wait;
 pub struct Background(Child);
 
 impl Background {
-    /// Tells it of only one node: it has to find the others itself.
+    /// Passes only one bootstrap node, so the command must discover the others.
     pub fn start(cluster: &Cluster, node: i32, line: &str) -> Self {
         let mut command = cluster.command(&format!(
             "{line} --bootstrap {}",

@@ -31,7 +31,7 @@ pub fn copy_over(from: &Path, to: &Path) {
     assert!(status.unwrap().success());
 }
 
-/// Leaves less than the broker's reserve.
+/// Fills the disk until less than the broker's reserve is free.
 pub(super) fn fill(disk: &Mounted) {
     let ballast = File::create(disk.path().join("ballast")).unwrap();
     let bytes = disk.free_bytes() - (16 << 20);
@@ -66,7 +66,7 @@ impl Node {
         fs::remove_file(self.data_dir.with_file_name("ballast")).unwrap();
     }
 
-    /// In the file that is written first.
+    /// Damages the commit log file that is written first.
     pub fn damage_commit_log(&self, position: u64) {
         flip(&self.data_dir.join("core-000/commit-1.log"), position);
     }

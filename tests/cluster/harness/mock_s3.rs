@@ -11,13 +11,13 @@ use jiff::Timestamp;
 
 use super::object_store::ObjectStore;
 
-/// Of all keys, as [`ObjectStore::configure`] sets it.
+/// The prefix of all keys, as [`ObjectStore::configure`] sets it.
 const PREFIX: &str = "some/prefix/";
 
 #[derive(Default)]
 pub struct Bucket {
     objects: BTreeMap<String, Object>,
-    /// With delete markers.
+    /// The number of versions of each key, including delete markers.
     pub versions: BTreeMap<String, usize>,
     pub versions_max: Option<usize>,
     pub refused_writes: usize,

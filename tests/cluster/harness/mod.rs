@@ -39,7 +39,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("inter.broker.listener.name", "INTERNAL"),
     ("default.replication.factor", "3"),
     ("min.insync.replicas", "2"),
-    // A slow or paused node stays; a killed one is fenced at once, because its port is closed.
+    // A slow or paused node stays unfenced. A killed node is fenced at once, because its port is closed.
     ("broker.session.timeout.ms", "20000"),
     ("ringmain.commit.log.bytes", "16777216"),
     ("offsets.topic.num.partitions", "3"),
@@ -53,7 +53,7 @@ const SETTINGS: &[(&str, &str)] = &[
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub security: Option<Security>,
-    /// Of a fault run with tiered storage.
+    /// Set in a fault run with tiered storage.
     pub store: Option<object_store::ObjectStore>,
     home: TempDir,
     subnet: String,

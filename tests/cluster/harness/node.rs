@@ -26,7 +26,7 @@ pub struct Node {
     pub id: i32,
     pub host: String,
     pub data_dir: PathBuf,
-    /// What the next start runs.
+    /// The binary for the next start.
     pub binary: String,
     /// `RINGMAIN_LOG` for the next start.
     pub log_filter: Option<&'static str>,
@@ -169,7 +169,7 @@ impl Node {
         self.wait_ready();
     }
 
-    /// The most that the process has held, without the pages of its code.
+    /// Returns the process's peak memory, excluding its code pages.
     pub fn peak_memory_bytes(&self) -> u64 {
         let id = self.process.as_ref().expect("the node runs").id();
         let status = fs::read_to_string(format!("/proc/{id}/status")).unwrap();
@@ -185,7 +185,7 @@ impl Node {
         self.process.is_some() && !self.is_paused
     }
 
-    /// Fails if the process ended without being told to.
+    /// Fails if the process has exited unexpectedly.
     pub fn assert_alive(&mut self) {
         let status = self.process.as_mut().and_then(|it| it.try_wait().unwrap());
         assert_eq!(status, None, "node {} died", self.id);
@@ -336,7 +336,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // A process cannot end before its writes do.
+        // A process cannot exit while its writes hang.
         self.second_disk.iter().for_each(SecondDisk::heal);
         if let Some(process) = &mut self.process {
             if let Ok(Some(status)) = process.try_wait() {

@@ -19,7 +19,7 @@ const MINIO_PORT: u16 = 19099;
 
 pub struct ObjectStore {
     home: TempDir,
-    /// Of MinIO, or of a mock.
+    /// The address of MinIO, or of a mock.
     address: Option<String>,
     process: Option<Child>,
 }
@@ -44,7 +44,7 @@ impl ObjectStore {
     pub fn minio(cluster: &Cluster) -> Self {
         let mut store = Self::directory();
         store.address = Some(format!("{}.254:{MINIO_PORT}", cluster.subnet));
-        // MinIO takes a folder for a bucket.
+        // MinIO treats a folder as a bucket.
         fs::create_dir_all(store.root()).unwrap();
         store.resume();
         store
@@ -85,7 +85,7 @@ impl ObjectStore {
 
     pub fn resume(&mut self) {
         let Some(address) = self.address.clone() else {
-            // Like a mount, this hides what a write that was under way has left in the directory's place.
+            // Like a mount, this hides anything that an in-flight write has left at the directory's path.
             let (away, root) = (self.home.path().join("away"), self.root());
             fs::create_dir_all(&root).unwrap();
             renameat_with(CWD, &away, CWD, &root, RenameFlags::EXCHANGE).unwrap();
@@ -151,7 +151,7 @@ impl ObjectStore {
     }
 }
 
-/// Without those of unfinished writes.
+/// Excludes the files of unfinished writes.
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let finished = entries.filter(|it| !it.file_name().to_string_lossy().contains('#'));

@@ -47,7 +47,7 @@ impl Node {
             .collect()
     }
 
-    /// For all brokers; `None` removes it.
+    /// Sets the throttle for all brokers. `None` removes it.
     pub fn set_throttle(&self, setting: &'static str, rate: Option<u64>) {
         let config = AlterableConfig::default()
             .with_name(setting.into())

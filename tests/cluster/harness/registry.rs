@@ -50,7 +50,7 @@ impl Node {
     }
 }
 
-/// Equal only for equal names, and compatible with every other.
+/// Returns a schema that is unique to `name`, and compatible with all others from this function.
 pub fn schema(name: &str) -> Value {
     json!({"schema": format!(r#"{{"type":"record","name":"R","doc":"{name}","fields":[]}}"#)})
 }
@@ -99,7 +99,7 @@ impl Registry {
         Ok(registered["id"].as_i64().unwrap())
     }
 
-    /// Tries again after the errors that Confluent's clients try again after.
+    /// Retries on the same errors as Confluent's clients.
     #[track_caller]
     pub fn register(&self, subject: &str, body: &Value) -> i64 {
         wait_for("a registration", || {

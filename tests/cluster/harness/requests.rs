@@ -1,4 +1,4 @@
-//! Requests that find their way in a cluster. Those that name no partition use partition 0.
+//! Requests that are routed to the right node of a cluster. Functions without a partition argument use partition 0.
 
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;

@@ -13,7 +13,7 @@ use crate::power::device::{Device, Fault};
 use crate::power::filesystem::{Frozen, Kind, Mounted};
 
 pub struct SecondDisk {
-    /// What `log.dirs` has: a link to the mount point, or to an empty directory.
+    /// The path in `log.dirs`: a symlink to the mount point, or to an empty directory.
     path: PathBuf,
     size_bytes: usize,
     /// Dropped before its device.

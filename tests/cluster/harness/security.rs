@@ -161,7 +161,7 @@ impl Cluster {
         }
     }
 
-    /// From its next start, the node is `user` to its peers on that listener.
+    /// From its next start, the node authenticates to its peers as `user` on that listener.
     pub fn set_identity(&mut self, id: i32, listener: PeerListener, user: &str) {
         let security = self.security.as_ref().expect("a secured cluster");
         let prefix = format!("listener.name.{listener:?}").to_lowercase();

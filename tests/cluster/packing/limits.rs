@@ -67,7 +67,7 @@ fn a_lagging_consumer_has_the_tail_caches_of_all_cores() {
     ]);
     // A move does not take the cached records along.
     let first = i64::from(application.rounds);
-    // Over twice one cache, and too slowly for a spread.
+    // Write more than twice one core's cache, but too slowly to trigger a spread.
     application.value_bytes = 1000;
     (0..ROUNDS).for_each(|_| application.round());
     let node = &application.cluster[1];

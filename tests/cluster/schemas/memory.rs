@@ -19,12 +19,12 @@ fn small_node(memory_bytes: u64) -> Cluster {
     start(cluster)
 }
 
-/// Of 0.9 MB, and cheap to parse.
+/// Returns a schema of 0.9 MB that is cheap to parse.
 fn long_schema(number: usize) -> Value {
     schema(&format!("{number:09}").repeat(100_000))
 }
 
-/// Of 0.9 MB, and 30 times that when it is parsed.
+/// Returns a schema of 0.9 MB that takes 30 times as much memory when parsed.
 fn wide_schema(number: usize) -> Value {
     let fields = (0..30_000).map(|it| json!({"name": format!("f{it}"), "type": "int"}));
     let name = format!("R{number}");

@@ -36,7 +36,7 @@ fn create_later_topic(cluster: &Cluster, store: &ObjectStore) {
     wait_equal("its upload", before + 1, || store.logs().len());
 }
 
-/// Until the node has been held back for longer than a sweep takes to come.
+/// Waits until the node has been blocked for longer than the sweep interval.
 fn wait_blocked(cluster: &Cluster) {
     let errors = || cluster[1].metric("tier_request_errors_total");
     let before = errors();
@@ -179,7 +179,7 @@ fn adoption_is_refused_while_it_would_delete_anothers_records() {
     fs::rename(&ends, &aside).unwrap();
     assert!(failure_of(&cluster, "tier restore t").contains(lack));
     fs::rename(&aside, &ends).unwrap();
-    // The trial's own records pass the former's, and expire.
+    // The trial cluster's own records pass the former cluster's end, and expire.
     fill(&cluster, 7);
     cluster.run("topic delete-records t --before 30 --yes");
     assert!(failure_of(&cluster, &adopt).contains(lack));
@@ -209,7 +209,7 @@ fn adoption_is_refused_while_it_would_delete_anothers_records() {
 #[ignore = "gate"]
 fn a_cluster_that_is_cut_off_from_its_store_is_adopted_only_on_confirmation_and_then_reports_it() {
     let (mut former, store) = (configure(1), ObjectStore::directory());
-    // Only the former cluster reaches the store through this link.
+    // Only the former cluster reaches the object store through this symlink.
     let link = former[1].data_dir.with_extension("store");
     fs::create_dir_all(store.root()).unwrap();
     symlink(store.root(), &link).unwrap();
@@ -241,7 +241,7 @@ fn a_cluster_that_is_cut_off_from_its_store_is_adopted_only_on_confirmation_and_
     former[1].wait_log(&["ERROR", "has adopted this cluster's objects"]);
     assert!(failure_of(&former, "tier status").contains("has adopted"));
     former.run("topic alter t --config local.retention.bytes=1");
-    // Local retention has run by the time that another topic's has.
+    // Once retention has run for another topic, local retention has run too.
     former.create("plain", &[1], &[TIERED[1], ("retention.bytes", "1")]);
     (0..4).for_each(|_| _ = former.append("plain", &large_batch()));
     wait_until("retention", || former.offset("plain", EARLIEST) > 0);

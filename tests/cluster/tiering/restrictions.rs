@@ -60,7 +60,7 @@ fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_s
         assert!(refusal.contains("still runs"), "{refusal}");
     });
 
-    // A node of release 0.3.0 keeps to one key, even once that is refused.
+    // A node of release 0.3.0 keeps using one key, even after writes to it are rejected.
     let key = format!("writers/{id}/9.directory.1");
     let json =
         r#"{"saved_at_ms":0,"contents":{"sequence":3,"durable_sequence":3,"interval_ms":100}}"#;
@@ -112,7 +112,7 @@ fn a_disabled_kms_key_costs_only_the_records_that_it_has_encrypted() {
     (0..4).for_each(|_| _ = former.append("old", &large_batch()));
     wait_equal("the upload", 1, || s3.bucket().keys("manifest").len());
     former[1].stop();
-    // As of a core that the node no longer has.
+    // As if written by a core that the node no longer has.
     let ends = format!(
         "{}-9-0",
         s3.bucket().keys("/metadata")[0].replace("metadata", "ends")

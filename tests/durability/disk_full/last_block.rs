@@ -1,4 +1,4 @@
-//! Who gets the last space of a disk, and what works without any.
+//! How the last free space of a disk is used, and what works without any.
 
 use rdkafka::Message;
 
@@ -9,7 +9,7 @@ use crate::support::calls::{create_topics, init_producer_id, produce_request};
 /// Small commit logs, and segments that never roll.
 const LARGE_SEGMENTS: &str = "ringmain.commit.log.bytes = 4194304\n";
 
-/// librdkafka finds each acknowledged batch of a topic at its offset.
+/// Checks with librdkafka that each acknowledged batch of a topic is at its offset.
 fn consume_all(broker: &Broker, logs: &[Log]) {
     let wire = &mut broker.wire();
     let ends = (logs.iter()).map(|it| list_offsets(wire, it.topic, it.partition, LATEST).offset);
@@ -35,7 +35,7 @@ fn consume_all(broker: &Broker, logs: &[Log]) {
     }
 }
 
-/// Sends a large batch to all partitions at once. True if any took it.
+/// Sends a large batch to all partitions at once. Returns true if any accepted it.
 fn append_to_all(wire: &mut Wire, logs: &mut [Log]) -> bool {
     let number = logs[0].next_number;
     let value = format!("{number:09} {}", "x".repeat(LARGE.1));

@@ -1,4 +1,4 @@
-//! What idempotent producers are told on a full disk.
+//! The responses that idempotent producers get on a full disk.
 
 use rdkafka::producer::{BaseRecord, Producer};
 
@@ -7,7 +7,7 @@ use crate::clients::{self, Deliveries};
 use crate::support::calls::{code, produce_ok};
 use crate::support::{wait_for, wait_until};
 
-/// Each takes a segment of its own.
+/// Each record needs its own segment.
 const RECORD_BYTES: usize = 600_000;
 const STORAGE_ERROR: i16 = 56;
 

@@ -1,4 +1,4 @@
-//! Gives a broker one of everything that it stores, and notes it in a manifest.
+//! Writes one of everything that a broker stores, and records it in a manifest.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -63,7 +63,7 @@ pub fn put_u32(bytes: &mut [u8], at: usize, value: u32) {
     }
 }
 
-/// Stores at `at` the CRC-32C of everything behind that field.
+/// Stores at `at` the CRC-32C of everything after that field.
 pub fn put_crc(bytes: &mut [u8], at: usize) {
     let crc = crc32c::crc32c(bytes.get(at + 4..).unwrap_or_default());
     put_u32(bytes, at, crc);

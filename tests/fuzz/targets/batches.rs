@@ -23,7 +23,7 @@ ringmain_fuzz::target!(check, seeds);
 
 /// The harness compresses the records, so that mutations reach them through a codec and its checksums.
 const COMPRESS: u8 = 1;
-/// It compresses them as two streams.
+/// The harness compresses the records as two streams.
 const SPLIT: u8 = 2;
 const STRICT_TOPIC: u8 = 4;
 const LOG_APPEND_TIME: u8 = 8;

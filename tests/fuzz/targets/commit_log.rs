@@ -100,7 +100,7 @@ fn check_group(group: Bytes) -> Vec<Entry> {
     };
     let encoded = encode_group(header.log_id, header.sequence, header.flushed, &entries);
     let again = GroupHeader::decode(&encoded).unwrap();
-    // Bytes behind the last entry are not written again.
+    // Bytes after the last entry are not written again.
     assert!(again.len <= header.len);
     assert_eq!(
         GroupHeader {

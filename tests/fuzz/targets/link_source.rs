@@ -11,7 +11,7 @@ ringmain_fuzz::target!(source_bytes, seeds);
 const NOW: TimestampMs = TimestampMs(5_000);
 const TRANSACTIONAL: i16 = 0x10;
 
-/// With a gap, and a transaction.
+/// Returns batches with an offset gap and a transaction.
 fn batches() -> Vec<u8> {
     let mut bytes = Vec::new();
     for (base, attributes) in [(0, 0), (1, TRANSACTIONAL), (7, 0)] {
@@ -26,7 +26,7 @@ fn batches() -> Vec<u8> {
     bytes
 }
 
-/// Fetch 10, which the choice 0 selects, of partition 0 of the topic `t`.
+/// Returns a Fetch v10 response, which choice 0 selects, for partition 0 of the topic `t`.
 fn fetch_response(batches: &[u8]) -> Vec<u8> {
     let (one, none) = (1_i32.to_be_bytes(), (-1_i32).to_be_bytes());
     let (end, length) = (8_i64.to_be_bytes(), (batches.len() as i32).to_be_bytes());

@@ -1,5 +1,5 @@
 //! Input: one piece, whose tag selects a message type of inter-broker connections or the controller's. The body is a
-//! postcard message, or with `RAW` the bytes on the wire. A second piece is the batches behind the message.
+//! postcard message, or with `RAW` the bytes on the wire. A second piece is the batches after the message.
 #![no_main]
 
 use ringmain_engine::shard::fuzzing::CODECS;
@@ -11,7 +11,7 @@ use ringmain_services::fuzzing as node_fuzzing;
 ringmain_fuzz::target!(check, seeds);
 
 const PREAMBLE: &[u8] = b"RMQUORUM\0\x01\0\x01";
-/// The tag behind those of `CODECS`.
+/// The first tag after those of `CODECS`.
 const CONTROLLER: u8 = CODECS.len() as u8;
 /// A message's length and CRC.
 const HEADER_BYTES: usize = 8;

@@ -107,7 +107,7 @@ fn check_quorum_log(input: &[u8]) -> bool {
 }
 
 fn assert_survives_snapshot(image: MetadataImage) {
-    // Entries may count on from the highest version that a snapshot can have.
+    // Entries may raise the version beyond the highest that a snapshot can have.
     if image.version() >= (1 << 62) - 1 {
         return;
     }

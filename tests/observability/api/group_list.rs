@@ -11,7 +11,7 @@ use crate::support::Settings;
 use crate::support::calls::{create_topic, text};
 use crate::support::groups::{Consumer, commit, find_coordinator};
 
-/// Each has the offsets of at most 128 groups.
+/// Counts the node's OffsetFetch requests. Each covers at most 128 groups.
 fn offset_fetches(node: &Http) -> u64 {
     crate::support::request_count(&node.get("/metrics").text, "OffsetFetch")
 }

@@ -1,4 +1,4 @@
-//! The log's formats, its levels, and a stderr that nobody reads.
+//! The log's formats and levels, and a stderr that is not being read.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};

@@ -60,7 +60,7 @@ impl Names {
         ]
     }
 
-    /// With the name of their row. None of them can be changed by a request.
+    /// Returns the resources that no request can change, each with the name of its row.
     fn unchangeable(&self) -> [(&'static str, &str); 3] {
         [
             ("closed", &self.closed),
@@ -93,7 +93,8 @@ pub fn ask(table: &mut Table) {
     });
 }
 
-/// A run may outlast their session timeout, whose default is among the answers.
+/// Sends the members' heartbeats, because a run may outlast the session timeout, whose default is among the recorded
+/// responses.
 fn keep_alive(mut wire: Wire, members: &[Consumer], stopped: &Receiver<()>) {
     const INTERVAL: Duration = Duration::from_secs(1);
     while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {

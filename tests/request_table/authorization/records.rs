@@ -119,7 +119,7 @@ fn ask_to_produce(table: &mut Table, world: &World) {
     }
 }
 
-/// Of unknown ids, which are all the same, only one.
+/// Keeps only one of the topics with unknown ids, since those ids are all the same.
 fn distinct<'a>(table: &Table, topics: &[&'a str]) -> Vec<&'a str> {
     let mut topics = topics.to_vec();
     topics.sort_by_key(|it| table.id(it));

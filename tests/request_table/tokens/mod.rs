@@ -106,13 +106,13 @@ fn issue(table: &Table, user: &str, request: &CreateDelegationTokenRequest) -> T
     token
 }
 
-/// With an owner, a requester and a renewer of these names.
+/// Returns a token whose owner, requester and renewer are the users with those names.
 fn shared(table: &Table, lifetime_ms: i64) -> Token {
     let request = request_for("User", "owner", &["renewer"]).with_max_lifetime_ms(lifetime_ms);
     issue(table, "requester", &request)
 }
 
-/// It is not removed yet.
+/// Returns a token that has expired, but is not yet removed.
 fn expired(table: &Table) -> Token {
     const EXPIRED: i16 = 66;
     let (token, mut wire) = (shared(table, 1), table.wire_of("nobody"));

@@ -1,10 +1,8 @@
-//! A block device in memory, seen by the kernel as one file of a FUSE file system, that records
-//! what it is told.
+//! An in-memory block device that records all operations. The kernel sees it as one file of a FUSE file system.
 //!
-//! The model of the device: a write is in a volatile cache from its arrival. A flush makes those
-//! writes durable that were *answered* before it arrived; a write that was still in flight then is
-//! not covered, as no real device promises it. At a power cut the durable writes are there, and of
-//! all others any subset, down to single sectors.
+//! The device model: a write is in a volatile cache from its arrival. A flush makes durable the writes that *completed*
+//! before the flush arrived. A write that was still in flight is not covered, since no real device promises that. After
+//! a power cut, the durable writes are present, plus any subset of the others, down to single sectors.
 //!
 //! It can also be given a [`Fault`].
 
@@ -29,12 +27,12 @@ use crate::support::temp_dir;
 
 const FILE_NAME: &str = "device";
 const FILE: INodeNo = INodeNo(2);
-/// The kernel may keep what it knows of the file: nothing of that changes.
+/// The kernel may cache the file's attributes, which never change.
 const ATTRIBUTES_KEPT: Duration = Duration::from_secs(3600);
-/// The smallest piece that a device writes whole.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
-/// ext4 writes its superblock, of two sectors, outside of its journal and cannot mount a torn one:
-/// not a question to the broker.
+/// ext4 writes its two-sector superblock outside its journal, and cannot mount a torn one. That is not the broker's
+/// concern.
 const SUPERBLOCK_END: usize = 4096;
 
 /// What happened, in the order in which the device saw it. An event's index is the device's time.
@@ -42,11 +40,11 @@ const SUPERBLOCK_END: usize = 4096;
 pub enum Event {
     /// A write arrived.
     Write { at: usize, bytes: Vec<u8> },
-    /// The write that arrived then was answered.
+    /// The write that arrived at `arrival` completed.
     Written { arrival: usize },
     /// A flush arrived.
     Flush,
-    /// The flush that arrived then was answered.
+    /// The flush that arrived at `arrival` completed.
     Flushed { arrival: usize },
 }
 
@@ -54,11 +52,11 @@ pub enum Event {
 pub enum Fault {
     /// Every read, write and flush gets EIO.
     Errors,
-    /// None is answered until the fault ends or changes.
+    /// No operation completes until the fault ends or changes.
     Hang,
 }
 
-/// Attached while it lives.
+/// Stays attached until it is dropped.
 pub struct Device {
     state: Arc<Mutex<State>>,
     session: Option<BackgroundSession>,
@@ -71,11 +69,11 @@ struct State {
     /// `None` if nothing is recorded.
     events: Option<Vec<Event>>,
     fault: Option<Fault>,
-    /// What arrived during a hang.
+    /// The operations that arrived during a hang.
     held: Vec<Operation>,
 }
 
-/// Is told whether it fails.
+/// The second argument says whether the operation fails.
 type Operation = Box<dyn FnOnce(&mut State, bool) + Send>;
 
 impl Device {
@@ -162,12 +160,12 @@ impl Drop for Device {
     }
 }
 
-/// Tells the device's time.
+/// Reads the device's time.
 #[derive(Clone)]
 pub struct Clock(Arc<Mutex<State>>);
 
 impl Clock {
-    /// All events below it have happened.
+    /// Returns the current time. All events with a lower index have happened.
     pub fn now(&self) -> usize {
         self.0.lock().unwrap().events.as_ref().map_or(0, Vec::len)
     }
@@ -180,7 +178,7 @@ struct Files {
     jobs: Sender<Job>,
 }
 
-/// What is to be answered, and when it arrived.
+/// An operation to complete, and its arrival time.
 enum Job {
     Write(usize, u32, ReplyWrite),
     Flush(usize, ReplyEmpty),
@@ -208,8 +206,8 @@ impl Files {
     }
 }
 
-/// Answers in no particular order and after a moment, so that flushes overtake writes that are in
-/// flight, and later writes overtake earlier ones.
+/// Completes operations in random order after a short delay, so that flushes overtake in-flight writes, and later
+/// writes overtake earlier ones.
 fn answer(state: &Mutex<State>, waiting: &Receiver<Job>, mut random: Random) {
     let mut jobs = Vec::new();
     while let Ok(job) = waiting.recv() {
@@ -314,7 +312,7 @@ impl Filesystem for Files {
         });
     }
 
-    /// A close, which is no flush of a device.
+    /// FUSE calls this on close. It is not a device flush.
     fn flush(
         &self,
         _request: &Request,
@@ -369,7 +367,7 @@ fn attributes(inode: INodeNo, size: usize) -> FileAttr {
 
 // --- what is left after a power cut ---------------------------------------------------------
 
-/// All that a device was told.
+/// All operations that a device received.
 pub struct Recording {
     base: Arc<Vec<u8>>,
     pub events: Vec<Event>,
@@ -378,13 +376,13 @@ pub struct Recording {
 /// What becomes of the writes that no flush covers.
 #[derive(Debug, Clone, Copy)]
 pub enum Loss {
-    /// None of them is there.
+    /// All unflushed writes are lost.
     All,
-    /// So many of a hundred writes are missing, each as a whole.
+    /// This percentage of the writes is lost, each as a whole.
     Writes(u64),
-    /// So many of a hundred sectors are missing: writes are torn.
+    /// This percentage of the sectors is lost, so writes are torn.
     Sectors(u64),
-    /// All of them are there, as after a kill.
+    /// No write is lost, as after a kill.
     Nothing,
 }
 

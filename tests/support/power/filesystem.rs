@@ -1,4 +1,4 @@
-//! ext4 on a loop device, from the ordinary tools. Only root may.
+//! ext4 on a loop device, set up with the standard tools. Needs root.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use crate::support::{skip, temp_dir};
 
 pub const XFS_BYTES_MIN: u64 = 320 << 20;
 
-/// True, after a word on stderr, where this machine cannot run the test.
+/// Returns true and reports a skip if this machine cannot run the test.
 ///
 /// # Panics
-/// It cannot, and `RINGMAIN_REQUIRE_POWER_CUT` is set.
+/// If it cannot, and `RINGMAIN_REQUIRE_POWER_CUT` is set.
 pub fn is_unavailable(test: &str, needs_fuse: bool) -> bool {
     static LOOP: OnceLock<Result<(), String>> = OnceLock::new();
     static FUSE: OnceLock<Result<(), String>> = OnceLock::new();
@@ -40,7 +40,7 @@ fn try_loop_device() -> Result<(), String> {
     tried.map_err(|error| format!("loop devices need root, losetup and mkfs.ext4: {error}"))
 }
 
-/// The same for XFS.
+/// Like [`is_unavailable`], for tests that need XFS.
 pub fn lacks_xfs(test: &str) -> bool {
     let home = temp_dir();
     let file = home.path().join("image");
@@ -79,7 +79,7 @@ pub struct Mounted {
 
 impl Mounted {
     /// # Panics
-    /// The tools refuse.
+    /// If one of the tools fails.
     pub fn new(file: &Path, kind: Kind, is_direct: bool) -> Self {
         Self::try_new(file, kind, is_direct).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -87,7 +87,7 @@ impl Mounted {
     fn try_new(file: &Path, kind: Kind, is_direct: bool) -> Result<Self, String> {
         let device = LoopDevice::attach(file, is_direct)?;
         if kind == Kind::Fresh {
-            // Small, and nothing of it is left for the kernel to write later.
+            // Disable lazy initialization, so that the kernel has nothing to write later.
             let options = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
             let mut command = Command::new("mkfs.ext4");
             command.args(["-q", "-F", "-b", "4096", "-m", "0", "-J", "size=4"]);
@@ -123,7 +123,7 @@ impl Mounted {
         self.dir.path()
     }
 
-    /// Whether the loop device passes on what it is told, without a cache.
+    /// Whether the loop device uses direct I/O.
     pub fn is_direct(&self) -> bool {
         let name = self.device.path.file_name().expect("a device name");
         let flag = Path::new("/sys/block").join(name).join("loop/dio");
@@ -139,7 +139,7 @@ impl Mounted {
         sectors.parse::<u64>().unwrap() * 512
     }
 
-    /// Holds all changes until the result is dropped.
+    /// Blocks all writes until the result is dropped.
     #[allow(dead_code)] // not every test binary freezes
     pub fn freeze(&self) -> Frozen<'_> {
         run(Command::new("fsfreeze").arg("--freeze").arg(self.path())).unwrap();
@@ -158,7 +158,7 @@ impl Drop for Mounted {
         if !self.is_mounted {
             return;
         }
-        // The kernel takes the rings of a killed process apart after its end.
+        // Retry, because the kernel tears down a killed process's rings after it has exited.
         for _ in 0..200 {
             if run(Command::new("umount").arg(self.dir.path())).is_ok() {
                 return;

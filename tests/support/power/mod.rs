@@ -24,7 +24,7 @@ impl Random {
         Self(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
-    /// A generator of its own for something that runs beside this one.
+    /// Returns an independent generator for a concurrent task.
     pub fn fork(&mut self) -> Self {
         Self::new(self.0.next_u64())
     }

@@ -1,8 +1,8 @@
-//! Clients that know what was acknowledged to them, and when by the device's clock; and the check
-//! of what a broker still has after the power failed at some time.
+//! Clients that record what was acknowledged, and when by the device's clock, and the check of what a broker still has
+//! after a power cut.
 //!
-//! One thread owns a partition, and a record's value follows from its offset: what is found at an
-//! offset is right or wrong by itself, and a record that is there twice is wrong once.
+//! Each partition has one writer thread, and a record's value is derived from its offset. So each record can be checked
+//! on its own, and a duplicate shows up as a wrong value.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -23,7 +23,7 @@ use crate::support::calls::{
 };
 use crate::support::wire::Wire;
 
-/// Reached at a time of the device's clock.
+/// An offset, and the device time at which it was reached.
 type Reached = (i64, usize);
 
 /// What is known of a partition.
@@ -61,8 +61,8 @@ impl Known {
         self.acknowledged.iter().map(|(_, time)| *time)
     }
 
-    /// Finds every record that was acknowledged before the cut, and takes what is there for
-    /// acknowledged from now on: it was readable.
+    /// Checks every record that was acknowledged before the cut. All records found count as acknowledged from now on,
+    /// since they were readable.
     fn check(&mut self, wire: &mut Wire, cut: usize) -> usize {
         let what = format!("{}-{}", self.topic, self.partition);
         let start = list_offsets(wire, &self.topic, self.partition, EARLIEST);
@@ -106,7 +106,7 @@ impl Known {
     /// Sends a batch and notes when it was acknowledged.
     ///
     /// # Errors
-    /// The error code, where it was refused: it is not in the log then.
+    /// The error code, if the batch was rejected. It is then not in the log.
     pub fn produce(
         &mut self,
         wire: &mut Wire,
@@ -154,7 +154,7 @@ impl Known {
     }
 }
 
-/// The record that belongs there.
+/// Returns the expected value at an offset.
 fn value(topic: &str, partition: i32, offset: i64, bytes: usize) -> String {
     let mut value = format!("{topic}/{partition}/{offset}/{bytes}/");
     let filler = (b'a' + (offset % 26) as u8) as char;
@@ -224,8 +224,8 @@ pub struct Model {
 }
 
 impl Model {
-    /// Fails unless the broker has all that was acknowledged before the cut, and nothing that was
-    /// never sent. The number of records found.
+    /// Fails unless the broker has everything that was acknowledged before the cut, and nothing that was never sent.
+    /// Returns the number of records found.
     pub fn check(&mut self, address: SocketAddr, cut: usize) -> usize {
         let mut wire = Wire::connect(address);
         let mut records = 0;
@@ -326,7 +326,7 @@ impl Model {
     }
 }
 
-/// Small batches to any of the partitions, and of a hundred so many large ones.
+/// Produces small batches to random partitions, with `large_of_hundred` percent of large batches.
 fn produce_until(
     address: SocketAddr,
     mut partitions: Vec<Known>,

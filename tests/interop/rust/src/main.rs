@@ -1,4 +1,4 @@
-//! rskafka: it knows partitions and no groups. `scenario.py` above this folder says what is asked of it.
+//! rskafka, which supports partitions but not groups. `scenario.py` above this folder defines its commands.
 
 use std::collections::BTreeMap;
 use std::error::Error;
