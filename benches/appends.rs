@@ -1,10 +1,9 @@
-//! What the commit log gains: appends of all sizes to many partitions of one core, each waited for until
-//! it is flushed, three ways. `cargo bench -p ringmain --bench appends` prints a Markdown table (ten minutes);
-//! `-- --help` tells how to measure a part of it.
+//! Measures the benefit of the commit log: appends of all sizes to many partitions of one core, each awaited until it
+//! is flushed, with three flush strategies. `cargo bench -p ringmain --bench appends` prints a Markdown table (ten
+//! minutes); `-- --help` shows how to run a subset.
 //!
-//! The log engine is the broker's; there is no network. "One flush" answers all the flushes that wait
-//! with one of a single file: where segments grow, that is not safe, so it is what such a design could
-//! reach at most.
+//! Uses the broker's log engine, without a network. "One flush" completes all pending flushes with one fsync of a
+//! single file. That is unsafe while segments grow, so it is an upper bound for such a design.
 
 use std::cell::Cell;
 use std::fs;
@@ -23,11 +22,11 @@ use ringmain_io::splice::SpliceSource;
 use ringmain_storage::LogConfig;
 use ringmain_storage::trial::{self, Trial, TrialFigures};
 
-/// The broker's.
+/// The same allocator as the broker.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// As the broker's default.
+/// The broker's default.
 const COMMIT_LOG_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Clone, Parser)]
@@ -99,7 +98,7 @@ fn row(figures: &TrialFigures, way: &str, kibibytes: usize, partitions: usize) -
     )
 }
 
-/// Runs one way on a core of its own, in an empty directory that is gone afterwards.
+/// Runs one strategy on a dedicated core, in an empty directory that is removed afterwards.
 fn measure(
     options: &Options,
     way: Way,
@@ -147,7 +146,7 @@ thread_local! {
     static FLUSHES: Flushes = Flushes::default();
 }
 
-/// Flushes are counted: one that began after a call covers it.
+/// Counts flushes. A call is covered by any flush that began after it.
 #[derive(Default)]
 struct Flushes {
     begun: Cell<u64>,

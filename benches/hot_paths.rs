@@ -1,8 +1,8 @@
-//! What every record batch passes on its way through a core, each step alone:
+//! Each step that a record batch goes through on a core, measured in isolation:
 //! `cargo bench -p ringmain --bench hot_paths`.
 //!
-//! One core at 1 GB/s handles about 4,000 batches of 256 KiB a second, or 60,000 of 16 KiB: the
-//! steps that look at the bytes (CRC, records) count per byte, all others per batch.
+//! One core at 1 GB/s handles about 4,000 batches of 256 KiB per second, or 60,000 of 16 KiB. The steps that read the
+//! bytes (CRC, records) have a cost per byte, and all others a cost per batch.
 
 mod engine;
 
@@ -51,7 +51,7 @@ criterion_group!(
 );
 criterion_main!(hot_paths);
 
-/// Records of 1 KiB of which compression takes away about half.
+/// Returns a batch of 1 KiB records that compress to about half their size.
 fn batch(records: usize, compression: Compression) -> Bytes {
     sized_batch(records, RECORD_BYTES, compression)
 }
@@ -83,7 +83,7 @@ fn checksums(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A batch alone: its header, its checksum, its records, its offset.
+/// The operations on one batch: header, checksum, records and offset.
 fn batches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("batch");
     let large = batch(250, Compression::None);
@@ -157,7 +157,7 @@ fn schema_ids(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A large batch into the memory that it is written from: as much of that as the newest batches have.
+/// Copies a large batch into its write buffer, while retaining as much memory as the newest batches would.
 fn copies(criterion: &mut Criterion) {
     const BATCH_BYTES: usize = 1 << 20;
     const HELD: usize = 250;
@@ -187,10 +187,10 @@ fn copies(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// What the log does with a batch before the partition goes on: the disk is waited for outside the time.
+/// The synchronous part of an append. Waits for the disk are not timed.
 fn appends(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("append");
-    group.sample_size(10); // each has a log of its own
+    group.sample_size(10); // each sample has its own log
     for records in [1, 15, 250] {
         let bytes = batch(records, Compression::None);
         group.throughput(Throughput::Bytes(bytes.len() as u64));
@@ -205,7 +205,7 @@ fn appends(criterion: &mut Criterion) {
 
 /// How long `count` appends of one batch took together.
 fn append(batch: &Bytes, records: i64, count: u64) -> Result<Duration, Failure> {
-    /// So much is appended before the disk is waited for.
+    /// The bytes appended between two waits for the disk.
     const UNFLUSHED_BYTES: usize = 4 << 20;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let first_file = dir.path().join("first");
@@ -239,8 +239,8 @@ fn append(batch: &Bytes, records: i64, count: u64) -> Result<Duration, Failure> 
     executor.join()?
 }
 
-/// Requests and responses around the batches, which must not be copied: the times hold for
-/// batches of any size.
+/// The request and response framing around the batches. Batches must not be copied, so the times hold for batches of
+/// any size.
 fn requests(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("request");
     let header = |api_key, api_version| RequestHeader {
@@ -342,7 +342,7 @@ fn fetch_response(records: &Bytes) -> FetchResponse<Bytes> {
     }
 }
 
-/// The sequence check of an idempotent producer, among few and among many.
+/// The sequence check of an idempotent producer, with few and with many producers.
 fn producers(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("producer");
     for count in [1_i64, 10_000] {
@@ -408,7 +408,7 @@ fn indexes(criterion: &mut Criterion) {
     group.bench_function("find_offset", |bencher| {
         let mut offset = 1_i64;
         bencher.iter(|| {
-            // Jumps about, as fetches of many consumers do.
+            // Random access, like the fetches of many consumers.
             offset = (offset * 48_271) % (batches as i64 * BATCH_RECORDS);
             index.position_at_or_before(black_box(Offset(offset)))
         });

@@ -1,7 +1,7 @@
-//! What the life of a log costs one core: compaction, alone and beside small appends, and the removal of
-//! old segments. `cargo bench -p ringmain --bench lifecycle` prints a Markdown table (a minute, 4 GiB of disk).
+//! The cost of log maintenance on one core: compaction, alone and concurrent with small appends, and the removal of old
+//! segments. `cargo bench -p ringmain --bench lifecycle` prints a Markdown table (a minute, 4 GiB of disk).
 //!
-//! The log engine is the broker's; there is no network.
+//! Uses the broker's log engine, without a network.
 
 mod engine;
 
@@ -30,14 +30,14 @@ use engine::{Engine, Failure, NOW, placed};
 
 const RECORD_BYTES: usize = 1 << 10;
 const BATCH_RECORDS: usize = 16;
-/// Each key is there so many times on average, anywhere.
+/// The average number of records per key, at random positions.
 const REPEATS: usize = 4;
-/// As the broker's defaults on two cores.
+/// The broker's defaults on two cores.
 const COMMIT_LOG_BYTES: u64 = 256 << 20;
 const KEYS_MAX: usize = 1 << 20;
 const APPENDERS: u32 = 64;
-/// Compaction works and rests by turns, so that appends with it and without it meet the same device, whose speed
-/// changes from minute to minute.
+/// Compaction alternately runs and pauses for this long, so that appends with and without it see the same device speed,
+/// which changes from minute to minute.
 const TURN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Parser)]
@@ -168,7 +168,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Of a log as a start finds it: nothing of its segments is in memory.
+    /// Measures a log as it is after startup, with none of its segments in memory.
     async fn remove_segments(&self) -> Result<(), Failure> {
         let count = self.options.segments;
         let dir = self.engine.dir.join("old");
@@ -207,7 +207,7 @@ impl Bench {
     }
 }
 
-/// Lets compaction go on except while it is told to rest.
+/// Returns a throttle that pauses compaction while `rests` is set.
 fn resting(rests: &Rc<Cell<bool>>) -> CompactionPace {
     let rests = Rc::clone(rests);
     Rc::new(move |_| {
@@ -237,8 +237,8 @@ async fn compact(log: &Log<RealDisk, ()>) -> Result<u64, Failure> {
     Ok(compacted.read_bytes)
 }
 
-/// Prints a line. Of the latencies the quantiles' medians count: a device that stalls for everybody now and then
-/// says nothing of what ran.
+/// Prints a line, with the median of each latency quantile, because an occasional device stall says nothing about the
+/// workload.
 fn report(
     what: &str,
     took: Duration,
@@ -275,7 +275,7 @@ fn append(log: &Log<RealDisk, ()>, batch: Bytes, records: i64) -> Result<Offset,
 }
 
 struct Load {
-    /// Nanoseconds from when an append was due to its flush.
+    /// Nanoseconds from an append's scheduled time to its flush.
     latency: RefCell<Histogram<u64>>,
     ends: Cell<bool>,
 }

@@ -14,7 +14,7 @@ use crate::support::groups::find_coordinator;
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, unique_topic};
 
-/// How long single records take, alone and beside each flood.
+/// Measures the latency of single records, alone and during each flood.
 pub fn what_floods_cost_a_good_client() {
     type Flood = fn(&Broker, &AtomicBool);
     fn again_and_again(stop: &AtomicBool, mut attack: impl FnMut()) {

@@ -22,7 +22,7 @@ use crate::support::{Settings, unique_topic};
 const MEMBERS: usize = 100;
 const PARTITIONS: usize = 1000;
 
-/// Asks for the member's partitions; the leader assigns ten to each.
+/// Sends SyncGroup. The leader assigns ten partitions to each member.
 fn sync(wire: &mut Wire, joined: &JoinGroupResponse, group: &str) -> i16 {
     let mut next = 0;
     let assignments = joined.members.iter().map(|member| {
@@ -40,8 +40,8 @@ fn sync(wire: &mut Wire, joined: &JoinGroupResponse, group: &str) -> i16 {
     wire.call(5, &request).error_code
 }
 
-/// How long all members take to have their partitions, once the group's first delay is over and when
-/// one of them asks for a rebalance.
+/// Measures the time until all members have their partitions, after the group's initial delay and after one member
+/// triggers a rebalance.
 pub fn a_hundred_members_over_a_thousand_partitions_settle() {
     const DELAY: Duration = Duration::from_millis(1000);
     let config = "group.initial.rebalance.delay.ms = 1000\n";
@@ -70,7 +70,7 @@ pub fn a_hundred_members_over_a_thousand_partitions_settle() {
                     );
                 }
                 all.wait();
-                // The leader asks for a rebalance; the others hear of it by their heartbeats.
+                // The leader triggers a rebalance. The other members learn of it from their heartbeats.
                 let started = Instant::now();
                 let id = joined.member_id.to_string();
                 if joined.leader != joined.member_id {
@@ -103,7 +103,7 @@ const CLIENTS: u32 = 50;
 const RATE: u32 = 10_000;
 const LENGTH: Duration = Duration::from_secs(10);
 
-/// One client's share of [`RATE`], for [`LENGTH`]: does `step`, which counts for `weight`, by the clock.
+/// Calls `step` on a fixed schedule for [`LENGTH`], at one client's fraction of [`RATE`]. Each call counts as `weight`.
 fn at_the_rate(weight: u32, mut step: impl FnMut(u32)) {
     let started = Instant::now();
     for count in 0.. {
@@ -125,8 +125,8 @@ fn print_cost(what: &str, requests: usize, spent: Duration, elapsed: Duration) {
     );
 }
 
-/// What it costs the broker, which has one core to itself, to take ten thousand offsets a second: as
-/// consumers commit them, ten partitions in a request, and one by one.
+/// Measures the CPU cost of ten thousand committed offsets per second on a one-core broker: with ten partitions per
+/// request, as consumers commit them, and with one.
 pub fn ten_thousand_committed_offsets_a_second() {
     let mut settings = Settings::default();
     settings.cores = settings.cores.split(',').next().unwrap().to_owned();
@@ -163,8 +163,8 @@ pub fn ten_thousand_committed_offsets_a_second() {
     }
 }
 
-/// A group of the newer protocol: how long its members take to have their partitions when they come one
-/// after another, and what their heartbeats cost at Kafka's interval of five seconds.
+/// Measures a KIP-848 group: the time until members that join one after another have their partitions, and the cost of
+/// their heartbeats at Kafka's interval of five seconds.
 pub fn a_thousand_members_of_the_newer_protocol() {
     const MEMBERS: usize = 1000;
     const ROUNDS: u32 = 10;
@@ -201,7 +201,7 @@ pub fn a_thousand_members_of_the_newer_protocol() {
     let joined = (0..MEMBERS).map(|member| beat(member, 0, Some(Vec::new())));
     let mut members: Vec<_> = joined.collect();
     println!("{MEMBERS} members joined after {:?}", started.elapsed());
-    // Each join has raised the epoch. In the end all have the last one, and nobody is told anything new.
+    // Each join has raised the epoch. Continue until all members have the last epoch and get no new assignment.
     while members
         .iter()
         .any(|(epoch, owned)| *epoch < MEMBERS as i32 || owned.is_some())
@@ -224,8 +224,8 @@ pub fn a_thousand_members_of_the_newer_protocol() {
     );
 }
 
-/// What the sockets alone cost of ten thousand commits a second: a server on the same core that answers
-/// as many requests of the same size with bytes that it has.
+/// Measures the socket cost alone of ten thousand commits per second: a server on the same core responds to as many
+/// requests of the same size with constant bytes.
 pub fn ten_thousand_requests_to_an_empty_server_a_second() {
     const REQUEST: [u8; 150] = [1; 150];
     const RESPONSE: [u8; 60] = [2; 60];

@@ -41,12 +41,12 @@ pub fn pause_and_cost_of_a_move() {
     println!("processor time of a move: {:?}", cost(&broker, cores));
 }
 
-/// How long the clients of a partition waited that moves back and forth.
+/// Moves a partition back and forth, and reports how long its clients were paused.
 fn pauses(broker: &Broker, topic: &str, cores: [usize; 2]) -> String {
     const MOVES: usize = 300;
     let mut wire = broker.wire();
     let mut pauses = Vec::new();
-    // The first one also writes a checkpoint, before its pause.
+    // The first move also writes a checkpoint, before its pause.
     for number in 0..=MOVES {
         let core = cores[number % 2];
         pin(&mut wire, topic, &[core]);
@@ -68,7 +68,7 @@ fn pauses(broker: &Broker, topic: &str, cores: [usize; 2]) -> String {
     format!("p50 {half:.2}, p99 {most:.2}, longest {all:.2} ms")
 }
 
-/// Processor time of a move, from many at once.
+/// Returns the CPU time per move, measured over many concurrent moves.
 fn cost(broker: &Broker, cores: [usize; 2]) -> Duration {
     const PARTITIONS: usize = 100;
     const ROUNDS: usize = 20;

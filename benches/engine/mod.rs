@@ -1,4 +1,4 @@
-//! The broker's log engine on the core it is called on, without broker and network.
+//! The broker's log engine on the calling core, without a broker or a network.
 
 use std::error::Error;
 use std::fs;
@@ -18,7 +18,7 @@ use ringmain_storage::{
     AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup, PartitionCheckpoint,
 };
 
-/// The broker's.
+/// The same allocator as the broker.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,12 +1,12 @@
-//! The zero line of the comparison: a Kafka broker with next to nothing in it.
+//! The baseline of the comparison: a minimal Kafka broker.
 //!
-//! `floor FILE cached|direct` listens on a free port of the loopback address and prints
-//! `floor ready kafka=HOST:PORT`. What a connection has received is written to FILE as it is,
-//! requests and all, by one call: `cached` leaves it in the page cache, `direct` writes past the cache
-//! and flushes the device before it answers. Consumers get it by sendfile.
+//! `floor FILE cached|direct` listens on a free loopback port and prints `floor ready kafka=HOST:PORT`. The bytes that
+//! a connection receives are written to FILE unchanged, including the request framing, in one call: `cached` leaves
+//! them in the page cache, and `direct` bypasses the cache and flushes the device before it responds. Consumers are
+//! served by sendfile.
 //!
-//! Nothing is checked, nothing survives a restart, and FILE is written from its start again when it is
-//! full. A topic has as many partitions as its name says: `orders-12` has twelve.
+//! Nothing is validated, nothing survives a restart, and FILE wraps around when it is full. A topic's name gives its
+//! partition count: `orders-12` has twelve.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
@@ -28,7 +28,7 @@ const FETCH: i16 = 1;
 const LIST_OFFSETS: i16 = 2;
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
-/// Key, oldest and newest version: those that need the least code.
+/// API key, minimum and maximum version. These versions need the least code.
 const VERSIONS: [(i16, i16, i16); 5] = [
     (PRODUCE, 3, 4),
     (FETCH, 4, 4),
@@ -65,7 +65,7 @@ struct Floor {
 
 #[derive(Default)]
 struct Log {
-    /// Bytes written since the start; the place in the file is the rest by its size.
+    /// Bytes written since startup. The file position is this value modulo the file size.
     end: u64,
     partitions: HashMap<(String, i32), Partition>,
 }
@@ -77,7 +77,7 @@ struct Partition {
     batches: BTreeMap<i64, Batch>,
 }
 
-/// Where a batch lies, counted as `Log::end` is.
+/// A batch's location, counted like `Log::end`.
 #[derive(Clone, Copy)]
 struct Batch {
     position: u64,
@@ -88,16 +88,16 @@ struct Batch {
 struct Arrival {
     partition: (String, i32),
     first_offset: i64,
-    /// In the connection's buffer.
+    /// The position in the connection's buffer.
     at: usize,
     length: usize,
 }
 
-/// What goes back: bytes, and stretches of the file between them.
+/// Pending responses: bytes, interleaved with file ranges.
 #[derive(Default)]
 struct Answers {
     bytes: Vec<u8>,
-    /// Each with the number of bytes that go before it.
+    /// Each batch with its insertion position in `bytes`.
     batches: Vec<(usize, i64, Batch)>,
 }
 
@@ -204,7 +204,7 @@ impl Floor {
         Ok(())
     }
 
-    /// None where the request cannot be read.
+    /// Returns `None` if the request is malformed.
     fn answer(
         &self,
         mut request: Request,
@@ -247,7 +247,7 @@ impl Floor {
         Some(())
     }
 
-    /// Whether an answer is wanted.
+    /// Returns whether the request expects a response.
     fn produce(
         &self,
         request: &mut Request,
@@ -282,11 +282,11 @@ impl Floor {
         Some(acks != 0)
     }
 
-    /// Waits until there is something, as long as the request allows.
+    /// Waits for records, up to the request's maximum wait.
     fn fetch(&self, request: &mut Request, out: &mut Answers) -> Option<()> {
         request.i32()?; // replica
         let wait = Duration::from_millis(u64::try_from(request.i32()?).ok()?);
-        request.i32()?; // least bytes: one is taken for all
+        request.i32()?; // min bytes: always treated as 1
         let bytes_max = usize::try_from(request.i32()?).ok()?;
         request.i8()?; // isolation level
         let (until, body, begun) = (Instant::now() + wait, request.at, out.bytes.len());
@@ -372,7 +372,7 @@ impl Floor {
 }
 
 impl Log {
-    /// Room in one piece.
+    /// Reserves a contiguous range of the file.
     fn reserve(&mut self, length: u64) -> u64 {
         if self.end % FILE_BYTES + length > FILE_BYTES {
             self.end = self.end.next_multiple_of(FILE_BYTES);
@@ -382,7 +382,7 @@ impl Log {
         position
     }
 
-    /// One partition of a fetch's answer, behind its number; gives the bytes of its batches.
+    /// Writes one partition of a fetch response, after its index. Returns the size of its batches.
     fn read(&self, topic: &str, index: i32, offset: i64, most: usize, out: &mut Answers) -> usize {
         let partition = self.partitions.get(&(topic.to_owned(), index));
         let end = partition.map_or(0, |it| it.next_offset);
@@ -410,7 +410,7 @@ fn whole_frame(bytes: &[u8]) -> Option<usize> {
     (bytes.len() >= length).then_some(length)
 }
 
-/// A request that ends where `bytes` do.
+/// A reader for a request that extends to the end of `bytes`.
 struct Request<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -439,13 +439,13 @@ impl<'a> Request<'a> {
         Some(i64::from_be_bytes(self.take(8)?.try_into().ok()?))
     }
 
-    /// Empty where it is null.
+    /// Returns an empty string for null.
     fn string(&mut self) -> Option<&'a str> {
         let length = self.i16()?.max(0);
         std::str::from_utf8(self.take(length as usize)?).ok()
     }
 
-    /// Walks through the topics and partitions that are asked for; the answer has the same form.
+    /// Iterates over the requested topics and partitions, and writes the same structure to the response.
     fn each_partition(
         &mut self,
         out: &mut Answers,
@@ -490,7 +490,7 @@ impl Answers {
         const OFFSET_BYTES: usize = 8;
         let mut sent = 0;
         for (before, first_offset, batch) in &self.batches {
-            // The producer did not know the offset; the file has what it wrote.
+            // The file has the batch as the producer sent it, so the base offset is sent separately.
             let mut own = self.bytes[sent..*before].to_vec();
             own.extend_from_slice(&first_offset.to_be_bytes());
             stream.write_all(&own)?;
