@@ -23,7 +23,7 @@ use ringmain_protocol::batch::{Compression, assign};
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::names::{FileKind, file_name};
 use ringmain_storage::{
-    CompactionPace, CompactionRules, Log, LogConfig, PartitionCheckpoint, Retention,
+    CompactionRules, CompactionThrottle, Log, LogConfig, PartitionCheckpoint, Retention,
 };
 
 use engine::{Engine, Failure, NOW, placed};
@@ -38,7 +38,7 @@ const KEYS_MAX: usize = 1 << 20;
 const APPENDERS: u32 = 64;
 /// Compaction alternately runs and pauses for this long, so that appends with and without it see the same device speed,
 /// which changes from minute to minute.
-const TURN: Duration = Duration::from_millis(500);
+const PHASE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Parser)]
 struct Options {
@@ -111,7 +111,7 @@ impl Bench {
                 let value = [record as u8; RECORD_BYTES - 32];
                 builder.push(NOW, Some(key.as_bytes()), Some(&value), &[]);
             }
-            log.wait_for_room().await?;
+            log.wait_for_capacity().await?;
             append(&log, builder.build(Compression::None), BATCH_RECORDS as i64)?;
         }
         log.wait_durable(log.log_end_offset()).await?;
@@ -142,21 +142,21 @@ impl Bench {
         sleep(Duration::from_secs(2)).await;
         load.take_latency();
         let rests = Rc::new(Cell::new(false));
-        self.engine.core.set_compaction_pace(resting(&rests));
+        self.engine.core.set_compaction_throttle(resting(&rests));
         let (mut alone, mut beside) = (Vec::new(), Vec::new());
         let began = Instant::now();
         let bytes = or(compact(&log), async {
             loop {
-                sleep(TURN).await;
+                sleep(PHASE).await;
                 beside.push(load.take_latency());
                 rests.set(true);
-                sleep(TURN).await;
+                sleep(PHASE).await;
                 alone.push(load.take_latency());
                 rests.set(false);
             }
         });
         let bytes = bytes.await?;
-        let rested = TURN * alone.len() as u32;
+        let rested = PHASE * alone.len() as u32;
         let worked = began.elapsed() - rested;
         report("appends alone", rested, 0, None, &alone);
         report("compaction beside appends", worked, bytes, None, &beside);
@@ -208,7 +208,7 @@ impl Bench {
 }
 
 /// Returns a throttle that pauses compaction while `rests` is set.
-fn resting(rests: &Rc<Cell<bool>>) -> CompactionPace {
+fn resting(rests: &Rc<Cell<bool>>) -> CompactionThrottle {
     let rests = Rc::clone(rests);
     Rc::new(move |_| {
         let rests = Rc::clone(&rests);

@@ -210,8 +210,8 @@ fn counts_that_claim_more_than_the_frame_holds_are_refused() {
                         let _ = wire.send_frame(&frame);
                         // A fetch may wait, and acks=0 has no response.
                         let may_be_silent = key == 0 || key == 1;
-                        let patience = if may_be_silent { 5 } else { 10_000 };
-                        wire.read_timeout(Duration::from_millis(patience));
+                        let time_limit = if may_be_silent { 5 } else { 10_000 };
+                        wire.read_timeout(Duration::from_millis(time_limit));
                         let what = format!("key {key} v{version}, {claim:?} at {shift}");
                         let silent = wire.outcome() == Outcome::Silent;
                         assert!(may_be_silent || !silent, "{what}");
@@ -329,7 +329,7 @@ fn lengths_that_are_never_filled_cost_no_memory() {
 
 #[test]
 #[ignore = "gate"]
-fn garbage_disturbs_nobody() {
+fn garbage_does_not_affect_other_clients() {
     beside_a_good_client(|broker| {
         let mut generator = SimRandom::new(1);
         let mut random = move || generator.next_u64();
@@ -376,7 +376,7 @@ fn garbage_disturbs_nobody() {
 
 #[test]
 #[ignore = "gate"]
-fn half_open_and_silent_connections_are_borne() {
+fn half_open_and_silent_connections_are_tolerated() {
     beside_a_good_client(|broker| {
         let mut open: Vec<Wire> = (0..300).map(|_| broker.wire()).collect();
         for (index, wire) in open.iter_mut().enumerate() {
@@ -486,7 +486,7 @@ fn large_requests_do_not_wait_for_each_other_s_memory() {
 
 #[test]
 #[ignore = "gate, release"]
-fn a_peer_that_never_reads_its_answers_costs_bounded_memory() {
+fn a_peer_that_never_reads_its_responses_costs_bounded_memory() {
     beside_a_good_client(|broker| {
         let topic = unique_topic("unread");
         let mut writer = broker.wire();
@@ -540,7 +540,7 @@ fn small_batches_that_unpack_to_much_cost_bounded_memory() {
 
 #[test]
 #[ignore = "gate"]
-fn pipelined_requests_beyond_reason_are_answered_in_order() {
+fn excessive_pipelined_requests_get_responses_in_order() {
     beside_a_good_client(|broker| {
         let mut wire = broker.wire();
         let topic = unique_topic("pipeline");

@@ -46,7 +46,7 @@ const KEYED: usize = 1 << 40;
 const MEMBERS: u64 = 2;
 const MOVE_EVERY: Duration = Duration::from_secs(2);
 /// Longer than any operation takes unless it is stuck.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The allowed fluctuation, in bytes and in files.
 const MEMORY_SLACK: u64 = 48 << 20;
 const FILES_SLACK: usize = 48;
@@ -129,7 +129,7 @@ fn produce_all(shared: &Shared) {
         }
     }
     producer
-        .flush(PATIENCE)
+        .flush(TIMEOUT)
         .expect("all records are acknowledged");
     note_acknowledged(shared, &deliveries);
 }
@@ -206,7 +206,7 @@ fn check(
     assert_eq!(number as i64, offset, "partition {partition}");
     let due = positions.insert(partition, offset + 1).unwrap_or(offset);
     if offset > due {
-        let asked = consumer.fetch_watermarks("records", partition, PATIENCE);
+        let asked = consumer.fetch_watermarks("records", partition, TIMEOUT);
         let (start, _) = asked.expect("the partition's start");
         assert!(
             start >= offset,
@@ -286,7 +286,7 @@ impl Soak {
                 consumed.load(Ordering::Relaxed),
             )
         };
-        eventually("records are produced and read", PATIENCE, || {
+        eventually("records are produced and read", TIMEOUT, || {
             let now = counts();
             now.0 > self.last.0 && now.1 > self.last.1
         });

@@ -10,7 +10,7 @@ use crate::support::calls::{create_topic, pin, produce_ok};
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, pair_of_cores, unique_topic};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn pause_and_cost_of_a_move() {
     let cores = pair_of_cores().expect("two cores");
@@ -50,7 +50,7 @@ fn pauses(broker: &Broker, topic: &str, cores: [usize; 2]) -> String {
     for number in 0..=MOVES {
         let core = cores[number % 2];
         pin(&mut wire, topic, &[core]);
-        eventually("it has moved", PATIENCE, || {
+        eventually("it has moved", TIMEOUT, || {
             let (_, body) = broker.admin_get("/v1/status");
             let status: serde_json::Value = serde_json::from_str(&body).expect("JSON");
             let last = &status["moves"][0];
@@ -88,7 +88,7 @@ fn cost(broker: &Broker, cores: [usize; 2]) -> Duration {
     let go_to = |wire: &mut Wire, core: usize, count: usize| {
         let end = moves() + count;
         pin(wire, &topic, &[core; PARTITIONS]);
-        eventually("all have moved", PATIENCE, || moves() == end);
+        eventually("all have moved", TIMEOUT, || moves() == end);
     };
     go_to(&mut wire, cores[0], PARTITIONS / 2);
     let before = broker.cpu_time();

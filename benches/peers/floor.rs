@@ -95,7 +95,7 @@ struct Arrival {
 
 /// Pending responses: bytes, interleaved with file ranges.
 #[derive(Default)]
-struct Answers {
+struct Responses {
     bytes: Vec<u8>,
     /// Each batch with its insertion position in `bytes`.
     batches: Vec<(usize, i64, Batch)>,
@@ -137,7 +137,7 @@ impl Floor {
         let buffer = &mut memory[aligned..][..BUFFER_BYTES];
         let (mut start, mut end) = (0, 0);
         loop {
-            let (mut answers, mut arrivals) = (Answers::default(), Vec::new());
+            let (mut answers, mut arrivals) = (Responses::default(), Vec::new());
             let mut next = start;
             while let Some(frame) = whole_frame(&buffer[next..end]) {
                 let request = Request {
@@ -208,7 +208,7 @@ impl Floor {
     fn answer(
         &self,
         mut request: Request,
-        out: &mut Answers,
+        out: &mut Responses,
         arrivals: &mut Vec<Arrival>,
     ) -> Option<()> {
         let (key, version) = (request.i16()?, request.i16()?);
@@ -251,7 +251,7 @@ impl Floor {
     fn produce(
         &self,
         request: &mut Request,
-        out: &mut Answers,
+        out: &mut Responses,
         arrivals: &mut Vec<Arrival>,
     ) -> Option<bool> {
         request.string()?; // transactional id
@@ -283,7 +283,7 @@ impl Floor {
     }
 
     /// Waits for records, up to the request's maximum wait.
-    fn fetch(&self, request: &mut Request, out: &mut Answers) -> Option<()> {
+    fn fetch(&self, request: &mut Request, out: &mut Responses) -> Option<()> {
         request.i32()?; // replica
         let wait = Duration::from_millis(u64::try_from(request.i32()?).ok()?);
         request.i32()?; // min bytes: always treated as 1
@@ -312,7 +312,7 @@ impl Floor {
         }
     }
 
-    fn list_offsets(&self, request: &mut Request, out: &mut Answers) -> Option<()> {
+    fn list_offsets(&self, request: &mut Request, out: &mut Responses) -> Option<()> {
         const EARLIEST: i64 = -2;
         request.i32()?; // replica
         let log = self.log();
@@ -332,7 +332,7 @@ impl Floor {
         })
     }
 
-    fn metadata(&self, request: &mut Request, out: &mut Answers) -> Option<()> {
+    fn metadata(&self, request: &mut Request, out: &mut Responses) -> Option<()> {
         const NODE: i32 = 1;
         let count = request.i32()?;
         let mut topics: Vec<String> = Vec::new();
@@ -383,7 +383,7 @@ impl Log {
     }
 
     /// Writes one partition of a fetch response, after its index. Returns the size of its batches.
-    fn read(&self, topic: &str, index: i32, offset: i64, most: usize, out: &mut Answers) -> usize {
+    fn read(&self, topic: &str, index: i32, offset: i64, most: usize, out: &mut Responses) -> usize {
         let partition = self.partitions.get(&(topic.to_owned(), index));
         let end = partition.map_or(0, |it| it.next_offset);
         out.i16(0);
@@ -448,8 +448,8 @@ impl<'a> Request<'a> {
     /// Iterates over the requested topics and partitions, and writes the same structure to the response.
     fn each_partition(
         &mut self,
-        out: &mut Answers,
-        mut answer: impl FnMut(&mut Self, &mut Answers, &str, i32) -> Option<()>,
+        out: &mut Responses,
+        mut answer: impl FnMut(&mut Self, &mut Responses, &str, i32) -> Option<()>,
     ) -> Option<()> {
         let topics = self.i32()?;
         out.i32(topics);
@@ -468,7 +468,7 @@ impl<'a> Request<'a> {
     }
 }
 
-impl Answers {
+impl Responses {
     fn i16(&mut self, value: i16) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }

@@ -47,7 +47,7 @@ pub const ALLOWED_SCHEMA_IDS_PER_CORE_MAX: usize = 16_384;
 const _: () = assert!(ALLOWED_SCHEMA_IDS_PER_CORE_MAX >= 2 * SCHEMA_IDS_PER_BATCH_MAX);
 
 /// How long a batch waits for the schema registry. Beyond it: KAFKA_STORAGE_ERROR, after which producers retry.
-pub const SCHEMA_ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
+pub const SCHEMA_REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Threads of one core for each lane of CPU-heavy work. Further jobs wait.
 pub const WORKER_THREADS_PER_LANE_MAX: usize = 2;
@@ -77,8 +77,8 @@ pub const COPIED_PEER_PIECE_BYTES_MAX: usize = 2 * 1024;
 /// read ahead, and small enough to bound a connection's memory.
 pub const FILE_READ_BYTES: usize = 512 * 1024;
 
-/// The read size from which [`READ_AHEAD_BYTES_SPARING`] is derived.
-pub const FILE_READ_BYTES_SPARING: usize = 64 * 1024;
+/// The read size from which [`READ_AHEAD_BYTES_LOW_MEMORY`] is derived.
+pub const FILE_READ_BYTES_LOW_MEMORY: usize = 64 * 1024;
 
 /// Direct reads that one response has started and not sent: reads of 20 KiB need this depth for the device's rate.
 pub const READS_PER_REPLY_MAX: usize = 96;
@@ -86,7 +86,7 @@ pub const READS_PER_REPLY_MAX: usize = 96;
 /// Memory for one response's read-ahead, in bytes, held until it is written to the socket. The second limit applies
 /// while the core is short of response memory.
 pub const READ_AHEAD_BYTES_MAX: usize = 8 * FILE_READ_BYTES;
-pub const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
+pub const READ_AHEAD_BYTES_LOW_MEMORY: usize = 2 * FILE_READ_BYTES_LOW_MEMORY;
 
 /// Bytes that a core prefetches for fetch requests that have not arrived yet.
 pub const PREFETCH_BYTES_PER_CORE_MAX: usize = 32 << 20;
@@ -177,7 +177,7 @@ pub const SEND_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The hard limit on a core's unsent replies, in bytes. At it, no large request starts except Produce, and connections
 /// that have stopped reading are closed. Fetched records use at most three quarters of it.
-pub const UNSENT_REPLY_BYTES_PER_CORE_END: usize = 2 * UNSENT_REPLY_BYTES_PER_CORE_MAX;
+pub const UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX: usize = 2 * UNSENT_REPLY_BYTES_PER_CORE_MAX;
 
 /// A connection's ready replies are coalesced into one write up to this many bytes.
 pub const GATHERED_REPLY_BYTES_MAX: u64 = 64 << 10;
@@ -210,7 +210,7 @@ pub const MALFORMED_STRINGS_BYTES_MAX: usize = 4 << 20;
 /// How often a request may repeat an entity with a large description: a group, a resource, a partition's producers.
 /// Clients name each once, and ten repeated bytes could cost 100 KB each time. Beyond it the connection is closed, as
 /// for any malformed request.
-pub const NAMED_TIMES_MAX: usize = 4;
+pub const ENTITY_REPEATS_MAX: usize = 4;
 
 /// Batches remembered per producer and partition, so that a retry gets its original offset. Clients keep at most five
 /// in flight (KIP-98). An older retry gets OUT_OF_ORDER_SEQUENCE_NUMBER.

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_is_in_range_whatever_is_asked() {
+    fn the_owner_is_in_range_for_any_input() {
         for partition in [i32::MIN, -1, 0, i32::MAX] {
             for shard_count in [0, 1, 2, u16::MAX] {
                 let shard = shard_of(TopicId(Uuid::max()), partition, shard_count);

@@ -7,12 +7,12 @@ const BYTES_MAX: usize = 512 << 10;
 
 /// A single-threaded free list.
 #[derive(Default)]
-pub struct Spares<T> {
+pub struct FreeList<T> {
     values: RefCell<Vec<(T, usize)>>,
     bytes: Cell<usize>,
 }
 
-impl<T: Default> Spares<T> {
+impl<T: Default> FreeList<T> {
     /// Returns a recycled value, which is not cleared, or a new one.
     pub fn take(&self) -> T {
         let (value, bytes) = self.values.borrow_mut().pop().unwrap_or_default();
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn values_beyond_the_limit_are_dropped() {
-        let spares = Spares::default();
+        let spares = FreeList::default();
         for _ in 0..2 {
             (1..=3).for_each(|value| spares.put(value, BYTES_MAX / 3));
             assert_eq!([(); 3].map(|()| spares.take()), [2, 1, 0]);

@@ -34,7 +34,7 @@ where
 
 impl<K: Clone + Eq + Hash + Ord> Timers<K> {
     /// Stale entries are not purged from a queue smaller than this.
-    const UNCLEAN_MAX: usize = 1024;
+    const PURGE_THRESHOLD: usize = 1024;
 
     /// Starts a timer, or resets it if it is running.
     pub fn set(&mut self, key: K, due: Instant) {
@@ -47,7 +47,7 @@ impl<K: Clone + Eq + Hash + Ord> Timers<K> {
         let queued = due;
         self.running.insert(key.clone(), Running { due, queued });
         self.queue.push(Reverse((due, key)));
-        if self.queue.len() > Self::UNCLEAN_MAX.max(2 * self.running.len()) {
+        if self.queue.len() > Self::PURGE_THRESHOLD.max(2 * self.running.len()) {
             let running = &self.running;
             let counts = |key: &K, at: Instant| running.get(key).is_some_and(|it| it.queued == at);
             self.queue.retain(|Reverse((at, key))| counts(key, *at));
@@ -103,7 +103,7 @@ mod tests {
     proptest! {
         /// Compares with a plain map of deadlines.
         #[test]
-        fn timers_run_out_at_their_last_time_and_once(
+        fn timers_expire_once_at_their_latest_deadline(
             steps in proptest::collection::vec((0_u8..6, 0_u64..50, any::<bool>()), 0..200)
         ) {
             let start = Instant::now();
@@ -147,6 +147,6 @@ mod tests {
             timers.set(key, start + Duration::from_secs(1800));
             timers.cancel(&key);
         }
-        assert!(timers.queue.len() <= 2 * Timers::<i32>::UNCLEAN_MAX);
+        assert!(timers.queue.len() <= 2 * Timers::<i32>::PURGE_THRESHOLD);
     }
 }

@@ -147,7 +147,7 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
 
 /// Returns the matching ACLs, sorted.
 fn find(cluster: &mut Cluster, args: &FilterArgs, is_broad: bool) -> Result<Vec<Acl>, Failure> {
-    let mut acls = cluster.patiently(|it| it.home().acls())?;
+    let mut acls = cluster.with_retries(|it| it.home().acls())?;
     acls.retain(|acl| {
         args.common
             .selection

@@ -50,7 +50,7 @@ mod volumes;
 mod voters;
 
 /// The interval over which the cores' per-second rates are sampled.
-const WATCHED: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Inspect, balance or shrink a cluster, or run one on this machine.
 #[derive(Debug, Args)]
@@ -206,7 +206,9 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let running = match args.json {
         // `is_healthy` depends on the list, so it gets the whole of `--timeout`.
         true => cluster.home().reassignments(),
-        false => availability::connect_apart(&cluster, &home).and_then(|mut it| it.reassignments()),
+        false => {
+            availability::connect_separately(&cluster, &home).and_then(|mut it| it.reassignments())
+        }
     };
     let running = running.ok();
     let (mut disk_problems, mut remote_problems) = (Vec::new(), Vec::new());
@@ -219,9 +221,9 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             if before.is_some() {
                 first = admin.status(args.connect.timeout)?;
             }
-            std::thread::sleep(WATCHED);
+            std::thread::sleep(SAMPLE_INTERVAL);
             let second = admin.status(args.connect.timeout)?;
-            second.tell_of_hidden_text();
+            second.warn_of_hidden_text();
             let offline = second.offline_partitions.clone();
             registry_warnings = second.registry_warnings();
             disk_problems.clone_from(&second.disk_problems);
@@ -271,7 +273,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(mut replication) = replication {
         replication.name_topics(&info, || {
-            let client = availability::connect_apart(&cluster, &home);
+            let client = availability::connect_separately(&cluster, &home);
             let found = client.map(|mut it| availability::under_min_isr(&mut it, &info));
             found.unwrap_or_default()
         });
@@ -306,7 +308,7 @@ fn no_admin(home: &str) -> Failure {
 fn report(
     info: &ClusterInfo,
     node: Option<Node>,
-    told: Vec<AdminOffline>,
+    admin_offline: Vec<AdminOffline>,
     moves: Option<&Reassignments>,
 ) -> Report {
     let partitions = || {
@@ -327,8 +329,10 @@ fn report(
             (format!("{topic}-{}", partition.index), reason)
         })
         .collect_compact();
-    let (unnamed, told): (Vec<_>, Vec<_>) = told.into_iter().partition(|it| it.partition == HIDDEN);
-    for AdminOffline { partition, reason } in told {
+    let (unnamed, admin_offline): (Vec<_>, Vec<_>) = admin_offline
+        .into_iter()
+        .partition(|it| it.partition == HIDDEN);
+    for AdminOffline { partition, reason } in admin_offline {
         if reason != HIDDEN || !offline.contains_key(&partition) {
             offline.insert(partition, reason);
         }
@@ -435,7 +439,7 @@ mod tests {
     use ringmain_client::{BrokerInfo, PartitionInfo};
 
     #[test]
-    fn partitions_in_trouble_are_told_with_their_reason() {
+    fn unhealthy_partitions_are_reported_with_their_reason() {
         let partition = |index, leader_id: i32, in_sync: &[i32], offline: &[i32]| PartitionInfo {
             index,
             leader: (leader_id >= 0).then(|| "a:1".to_owned()),
@@ -465,11 +469,11 @@ mod tests {
             topics: vec![topic],
             ..ClusterInfo::default()
         };
-        let told = AdminOffline {
+        let admin_offline = AdminOffline {
             partition: "t-4".to_owned(),
             reason: "its file is damaged".to_owned(),
         };
-        let report = report(&info, None, vec![told], None);
+        let report = report(&info, None, vec![admin_offline], None);
         let text = |troubles: &[Trouble]| {
             let lines: Vec<String> = troubles
                 .iter()
@@ -498,7 +502,7 @@ mod tests {
             partitions: vec![PartitionInfo::default()],
             ..TopicInfo::default()
         };
-        for (topics, told, expected) in [
+        for (topics, admin_offline, expected) in [
             (vec![], &[HIDDEN, HIDDEN][..], &[HIDDEN, HIDDEN][..]),
             (vec![leaderless.clone()], &[HIDDEN][..], &["t-0"][..]),
             (vec![leaderless], &["t-0"][..], &["t-0"][..]),
@@ -507,11 +511,11 @@ mod tests {
                 topics,
                 ..ClusterInfo::default()
             };
-            let told = told.iter().map(|it| AdminOffline {
+            let admin_offline = admin_offline.iter().map(|it| AdminOffline {
                 partition: (*it).to_owned(),
                 reason: HIDDEN.to_owned(),
             });
-            let offline = report(&info, None, told.collect(), None).offline_partitions;
+            let offline = report(&info, None, admin_offline.collect(), None).offline_partitions;
             let names: Vec<&str> = offline.iter().map(|it| &*it.partition).collect();
             assert_eq!(names, expected);
             assert_eq!(offline[0].reason == HIDDEN, expected[0] == HIDDEN);

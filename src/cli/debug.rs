@@ -213,7 +213,7 @@ fn in_parallel<T: Send, R: Send>(
 
 fn reason(failure: Failure) -> String {
     match failure {
-        Failure::Told { message, .. } => message,
+        Failure::Message { message, .. } => message,
         Failure::NoReader | Failure::Signal(_) => "interrupted".to_owned(),
     }
 }

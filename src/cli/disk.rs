@@ -126,7 +126,7 @@ fn describe_nodes(cluster: &mut Cluster, only: Option<i32>) -> Result<(Vec<Node>
     }
     let down = match only {
         Some(_) => Vec::new(),
-        None => cluster.patiently(Cluster::fenced_brokers)?,
+        None => cluster.with_retries(Cluster::fenced_brokers)?,
     };
     for id in &down {
         tell(&format!("node {id} is down"));

@@ -120,9 +120,9 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
 
 /// Returns a group and its offsets. A group that has only committed offsets, and no members, also exists.
 fn find(cluster: &mut Cluster, group: &str) -> Result<(DescribedGroup, Positions), Failure> {
-    let info = cluster.ask_coordinator(group, |coordinator| coordinator.describe_group(group))?;
+    let info = cluster.call_coordinator(group, |coordinator| coordinator.describe_group(group))?;
     let positions =
-        cluster.ask_coordinator(group, |coordinator| coordinator.group_positions(group))?;
+        cluster.call_coordinator(group, |coordinator| coordinator.group_positions(group))?;
     match info {
         Some(info) => Ok((info, positions)),
         None if !positions.offsets.is_empty() => Ok((DescribedGroup::default(), positions)),
@@ -142,7 +142,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let group = args.group.as_str();
     let offsets = cluster
-        .ask_coordinator(group, |coordinator| coordinator.group_positions(group))?
+        .call_coordinator(group, |coordinator| coordinator.group_positions(group))?
         .offsets;
     let known: Vec<(String, i32)> = offsets.keys().cloned().collect();
     let topics = match args.topic.is_empty() {
@@ -186,7 +186,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     args.connect
         .target(&mut cluster)
         .confirm(args.yes, question, "no offset was changed")?;
-    let now = cluster.ask_coordinator(group, |it| it.group_positions(group))?;
+    let now = cluster.call_coordinator(group, |it| it.group_positions(group))?;
     if offset_reset::is_outdated(&resets, &now.offsets) {
         return Err(Failure::run(format!(
             "the offsets of group `{group}` have changed meanwhile, so none was set; run the command again"
@@ -268,7 +268,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     // Delete all groups even if stdout has been closed.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());
     let result: Result<(), Failure> = groups.into_iter().try_for_each(|group| {
-        cluster.ask_coordinator(group, |coordinator| coordinator.delete_group(group))?;
+        cluster.call_coordinator(group, |coordinator| coordinator.delete_group(group))?;
         deleted.push(group);
         if !args.json && printed.is_ok() {
             printed = print_line(&format!("deleted group `{group}`"));

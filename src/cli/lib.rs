@@ -146,7 +146,7 @@ fn run(definition: clap::Command) -> ExitCode {
         });
     match result {
         Ok(()) | Err(Failure::NoReader) => ExitCode::SUCCESS,
-        Err(Failure::Told { message, code }) => {
+        Err(Failure::Message { message, code }) => {
             tell(&message);
             ExitCode::from(code)
         }

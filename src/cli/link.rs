@@ -435,7 +435,7 @@ impl BothArgs {
         };
         // The client's advice names the option as the other commands spell it, so rename the option.
         connect().map_err(|failure| match failure {
-            Failure::Told { message, code } => Failure::Told {
+            Failure::Message { message, code } => Failure::Message {
                 message: message.replace("--command-config", "--target-config"),
                 code,
             },

@@ -237,7 +237,7 @@ fn find(cluster: &mut Cluster, wanted: &Entity) -> Result<Vec<Row>, Failure> {
                 || (kind == QuotaEntity::IP && name.is_some() && address(it) == address(name))
         })
     };
-    let all = cluster.patiently(|it| it.home().quotas())?.into_iter();
+    let all = cluster.with_retries(|it| it.home().quotas())?.into_iter();
     Ok(all
         .filter(|(entity, _)| wanted.iter().all(|(kind, name)| has(entity, kind, name)))
         .map(|(entity, quotas)| Row { entity, quotas })

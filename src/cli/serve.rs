@@ -113,7 +113,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         }
     }
     let ended = run_node(&config);
-    if let Err(Failure::Told { message, code }) = &ended {
+    if let Err(Failure::Message { message, code }) = &ended {
         logging::exit(*code, message);
     }
     logging::flush();
@@ -130,7 +130,7 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
             }
             match check_host(&config) {
                 Ok(chosen) => io_backend = chosen,
-                Err(Failure::Told { message, .. }) => problems.push(message),
+                Err(Failure::Message { message, .. }) => problems.push(message),
                 _ => {}
             }
             // Loading a key store logs warnings, such as for an expiring certificate.
@@ -155,7 +155,7 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
 
 /// Prints the warnings that depend on the host. Returns the backend, which a dedicated controller does not have.
 fn check_host(config: &BrokerConfig) -> Result<Option<IoBackend>, Failure> {
-    let host = Host::look(config)?;
+    let host = Host::inspect(config)?;
     if !config.cluster.has_broker_role {
         return Ok(None);
     }
@@ -181,7 +181,7 @@ fn choose_backend(fitted: &Fitted) -> Result<backend::Choice, Failure> {
 }
 
 fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
-    let host = Host::look(config)?;
+    let host = Host::inspect(config)?;
     if !config.cluster.has_broker_role {
         return run_controller(config, &host);
     }

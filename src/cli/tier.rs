@@ -150,7 +150,7 @@ pub fn run(args: TierArgs) -> Result<(), Failure> {
     }
 }
 
-fn ask_status(
+fn fetch_status(
     admin: &AdminClient,
     topic: Option<&str>,
     connect: &ConnectArgs,
@@ -174,12 +174,12 @@ pub(super) fn of_topic(
 ) -> Result<TierStatus, String> {
     let found = locate(admin, connect, cluster).ok().flatten();
     let (admin, _) = found.ok_or("they need --admin HOST:PORT of a Ringmain broker")?;
-    ask_status(&admin, Some(topic), connect)
+    fetch_status(&admin, Some(topic), connect)
 }
 
 fn status(args: &StatusArgs) -> Result<(), Failure> {
     let node = &args.node;
-    let status = ask_status(&node.admin()?, args.topic.as_deref(), &node.connect);
+    let status = fetch_status(&node.admin()?, args.topic.as_deref(), &node.connect);
     let status = status.map_err(Failure::run)?;
     match node.json {
         true => print_json(&status)?,
@@ -250,7 +250,8 @@ struct VerifiedPartition<'a> {
 
 fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let (node, admin) = (&args.node, args.node.admin()?);
-    let status = ask_status(&admin, args.topic.as_deref(), &node.connect).map_err(Failure::run)?;
+    let status =
+        fetch_status(&admin, args.topic.as_deref(), &node.connect).map_err(Failure::run)?;
     let mut all = Vec::new();
     for partition in &status.partitions {
         let it = verify_partition(&admin, partition, args).map_err(Failure::run)?;

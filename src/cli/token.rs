@@ -185,7 +185,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut cluster = args.common.connect.connect()?;
     let mut tokens = match &args.id {
         Some(id) => vec![find(&mut cluster, id)?],
-        None => cluster.patiently(|it| it.home().tokens())?,
+        None => cluster.with_retries(|it| it.home().tokens())?,
     };
     tokens.retain(|it| args.owner.as_ref().is_none_or(|owner| it.owner == *owner));
     tokens.sort_compact_by(|a, b| (a.issued_at_ms, &a.id).cmp(&(b.issued_at_ms, &b.id)));
@@ -220,7 +220,7 @@ fn expire(args: &ExpireArgs) -> Result<(), Failure> {
 }
 
 fn find(cluster: &mut Cluster, id: &str) -> Result<Token, Failure> {
-    let tokens = cluster.patiently(|it| it.home().tokens())?;
+    let tokens = cluster.with_retries(|it| it.home().tokens())?;
     // The error omits the argument, because it may be an HMAC.
     tokens.into_iter().find(|it| it.id == id).ok_or_else(|| {
         Failure::run(

@@ -145,7 +145,7 @@ fn apply(machine: &Machine, args: ApplyArgs) -> Result<(), Failure> {
     };
     // Apply all changes even if stdout has been closed.
     let (mut printed, mut made) = (Ok(()), Vec::new());
-    let told = |change: &apply::Change| {
+    let on_change = |change: &apply::Change| {
         if args.json {
             made.push(change.clone());
         } else if printed.is_ok() {
@@ -154,12 +154,12 @@ fn apply(machine: &Machine, args: ApplyArgs) -> Result<(), Failure> {
     };
     let (outcome, done) = match (args.dry_run, args.undo) {
         (true, _) => {
-            changes.iter().for_each(told);
+            changes.iter().for_each(on_change);
             (Ok(()), "would be changed")
         }
-        (false, true) => (apply::undo(machine, &changes, told), "restored"),
+        (false, true) => (apply::undo(machine, &changes, on_change), "restored"),
         (false, false) => (
-            apply::apply(machine, &changes, told),
+            apply::apply(machine, &changes, on_change),
             "changed until the next reboot",
         ),
     };

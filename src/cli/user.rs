@@ -140,7 +140,7 @@ fn list(args: &CommonArgs) -> Result<(), Failure> {
     let users = args
         .connect
         .connect()?
-        .patiently(|it| it.home().users(None))?;
+        .with_retries(|it| it.home().users(None))?;
     let rows: Vec<UserRow<'_>> = users
         .iter()
         .map(|(name, it)| UserRow::new(name, it))
@@ -208,21 +208,21 @@ fn set_password(
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let name = &args.name;
     let mut cluster = args.common.connect.connect()?;
-    let mut doomed = require(&mut cluster, name)?;
-    let count = doomed.len();
-    doomed.retain(|it, _| args.mechanism.is_none_or(|only| only == *it));
-    if doomed.is_empty() {
+    let mut to_delete = require(&mut cluster, name)?;
+    let count = to_delete.len();
+    to_delete.retain(|it, _| args.mechanism.is_none_or(|only| only == *it));
+    if to_delete.is_empty() {
         return Err(Failure::run(format!(
             "user `{name}` has no password for that mechanism; `ringmain user list` shows what there is"
         )));
     }
-    let question = || format!("Delete user `{name}` for {}?", names(&doomed));
+    let question = || format!("Delete user `{name}` for {}?", names(&to_delete));
     args.common
         .connect
         .target(&mut cluster)
         .confirm(args.yes, question, "nothing was deleted")?;
     let mut done = Credentials::new();
-    for (&mechanism, &iterations) in &doomed {
+    for (&mechanism, &iterations) in &to_delete {
         cluster
             .with_failover(|it| it.home().delete_credential(name, mechanism))
             .map_err(|error| partly_deleted(error, &done))?;
@@ -230,17 +230,17 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     }
     cluster.await_brokers(|client| {
         let shown = client.users(Some(name))?.remove(name).unwrap_or_default();
-        Ok(doomed.keys().all(|it| !shown.contains_key(it)))
+        Ok(to_delete.keys().all(|it| !shown.contains_key(it)))
     });
-    let verb = match doomed.len() == count {
+    let verb = match to_delete.len() == count {
         true => "deleted",
         false => "deleted a password of",
     };
-    report(&args.common, verb, name, &doomed)
+    report(&args.common, verb, name, &to_delete)
 }
 
 fn find(cluster: &mut Cluster, name: &str) -> Result<Option<Credentials>, Failure> {
-    let mut users = cluster.patiently(|it| it.home().users(Some(name)))?;
+    let mut users = cluster.with_retries(|it| it.home().users(Some(name)))?;
     Ok(users.remove(name))
 }
 

@@ -48,7 +48,7 @@ impl Cluster {
         &mut self,
         scope: Scope<'_>,
     ) -> Result<Vec<DescribedConfig>, ClientError> {
-        let mut configs = self.patiently(|cluster| {
+        let mut configs = self.with_retries(|cluster| {
             cluster
                 .client_for(scope)?
                 .describe_configs(scope.resource(), None)

@@ -18,7 +18,7 @@ use ringmain_config::client::ClientProperties;
 /// How long a command waits for its change to propagate to one broker.
 pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The minimum Jaro-Winkler similarity at which an existing topic is suggested for an unknown name.
-const LIKENESS_MIN: f64 = 0.8;
+const SIMILARITY_MIN: f64 = 0.8;
 
 /// Connections to the brokers of one cluster, each opened when it is needed.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ impl Cluster {
     ) -> Result<Self, ClientError> {
         let mut cluster = Self::connect_with(bootstrap, connector)?;
         cluster.uses_controllers = true;
-        cluster.patiently(Self::find_active_controller)?;
+        cluster.with_retries(Self::find_active_controller)?;
         Ok(cluster)
     }
 
@@ -134,23 +134,23 @@ impl Cluster {
         &self.connector
     }
 
-    /// Retries `ask` for up to the options' timeout while a broker is not ready, and reconnects if a connection was
+    /// Retries `operation` for up to the options' timeout while a broker is not ready, and reconnects if a connection was
     /// lost. Brokers close idle connections, and all connections when they stop.
-    pub fn patiently<T>(
+    pub fn with_retries<T>(
         &mut self,
-        mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
+        mut operation: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let (mut retry, mut was_lost) = (None, false);
         loop {
-            match ask(self) {
-                Ok(answer) => return Ok(answer),
+            match operation(self) {
+                Ok(result) => return Ok(result),
                 Err(error) => self.prepare_retry(error, &mut retry, &mut was_lost)?,
             }
         }
     }
 
     /// Backs off and replaces a lost connection, or returns the final error. The timeout runs from the first failure.
-    /// Not generic, because [`Cluster::patiently`] is compiled for each of its many callers.
+    /// Not generic, because [`Cluster::with_retries`] is compiled for each of its many callers.
     fn prepare_retry(
         &mut self,
         mut error: ClientError,
@@ -163,14 +163,14 @@ impl Cluster {
             must_reconnect |= match error {
                 ClientError::Lost { .. } => true,
                 // Another broker may take over. With only one, these errors are reported at once.
-                ClientError::Advertised { .. } | ClientError::NoAnswer { .. } => {
+                ClientError::Advertised { .. } | ClientError::Timeout { .. } => {
                     self.known.len() > 1
                 }
                 _ => false,
             };
             *was_lost |= must_reconnect;
             let is_worth_it = *was_lost || matches!(error, ClientError::Refused { .. });
-            if !is_worth_it || !error.is_passing() || !retry.wait() {
+            if !is_worth_it || !error.is_transient() || !retry.wait() {
                 return Err(error);
             }
             match must_reconnect.then(|| self.reconnect()) {
@@ -180,20 +180,20 @@ impl Cluster {
         }
     }
 
-    /// Like [`Cluster::patiently`], for requests that need the quorum. Also replaces a `home` that cannot reach the
+    /// Like [`Cluster::with_retries`], for requests that need the quorum. Also replaces a `home` that cannot reach the
     /// controller.
     pub fn with_failover<T>(
         &mut self,
-        mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
+        mut operation: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let not_controller = kafka_protocol::ResponseError::NotController.code();
-        self.patiently(|cluster| {
+        self.with_retries(|cluster| {
             cluster.discover()?;
-            let answer = ask(cluster);
-            if matches!(answer, Err(ClientError::Refused { code, .. }) if code == not_controller) {
+            let result = operation(cluster);
+            if matches!(result, Err(ClientError::Refused { code, .. }) if code == not_controller) {
                 cluster.reconnect()?;
             }
-            answer
+            result
         })
     }
 
@@ -258,10 +258,10 @@ impl Cluster {
     }
 
     /// If another replica can take over, adds the request timeout, so that a hung leader still leaves time to retry.
-    pub(super) fn retry_time(&self, topic: &TopicInfo, patience: Duration) -> Duration {
+    pub(super) fn retry_time(&self, topic: &TopicInfo, timeout: Duration) -> Duration {
         match topic.partitions.iter().any(|it| it.replicas.len() > 1) {
-            true => patience.saturating_add(self.options().timeout),
-            false => patience,
+            true => timeout.saturating_add(self.options().timeout),
+            false => timeout,
         }
     }
 
@@ -283,14 +283,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends requests to the topic's leaders like [`Cluster::patiently`], and refreshes the leaders before each retry.
-    pub(super) fn ask_leaders<T>(
+    /// Sends requests to the topic's leaders like [`Cluster::with_retries`], and refreshes the leaders before each retry.
+    pub(super) fn query_leaders<T>(
         &mut self,
         topic: &TopicInfo,
-        mut ask: impl FnMut(&mut Self, &TopicInfo) -> Result<T, ClientError>,
+        mut operation: impl FnMut(&mut Self, &TopicInfo) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut is_retry = false;
-        self.patiently(|cluster| {
+        self.with_retries(|cluster| {
             let current = match std::mem::replace(&mut is_retry, true) {
                 true => cluster.find_topic(&topic.name)?,
                 false => None,
@@ -303,11 +303,11 @@ impl Cluster {
                     .zip(&topic.partitions)
                     .all(|(now, before)| now.leader.is_some() || before.leader.is_none())
             };
-            let answer = ask(cluster, current.filter(is_led).as_ref().unwrap_or(topic));
-            match answer {
+            let result = operation(cluster, current.filter(is_led).as_ref().unwrap_or(topic));
+            match result {
                 // Retrying does not help if the partition is offline.
-                Err(ClientError::Refused { code, .. }) if !is_leader_change(code) => Ok(answer),
-                answer => answer.map(Ok),
+                Err(ClientError::Refused { code, .. }) if !is_leader_change(code) => Ok(result),
+                result => result.map(Ok),
             }
         })?
     }
@@ -328,7 +328,7 @@ impl Cluster {
 
     /// Returns the connection to the broker that accepts topic and config changes.
     pub fn controller(&mut self) -> Result<&mut Client, ClientError> {
-        let address = self.patiently(|cluster| {
+        let address = self.with_retries(|cluster| {
             let info = cluster.metadata(Some(&[]))?;
             let controller = info.controller.and_then(|id| info.broker(id));
             let client = match controller {
@@ -449,7 +449,7 @@ impl Cluster {
         let nearest = topics
             .iter()
             .map(|topic| (strsim::jaro_winkler(&topic.name, name), &topic.name))
-            .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
+            .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
             .max_by(|a, b| a.0.total_cmp(&b.0));
         let advice = match nearest {
             Some((_, nearest)) => format!("did you mean `{nearest}`?"),
@@ -469,7 +469,7 @@ impl Cluster {
         time: i64,
         read_committed: bool,
     ) -> Result<PerPartition<i64>, ClientError> {
-        self.ask_leaders(topic, |cluster, topic| {
+        self.query_leaders(topic, |cluster, topic| {
             let mut offsets = BTreeMap::new();
             for (leader, indexes) in by_leader(topic, partitions) {
                 let client = cluster.broker(&leader)?;
@@ -500,7 +500,7 @@ impl Cluster {
         topic: &TopicInfo,
         partitions: &[i32],
     ) -> Result<PartitionSizes, ClientError> {
-        self.ask_leaders(topic, |cluster, topic| {
+        self.query_leaders(topic, |cluster, topic| {
             let mut sizes = PartitionSizes::new();
             for (leader, led) in by_leader(topic, partitions) {
                 let mut there = cluster

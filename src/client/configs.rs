@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_change_comes_with_the_broker_s_words() {
+    fn a_rejected_change_has_the_broker_s_error_message() {
         let result = AlterConfigsResourceResponse::default()
             .with_error_code(40)
             .with_error_message(Some(text("no number")));

@@ -65,7 +65,7 @@ pub struct Client {
     session: login::Session,
     throttled_until: Option<Instant>,
     /// The API and version of the caller's last request.
-    last_asked: Option<(ApiKey, i16)>,
+    last_request: Option<(ApiKey, i16)>,
     /// Response frames that were read before the caller needed them, oldest first.
     early: VecDeque<Bytes>,
     /// Requests whose responses have not been read.
@@ -75,7 +75,7 @@ pub struct Client {
 /// An in-flight request.
 #[derive(Debug)]
 #[must_use]
-pub struct Asked {
+pub struct InFlightRequest {
     api: ApiKey,
     version: i16,
     correlation_id: i32,
@@ -103,7 +103,7 @@ impl Client {
             is_accepted: false,
             session: login::Session::default(),
             throttled_until: None,
-            last_asked: None,
+            last_request: None,
             early: VecDeque::new(),
             in_flight: 0,
         };
@@ -114,26 +114,26 @@ impl Client {
             false => TLS_HINT,
         };
         client
-            .agree_on_versions()
+            .negotiate_versions()
             .map_err(|error| error.with_hint(hint))?;
         client.is_accepted = false;
         Ok(client)
     }
 
-    fn agree_on_versions(&mut self) -> Result<(), ClientError> {
-        match self.learn_versions(3) {
+    fn negotiate_versions(&mut self) -> Result<(), ClientError> {
+        match self.fetch_api_versions(3) {
             // Brokers before Kafka 0.10 close the connection on an unknown request.
             Err(ClientError::Lost { .. }) => {
                 self.stream = self.connector.open_stream(&self.address)?;
-                self.learn_versions(0).map(drop)
+                self.fetch_api_versions(0).map(drop)
             }
-            Ok(UNSUPPORTED_VERSION) => self.learn_versions(0).map(drop),
+            Ok(UNSUPPORTED_VERSION) => self.fetch_api_versions(0).map(drop),
             other => other.map(drop),
         }
     }
 
     /// Returns the error code, and stores the versions if the response has any.
-    fn learn_versions(&mut self, version: i16) -> Result<i16, ClientError> {
+    fn fetch_api_versions(&mut self, version: i16) -> Result<i16, ClientError> {
         let request = api_versions_request();
         let (code, versions) =
             self.query(ApiKey::ApiVersions, version, &request, read_api_versions)?;
@@ -200,23 +200,23 @@ impl Client {
         version: i16,
         request: &impl Encodable,
     ) -> Result<Bytes, ClientError> {
-        let asked = self.ask(api, version, request)?;
-        self.answer(&asked)
+        let in_flight_request = self.send_request(api, version, request)?;
+        self.response(&in_flight_request)
     }
 
     /// Like [`Client::call`], for a request that needs a longer timeout.
-    pub fn call_patiently(
+    pub fn call_with_timeout(
         &mut self,
         api: ApiKey,
         version: i16,
         request: &impl Encodable,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, ClientError> {
         let usual = self.connector.options.timeout;
-        self.set_read_timeout(usual.max(patience))?;
-        let answer = self.call(api, version, request);
+        self.set_read_timeout(usual.max(timeout))?;
+        let response = self.call(api, version, request);
         self.set_read_timeout(usual)?;
-        answer
+        response
     }
 
     /// Like [`Client::call`], and parses the response body with `read`.
@@ -256,13 +256,13 @@ impl Client {
     }
 
     /// Sends a request without waiting. The caller must read the response before it sends the next request.
-    pub fn ask(
+    pub fn send_request(
         &mut self,
         api: ApiKey,
         version: i16,
         request: &impl Encodable,
-    ) -> Result<Asked, ClientError> {
-        self.ask_with(api, version, body_writer(api, version, request))
+    ) -> Result<InFlightRequest, ClientError> {
+        self.send_with(api, version, body_writer(api, version, request))
     }
 
     /// [`Self::call`] with a body that `kafka-protocol` cannot encode.
@@ -272,26 +272,26 @@ impl Client {
         version: i16,
         body: &[u8],
     ) -> Result<Bytes, ClientError> {
-        let asked = self.ask_with(api, version, |frame| {
+        let in_flight_request = self.send_with(api, version, |frame| {
             frame.put_slice(body);
             Ok(())
         })?;
-        self.answer(&asked)
+        self.response(&in_flight_request)
     }
 
-    fn ask_with(
+    fn send_with(
         &mut self,
         api: ApiKey,
         version: i16,
         put_body: impl FnOnce(&mut BytesMut) -> Result<(), String>,
-    ) -> Result<Asked, ClientError> {
+    ) -> Result<InFlightRequest, ClientError> {
         self.wait_while_throttled();
         if self.must_reauthenticate() {
             self.reauthenticate()?;
         }
-        let asked = self.send(api, version, put_body)?;
-        self.last_asked = Some((api, version));
-        Ok(asked)
+        let in_flight_request = self.send(api, version, put_body)?;
+        self.last_request = Some((api, version));
+        Ok(in_flight_request)
     }
 
     fn send(
@@ -299,13 +299,13 @@ impl Client {
         api: ApiKey,
         version: i16,
         put_body: impl FnOnce(&mut BytesMut) -> Result<(), String>,
-    ) -> Result<Asked, ClientError> {
+    ) -> Result<InFlightRequest, ClientError> {
         let correlation_id = self.next_correlation_id;
         let frame = encode_frame(api, version, correlation_id, self.client_id(), put_body)?;
         self.next_correlation_id = correlation_id.wrapping_add(1);
         self.in_flight += 1;
         self.write_frame(&frame)?;
-        Ok(Asked {
+        Ok(InFlightRequest {
             api,
             version,
             correlation_id,
@@ -329,7 +329,7 @@ impl Client {
                     if error.kind() == io::ErrorKind::WouldBlock && self.stream.has_input() =>
                 {
                     let response = self.read_frame()?;
-                    self.keep_early(response)?;
+                    self.buffer_response(response)?;
                     self.wait_while_throttled();
                 }
                 Err(error) => return Err(self.broken(error)),
@@ -339,27 +339,34 @@ impl Client {
     }
 
     /// Waits for the response to a request and returns its body.
-    pub fn answer(&mut self, asked: &Asked) -> Result<Bytes, ClientError> {
+    pub fn response(&mut self, in_flight_request: &InFlightRequest) -> Result<Bytes, ClientError> {
         if let Some(frame) = self.early.pop_front() {
-            return self.body_of(&frame, asked);
+            return self.body_of(&frame, in_flight_request);
         }
         self.wait_while_throttled();
         let frame = self.read_frame()?;
-        let body = self.body_of(&frame, asked)?;
-        self.note_throttle(asked, &body);
+        let body = self.body_of(&frame, in_flight_request)?;
+        self.note_throttle(in_flight_request, &body);
         Ok(body)
     }
 
-    fn body_of(&self, frame: &Bytes, asked: &Asked) -> Result<Bytes, ClientError> {
+    fn body_of(
+        &self,
+        frame: &Bytes,
+        in_flight_request: &InFlightRequest,
+    ) -> Result<Bytes, ClientError> {
         let mut reader = Reader::new(frame);
-        let unreadable = |source| self.unreadable(asked.api, source);
-        if reader.read_i32().map_err(unreadable)? != asked.correlation_id {
+        let unreadable = |source| self.unreadable(in_flight_request.api, source);
+        if reader.read_i32().map_err(unreadable)? != in_flight_request.correlation_id {
             return Err(ClientError::Correlation {
                 address: self.address.clone(),
             });
         }
         reader
-            .skip_tagged_fields(response_header_is_flexible(asked.api as i16, asked.version))
+            .skip_tagged_fields(response_header_is_flexible(
+                in_flight_request.api as i16,
+                in_flight_request.version,
+            ))
             .map_err(unreadable)?;
         let start = reader.position();
         Ok(frame.slice(start..))

@@ -20,7 +20,7 @@ use super::cluster::{Cluster, by_leader, require_leaders};
 use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
-use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
+use super::fetched::{FetchedPartition, parse_fetch_response, whole_batches};
 use super::metadata::TopicInfo;
 use super::retry::Retry;
 use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of};
@@ -38,9 +38,9 @@ const RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// The most batches queued for the caller. When the queue is full, the fetch threads block.
 const BATCHES_AHEAD_MAX: usize = 16;
 /// The backoff before reconnecting to a lost broker.
-const TRY_AGAIN: Duration = Duration::from_millis(250);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 /// Shorter outages are not reported to the user.
-const TELL_AFTER: Duration = Duration::from_secs(1);
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// After this many consecutive empty fetches, no more records are expected below the end offset that the cluster
 /// reported.
 const EMPTY_FETCHES_MAX: u32 = 5;
@@ -50,7 +50,7 @@ const REQUEST_TIMED_OUT: i16 = 7;
 
 /// The offsets to read in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stretch {
+pub struct PartitionRange {
     pub partition: i32,
     /// The next offset to read.
     pub next: i64,
@@ -58,7 +58,7 @@ pub struct Stretch {
     pub end: Option<i64>,
 }
 
-impl Stretch {
+impl PartitionRange {
     fn is_read(&self) -> bool {
         self.end.is_some_and(|end| self.next >= end)
     }
@@ -130,33 +130,33 @@ pub struct ConsumerOptions {
     /// Leave out records of aborted and open transactions.
     pub read_committed: bool,
     /// How long to retry after losing a broker; `None` retries indefinitely.
-    pub patience: Option<Duration>,
+    pub timeout: Option<Duration>,
 }
 
 impl Consumer {
     /// Starts to read. Fails if a partition that has something to read has no leader.
     pub fn start_topics(
         cluster: &mut Cluster,
-        topics: &[(&TopicInfo, Vec<Stretch>)],
+        topics: &[(&TopicInfo, Vec<PartitionRange>)],
         options: ConsumerOptions,
     ) -> Result<Self, ClientError> {
         let (sender, events) = sync_channel(BATCHES_AHEAD_MAX);
         let alive = Arc::new(());
-        let addresses = cluster.patiently(Cluster::addresses)?;
-        for (topic_index, (topic, stretches)) in topics.iter().enumerate() {
+        let addresses = cluster.with_retries(Cluster::addresses)?;
+        for (topic_index, (topic, ranges)) in topics.iter().enumerate() {
             let reader = Arc::new(Reader {
                 addresses: addresses.clone(),
                 connect: cluster.connector().clone(),
                 topic: topic.name.clone(),
                 topic_id: topic.id,
                 options: ConsumerOptions {
-                    patience: options.patience.map(|it| cluster.retry_time(topic, it)),
+                    timeout: options.timeout.map(|it| cluster.retry_time(topic, it)),
                     ..options
                 },
             });
-            let open: Vec<Stretch> = stretches
+            let open: Vec<PartitionRange> = ranges
                 .iter()
-                .filter(|stretch| !stretch.is_read())
+                .filter(|range| !range.is_read())
                 .copied()
                 .collect();
             require_leaders(topic, &Vec::from_iter(open.iter().map(|it| it.partition)))?;
@@ -165,7 +165,7 @@ impl Consumer {
                 sender: sender.clone(),
                 consumer: Arc::downgrade(&alive),
             };
-            reader.spread(topic, &open, reader.new_retry(), &events);
+            reader.spawn_fetchers(topic, &open, reader.new_retry(), &events);
         }
         Ok(Self {
             events,
@@ -174,9 +174,9 @@ impl Consumer {
         })
     }
 
-    /// Waits at most `patience`.
-    pub fn next(&mut self, patience: Duration) -> Result<Next, ClientError> {
-        match self.events.recv_timeout(patience) {
+    /// Waits at most `timeout`.
+    pub fn next(&mut self, timeout: Duration) -> Result<Next, ClientError> {
+        match self.events.recv_timeout(timeout) {
             Ok((topic_index, event)) => {
                 self.topic_index = topic_index;
                 Ok(Next::Event(event?))
@@ -240,22 +240,22 @@ struct Reader {
 impl Reader {
     /// The retry timeout runs from a leader's last response.
     fn new_retry(&self) -> Retry {
-        Retry::new(self.options.patience.unwrap_or(Duration::MAX)).with_backoff(TRY_AGAIN)
+        Retry::new(self.options.timeout.unwrap_or(Duration::MAX)).with_backoff(RECONNECT_BACKOFF)
     }
 
     /// Starts a thread for each leader.
-    fn spread(
+    fn spawn_fetchers(
         self: &Arc<Self>,
         topic: &TopicInfo,
-        stretches: &[Stretch],
+        ranges: &[PartitionRange],
         retry: Retry,
         events: &Events,
     ) {
-        let partitions: Vec<i32> = stretches.iter().map(|stretch| stretch.partition).collect();
+        let partitions: Vec<i32> = ranges.iter().map(|range| range.partition).collect();
         for (leader, indexes) in by_leader(topic, &partitions) {
-            let own = stretches
+            let own = ranges
                 .iter()
-                .filter(|stretch| indexes.contains(&stretch.partition))
+                .filter(|range| indexes.contains(&range.partition))
                 .copied()
                 .collect();
             let led = (topic.partitions.iter()).find(|it| indexes.contains(&it.index));
@@ -270,36 +270,40 @@ impl Reader {
         self: &Arc<Self>,
         leader: &str,
         leader_id: i32,
-        mut stretches: Vec<Stretch>,
+        mut ranges: Vec<PartitionRange>,
         mut retry: Retry,
         events: &Events,
     ) {
-        let mut failure = match self.fetch(leader, leader_id, &mut stretches, &mut retry, events) {
+        let mut failure = match self.fetch(leader, leader_id, &mut ranges, &mut retry, events) {
             Ok(()) | Err(Stop::Unwanted) => return,
             Err(Stop::Failed(error)) => error,
         };
         loop {
-            if !failure.is_passing() || retry.is_expired() || !events.are_wanted() {
+            if !failure.is_transient() || retry.is_expired() || !events.are_wanted() {
                 // The thread exits whether or not the consumer still receives the error.
                 let _ = events.send(Err(failure));
                 return;
             }
-            if retry.take_notice(TELL_AFTER) {
+            if retry.take_notice(NOTICE_DELAY) {
                 let notice = Event::Notice(format!("{failure}; trying again"));
                 if events.send(Ok(notice)).is_err() {
                     return;
                 }
             }
             retry.back_off();
-            match self.find_leaders(leader, &stretches) {
-                Ok(topic) => return self.spread(&topic, &stretches, retry, events),
+            match self.find_leaders(leader, &ranges) {
+                Ok(topic) => return self.spawn_fetchers(&topic, &ranges, retry, events),
                 Err(error) => failure = error,
             }
         }
     }
 
-    fn find_leaders(&self, failed: &str, stretches: &[Stretch]) -> Result<TopicInfo, ClientError> {
-        let partitions: Vec<i32> = stretches.iter().map(|stretch| stretch.partition).collect();
+    fn find_leaders(
+        &self,
+        failed: &str,
+        ranges: &[PartitionRange],
+    ) -> Result<TopicInfo, ClientError> {
+        let partitions: Vec<i32> = ranges.iter().map(|range| range.partition).collect();
         let mut cluster = Cluster::connect_avoiding(&self.addresses, failed, &self.connect)?;
         let topic = cluster.led_topic(&self.topic, Some(&partitions))?;
         if topic.id != self.topic_id && ![topic.id, self.topic_id].contains(&TopicId::ZERO) {
@@ -316,7 +320,7 @@ impl Reader {
         &self,
         leader: &str,
         leader_id: i32,
-        stretches: &mut Vec<Stretch>,
+        ranges: &mut Vec<PartitionRange>,
         retry: &mut Retry,
         events: &Events,
     ) -> Result<(), Stop> {
@@ -325,50 +329,50 @@ impl Reader {
             .connect(leader)
             .map_err(ClientError::of_advertised)?;
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
-        let target = Target::find(&mut client, self, leader_id, stretches)?;
+        let target = Target::find(&mut client, self, leader_id, ranges)?;
         let version = target.version;
         let mut empty_fetches = 0;
-        while !stretches.is_empty() && events.are_wanted() {
-            let request = self.request(&target, stretches);
+        while !ranges.is_empty() && events.are_wanted() {
+            let request = self.request(&target, ranges);
             let body = client.call(ApiKey::Fetch, version, &request)?;
-            let answer = read_fetch_answer(&body, version)
+            let response = parse_fetch_response(&body, version)
                 .map_err(|source| client.unreadable(ApiKey::Fetch, source))?;
-            if answer.error_code != 0 {
+            if response.error_code != 0 {
                 let what = format!("{leader} does not let us read");
-                return Err(ClientError::refused(what, answer.error_code, None).into());
+                return Err(ClientError::refused(what, response.error_code, None).into());
             }
-            let is_empty = answer.partitions.iter().all(|it| it.records.is_empty());
+            let is_empty = response.partitions.iter().all(|it| it.records.is_empty());
             // A throttled response is empty even if records are available.
             let is_drained = is_empty && client.throttled_until().is_none();
             empty_fetches = if is_drained { empty_fetches + 1 } else { 0 };
-            for fetched in &answer.partitions {
-                let stretch = stretches
+            for fetched in &response.partitions {
+                let range = ranges
                     .iter_mut()
-                    .find(|stretch| stretch.partition == fetched.partition);
-                if let Some(stretch) = stretch {
+                    .find(|range| range.partition == fetched.partition);
+                if let Some(range) = range {
                     let records = body.slice(fetched.records.clone());
-                    let from = stretch.next;
-                    self.take(&mut client, fetched, records, stretch, events)?;
+                    let from = range.next;
+                    self.take(&mut client, fetched, records, range, events)?;
                     // Restart the timeout: the caller may have blocked for long, and the next partition may have an
                     // error.
-                    if stretch.next > from {
+                    if range.next > from {
                         *retry = self.new_retry();
                     }
                 }
             }
-            if !is_drained || stretches.iter().all(|it| it.end.is_none()) {
+            if !is_drained || ranges.iter().all(|it| it.end.is_none()) {
                 *retry = self.new_retry();
             }
-            stretches.retain(|stretch| !stretch.is_read());
+            ranges.retain(|range| !range.is_read());
             if empty_fetches >= EMPTY_FETCHES_MAX {
                 // The remaining offsets below the reported end are unreadable, or were never written.
-                self.require_settled(&mut client, stretches)?;
-                self.require_local(&mut client, stretches)?;
-                stretches.retain(|stretch| stretch.end.is_none());
+                self.require_current_high_watermark(&mut client, ranges)?;
+                self.require_local(&mut client, ranges)?;
+                ranges.retain(|range| range.end.is_none());
             }
-            if !stretches.is_empty() {
+            if !ranges.is_empty() {
                 // Rotate the partitions, so that none is starved when responses are full.
-                stretches.rotate_left(1);
+                ranges.rotate_left(1);
             }
         }
         Ok(())
@@ -376,12 +380,12 @@ impl Reader {
 
     /// A new leader's high watermark may lag behind the end offset that the former leader reported. Until it catches
     /// up, fetches are empty and ListOffsets for the latest offset fails (KIP-207).
-    fn require_settled(
+    fn require_current_high_watermark(
         &self,
         client: &mut Client,
-        stretches: &[Stretch],
+        ranges: &[PartitionRange],
     ) -> Result<(), ClientError> {
-        let bounded = stretches.iter().filter(|it| it.end.is_some());
+        let bounded = ranges.iter().filter(|it| it.end.is_some());
         let partitions: Vec<i32> = bounded.map(|it| it.partition).collect();
         if !partitions.is_empty() {
             all_of(client.list_offsets(&self.topic, &partitions, LATEST, false)?)?;
@@ -390,9 +394,13 @@ impl Reader {
     }
 
     /// Fetches are also empty while a tiered topic's object store does not respond.
-    fn require_local(&self, client: &mut Client, stretches: &[Stretch]) -> Result<(), ClientError> {
+    fn require_local(
+        &self,
+        client: &mut Client,
+        ranges: &[PartitionRange],
+    ) -> Result<(), ClientError> {
         let (time, version) = EARLIEST_LOCAL;
-        let bounded = || stretches.iter().filter(|it| it.end.is_some());
+        let bounded = || ranges.iter().filter(|it| it.end.is_some());
         let partitions: Vec<i32> = bounded().map(|it| it.partition).collect();
         if partitions.is_empty()
             || client
@@ -402,28 +410,28 @@ impl Reader {
             return Ok(());
         }
         let starts = all_of(client.list_offsets(&self.topic, &partitions, time, false)?)?;
-        let is_remote = |it: &&Stretch| {
+        let is_remote = |it: &&PartitionRange| {
             starts
                 .get(&it.partition)
                 .is_some_and(|start| it.next < *start)
         };
-        let Some(stretch) = bounded().find(is_remote) else {
+        let Some(range) = bounded().find(is_remote) else {
             return Ok(());
         };
         let what = format!(
             "offset {} of partition {} of `{}` does not arrive from the object store",
-            stretch.next, stretch.partition, self.topic
+            range.next, range.partition, self.topic
         );
         Err(ClientError::refused(what, REQUEST_TIMED_OUT, None))
     }
 
-    fn request(&self, target: &Target, stretches: &[Stretch]) -> FetchRequest {
+    fn request(&self, target: &Target, ranges: &[PartitionRange]) -> FetchRequest {
         FetchRequest::default()
             .with_max_wait_ms(FETCH_WAIT_MS_MAX)
             .with_min_bytes(1)
             .with_max_bytes(FETCH_BYTES_MAX)
             .with_isolation_level(i8::from(self.options.read_committed))
-            .with_topics(vec![target.fetch_topic(stretches)])
+            .with_topics(vec![target.fetch_topic(ranges)])
     }
 
     /// Sends one partition's batches to the caller, and advances the partition's next offset past them.
@@ -432,21 +440,21 @@ impl Reader {
         client: &mut Client,
         fetched: &FetchedPartition,
         records: Bytes,
-        stretch: &mut Stretch,
+        range: &mut PartitionRange,
         events: &Events,
     ) -> Result<(), Stop> {
         match fetched.error_code {
             0 => {}
-            OFFSET_OUT_OF_RANGE => return self.skip_deleted(client, stretch, events),
+            OFFSET_OUT_OF_RANGE => return self.skip_deleted(client, range, events),
             code => {
                 let what = format!(
                     "cannot read partition {} of `{}`",
-                    stretch.partition, self.topic
+                    range.partition, self.topic
                 );
                 return Err(ClientError::refused(what, code, None).into());
             }
         }
-        let partition = stretch.partition;
+        let partition = range.partition;
         let unreadable = |offset, reason: String| ClientError::Records {
             topic: self.topic.clone(),
             partition,
@@ -458,30 +466,30 @@ impl Reader {
         if has_records && batches.peek().is_none() {
             // Brokers send the first batch whole, however large it is (KIP-74).
             let reason = "its length is not that of a batch";
-            return Err(unreadable(stretch.next, reason.to_owned()).into());
+            return Err(unreadable(range.next, reason.to_owned()).into());
         }
         let mut aborted = AbortedTransactions::new(&fetched.aborted);
         for batch in batches {
-            if stretch.is_read() {
+            if range.is_read() {
                 break;
             }
             let contents = BatchContents::read(&batch)
-                .map_err(|error| unreadable(stretch.next, error.to_string()))?;
+                .map_err(|error| unreadable(range.next, error.to_string()))?;
             let next = contents.header.next_offset().0;
             let is_aborted = aborted.covers(&contents) && self.options.read_committed;
             let is_control = contents.header.attributes.is_control();
-            let is_wanted = next > stretch.next && !is_control && !is_aborted;
+            let is_wanted = next > range.next && !is_control && !is_aborted;
             let event = match is_wanted {
                 true => Event::Batch(FetchedBatch {
                     partition,
                     contents,
-                    from: stretch.next,
-                    end: stretch.end,
+                    from: range.next,
+                    end: range.end,
                 }),
                 false => Event::Passed { partition, next },
             };
-            let is_news = next > stretch.next;
-            stretch.next = stretch.next.max(next);
+            let is_news = next > range.next;
+            range.next = range.next.max(next);
             if is_news && events.send(Ok(event)).is_err() {
                 return Err(Stop::Unwanted);
             }
@@ -493,26 +501,26 @@ impl Reader {
     fn skip_deleted(
         &self,
         client: &mut Client,
-        stretch: &mut Stretch,
+        range: &mut PartitionRange,
         events: &Events,
     ) -> Result<(), Stop> {
-        let partition = stretch.partition;
+        let partition = range.partition;
         let mut found = client.list_offsets(&self.topic, &[partition], EARLIEST, false)?;
         match found.remove(&partition).transpose()? {
-            Some(first) if first > stretch.next => {
+            Some(first) if first > range.next => {
                 let notice = format!(
                     "records {} to {} of partition {partition} of `{}` were deleted before they were read; going on at {first}",
-                    stretch.next,
+                    range.next,
                     first - 1,
                     self.topic
                 );
-                stretch.next = first;
+                range.next = first;
                 events.send(Ok(Event::Notice(notice)))
             }
             _ => {
                 let what = format!(
                     "partition {partition} of `{}` has no offset {} any more",
-                    self.topic, stretch.next
+                    self.topic, range.next
                 );
                 Err(ClientError::refused(what, OFFSET_OUT_OF_RANGE, None).into())
             }

@@ -43,9 +43,9 @@ impl Cluster {
             KeyType::Group => "__consumer_offsets",
             KeyType::Transaction => "__transaction_state",
         };
-        let found = self.patiently(|it| it.metadata(Some(&[topic])))?.topics;
+        let found = self.with_retries(|it| it.metadata(Some(&[topic])))?.topics;
         if (found.iter()).any(|it| it.error_code == TopicAuthorizationFailed.code()) {
-            let broker = self.patiently(Self::fenced_brokers)?.first().copied();
+            let broker = self.with_retries(Self::fenced_brokers)?.first().copied();
             return Ok(broker.map(|broker| MissingCoordinators::Unknown { topic, broker }));
         }
         let mut count = 0;

@@ -30,7 +30,7 @@ impl Cluster {
         timeout_ms: i32,
         starts: &mut BTreeMap<i32, i64>,
     ) -> Result<(), ClientError> {
-        self.ask_leaders(topic, |cluster, topic| {
+        self.query_leaders(topic, |cluster, topic| {
             let pending = before.keys().filter(|it| !starts.contains_key(it));
             let pending: Vec<i32> = pending.copied().collect();
             let mut failures = Vec::new();

@@ -24,7 +24,7 @@ pub enum ClientError {
     #[error(
         "{address} did not answer within {} s; is it a Kafka broker, and not overloaded?", .after.as_secs_f32()
     )]
-    NoAnswer { address: String, after: Duration },
+    Timeout { address: String, after: Duration },
     #[error(
         "{address} announced a response of {bytes} bytes, where {bytes_max} are the most; is it a Kafka broker?"
     )]
@@ -124,7 +124,7 @@ impl ClientError {
     pub(super) fn of_io(address: &str, source: io::Error, timeout: Duration) -> Self {
         let address = address.to_owned();
         match source.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::NoAnswer {
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::Timeout {
                 address,
                 after: timeout,
             },
@@ -190,13 +190,13 @@ impl ClientError {
     }
 
     /// Whether a retry may succeed, later or on another broker.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Refused { code, .. } => is_retriable(*code),
             Self::Connect { .. } => !self.is_security_failure(),
             Self::Resolve { .. }
             | Self::Lost { .. }
-            | Self::NoAnswer { .. }
+            | Self::Timeout { .. }
             | Self::Advertised { .. }
             | Self::NoLeader { .. } => true,
             Self::Address(_)

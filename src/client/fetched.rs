@@ -15,7 +15,7 @@ pub(crate) const TOPIC_IDS_FROM: i16 = 13;
 pub const LEADER_FETCH_VERSION: i16 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FetchAnswer {
+pub struct ParsedFetch {
     /// The top-level error code, or 0.
     pub error_code: i16,
     pub partitions: Vec<FetchedPartition>,
@@ -51,10 +51,10 @@ pub(crate) struct FetchedFrom<'a> {
 }
 
 /// Parses a response body, without the header.
-pub fn read_fetch_answer(body: &[u8], version: i16) -> Result<FetchAnswer, WireError> {
+pub fn parse_fetch_response(body: &[u8], version: i16) -> Result<ParsedFetch, WireError> {
     let mut partitions = Vec::new();
     let head = read_fetch_with(body, version, |_, partition| partitions.push(partition))?;
-    Ok(FetchAnswer {
+    Ok(ParsedFetch {
         error_code: head.error_code,
         partitions,
     })
@@ -167,7 +167,7 @@ mod tests {
         for version in 4..=12 {
             let mut body = BytesMut::new();
             response.encode(&mut body, version).unwrap();
-            let answer = read_fetch_answer(&body, version).unwrap();
+            let answer = parse_fetch_response(&body, version).unwrap();
             let [first, second] = &answer.partitions[..] else {
                 panic!("version {version}: {answer:?}");
             };
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_cut_off_is_none() {
+    fn a_partial_batch_is_dropped() {
         let mut records = vec![0; 20];
         records[11] = 8;
         records.extend_from_slice(&[0; 13]);
@@ -197,7 +197,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_make_the_reader_panic(body: Vec<u8>, version in 4_i16..=12) {
-            let _ = read_fetch_answer(&body, version);
+            let _ = parse_fetch_response(&body, version);
             whole_batches(body.into()).for_each(drop);
         }
     }

@@ -66,7 +66,7 @@ pub type GroupOffsets = BTreeMap<(String, i32), i64>;
 impl Cluster {
     /// Lists the groups of all brokers, sorted by name.
     pub fn groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
-        self.patiently(|cluster| {
+        self.with_retries(|cluster| {
             let mut groups = Vec::new();
             for broker in cluster.metadata(Some(&[]))?.brokers {
                 groups.extend(cluster.broker(&broker.address)?.list_groups()?);
@@ -79,25 +79,25 @@ impl Cluster {
     }
 
     /// Sends a request to a group's coordinator, and retries until the coordinator is ready.
-    pub fn ask_coordinator<T>(
+    pub fn call_coordinator<T>(
         &mut self,
         group: &str,
-        ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
+        operation: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.ask_coordinator_of(KeyType::Group, group, ask)
+        self.call_coordinator_of(KeyType::Group, group, operation)
     }
 
-    /// Like [`Cluster::ask_coordinator`], for a group or a transactional id.
-    pub fn ask_coordinator_of<T>(
+    /// Like [`Cluster::call_coordinator`], for a group or a transactional id.
+    pub fn call_coordinator_of<T>(
         &mut self,
         kind: KeyType,
         key: &str,
-        mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
+        mut operation: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.patiently(|cluster| {
+        self.with_retries(|cluster| {
             cluster.discover()?;
             let address = cluster.home().find_coordinator(kind, key)?;
-            ask(cluster.broker(&address)?)
+            operation(cluster.broker(&address)?)
         })
     }
 }
@@ -197,11 +197,11 @@ pub(super) fn read_groups(
     for _ in 0..reader.read_count(flexible, 2)? {
         let name = reader.read_string(flexible)?.to_owned();
         reader.read_string(flexible)?; // protocol type
-        let mut told_from = |first: i16| match version >= first {
+        let mut read_since = |first: i16| match version >= first {
             true => reader.read_string(flexible).map(|it| Some(it.to_owned())),
             false => Ok(None),
         };
-        let (state, kind) = (told_from(4)?, told_from(5)?);
+        let (state, kind) = (read_since(4)?, read_since(5)?);
         reader.skip_tagged_fields(flexible)?;
         groups.push(GroupListing { name, state, kind });
     }

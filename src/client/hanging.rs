@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::coordinators::MissingCoordinators;
 use super::groups::KeyType;
-use super::transactions::OpenWriter;
+use super::transactions::OpenTransaction;
 use super::{ClientError, Cluster, TopicInfo};
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::CollectCompact;
@@ -51,9 +51,9 @@ pub fn find(
 /// Returns the transactions in `open` that are hanging. Fails unless every broker responds.
 pub fn select(
     cluster: &mut Cluster,
-    mut open: Vec<(String, OpenWriter)>,
+    mut open: Vec<(String, OpenTransaction)>,
 ) -> Result<Vec<HangingTransaction>, ClientError> {
-    let known = known_places(cluster, &open)?;
+    let known = coordinated_partitions(cluster, &open)?;
     open.retain(|(topic, it)| !known.contains(&(it.producer_id, topic.clone(), it.partition)));
     let hanging = still_open(cluster, open)?.into_iter();
     let hanging = hanging.map(|(topic, writer)| HangingTransaction {
@@ -70,9 +70,9 @@ pub fn select(
 /// Checks the partitions again, because a transaction that completed meanwhile is also unknown to the coordinators.
 fn still_open(
     cluster: &mut Cluster,
-    open: Vec<(String, OpenWriter)>,
-) -> Result<Vec<(String, OpenWriter)>, ClientError> {
-    let identity = |it: &OpenWriter| (it.partition, it.producer_id, it.first_offset);
+    open: Vec<(String, OpenTransaction)>,
+) -> Result<Vec<(String, OpenTransaction)>, ClientError> {
+    let identity = |it: &OpenTransaction| (it.partition, it.producer_id, it.first_offset);
     let mut remaining = Vec::new();
     for of_topic in open.chunk_by(|a, b| a.0 == b.0) {
         let Some(topic) = cluster.find_topic(&of_topic[0].0)? else {
@@ -100,7 +100,7 @@ pub fn writer_at(
     topic: &TopicInfo,
     partition: i32,
     offset: i64,
-) -> Result<Option<OpenWriter>, ClientError> {
+) -> Result<Option<OpenTransaction>, ClientError> {
     let writers = cluster.open_writers(topic, &[partition])?;
     Ok(writers.into_iter().find(|it| it.first_offset == offset))
 }
@@ -109,7 +109,7 @@ fn open_writers(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     warn: &mut dyn FnMut(String),
-) -> Result<Vec<OpenWriter>, ClientError> {
+) -> Result<Vec<OpenTransaction>, ClientError> {
     let partitions: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
     if let Ok(writers) = cluster.open_writers(topic, &partitions) {
         return Ok(writers);
@@ -129,9 +129,9 @@ fn open_writers(
 }
 
 /// Producer, topic and partition of the transactions that a coordinator will end.
-fn known_places(
+fn coordinated_partitions(
     cluster: &mut Cluster,
-    open: &[(String, OpenWriter)],
+    open: &[(String, OpenTransaction)],
 ) -> Result<BTreeSet<(i64, String, i32)>, ClientError> {
     let mut places = BTreeSet::new();
     if open.is_empty() {

@@ -29,11 +29,11 @@ use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 const SESSION_TIMEOUT_MS: i32 = 45_000;
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a rebalance may take. Kafka's clients allow members five minutes to rejoin.
-const REBALANCE_PATIENCE: Duration = Duration::from_secs(6 * 60);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 /// The heartbeat thread notices the end of the membership within this time.
-const LOOK_AROUND: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ASSIGNOR: &str = "range";
 
 const ILLEGAL_GENERATION: i16 = 22;
@@ -63,11 +63,11 @@ impl Membership {
         let mut member_id = member_id.to_owned();
         let retry = Retry::new(Duration::MAX);
         loop {
-            let joined = cluster.ask_coordinator(group, |coordinator| {
+            let joined = cluster.call_coordinator(group, |coordinator| {
                 coordinator.join_group(group, topics, &member_id)
             })?;
             match joined.error_code {
-                0 => match Self::learn(cluster, group, joined)? {
+                0 => match Self::sync_assignment(cluster, group, joined)? {
                     Some(membership) => return Ok(membership),
                     None => continue,
                 },
@@ -80,7 +80,7 @@ impl Membership {
 
     /// Computes the assignment if this member is the leader, and gets its own partitions with SyncGroup. Returns `None`
     /// if the group rebalances again.
-    fn learn(
+    fn sync_assignment(
         cluster: &mut Cluster,
         group: &str,
         joined: Joined,
@@ -89,7 +89,7 @@ impl Membership {
             true => Vec::new(),
             false => assign(cluster, &joined.members)?,
         };
-        let synced = cluster.ask_coordinator(group, |coordinator| {
+        let synced = cluster.call_coordinator(group, |coordinator| {
             let partitions = coordinator.sync_group(group, &joined, assignments.clone())?;
             Ok(partitions.map(|partitions| (partitions, coordinator.address().to_owned())))
         })?;
@@ -130,7 +130,7 @@ impl Membership {
             return Ok(());
         }
         let member = (self.member_id.as_str(), self.generation);
-        let committed = cluster.ask_coordinator(&self.group, |coordinator| {
+        let committed = cluster.call_coordinator(&self.group, |coordinator| {
             coordinator.commit_offsets(&self.group, member, offsets)
         });
         match committed {
@@ -148,13 +148,13 @@ impl Membership {
     /// Leaves the group, so that its partitions are reassigned at once instead of after the session timeout.
     pub fn leave(self, cluster: &mut Cluster) -> Result<(), ClientError> {
         self.is_stable.store(false, Ordering::Relaxed);
-        cluster.ask_coordinator(&self.group, |coordinator| {
+        cluster.call_coordinator(&self.group, |coordinator| {
             let version = coordinator.version(ApiKey::LeaveGroup, 0, 2)?;
             let request = LeaveGroupRequest::default()
                 .with_group_id(id(&self.group))
                 .with_member_id(text(&self.member_id));
-            let answer = coordinator.call(ApiKey::LeaveGroup, version, &request);
-            answer.map(drop)
+            let response = coordinator.call(ApiKey::LeaveGroup, version, &request);
+            response.map(drop)
         })
     }
 }
@@ -180,9 +180,9 @@ impl Heartbeat {
         let mut client = None;
         let mut waited = Duration::ZERO;
         while self.is_stable.load(Ordering::Relaxed) {
-            thread::sleep(LOOK_AROUND);
-            waited += LOOK_AROUND;
-            if waited < HEARTBEAT_EVERY {
+            thread::sleep(POLL_INTERVAL);
+            waited += POLL_INTERVAL;
+            if waited < HEARTBEAT_INTERVAL {
                 continue;
             }
             waited = Duration::ZERO;
@@ -239,7 +239,8 @@ impl Client {
         if version >= 1 {
             request.rebalance_timeout_ms = SESSION_TIMEOUT_MS;
         }
-        let body = self.call_patiently(ApiKey::JoinGroup, version, &request, REBALANCE_PATIENCE)?;
+        let body =
+            self.call_with_timeout(ApiKey::JoinGroup, version, &request, REBALANCE_TIMEOUT)?;
         let joined = read_joined(&body, version)
             .map_err(|source| self.unreadable(ApiKey::JoinGroup, source))?;
         match joined.error_code {
@@ -264,7 +265,8 @@ impl Client {
             .with_generation_id(joined.generation)
             .with_member_id(text(&joined.member_id))
             .with_assignments(assignments);
-        let body = self.call_patiently(ApiKey::SyncGroup, version, &request, REBALANCE_PATIENCE)?;
+        let body =
+            self.call_with_timeout(ApiKey::SyncGroup, version, &request, REBALANCE_TIMEOUT)?;
         let (code, partitions) = read_synced(&body, version)
             .map_err(|source| self.unreadable(ApiKey::SyncGroup, source))?;
         match code {
@@ -314,14 +316,14 @@ fn assign(
         .collect();
     names.sort_compact();
     names.dedup();
-    let info = cluster.patiently(|cluster| cluster.home().metadata(Some(&names)))?;
+    let info = cluster.with_retries(|cluster| cluster.home().metadata(Some(&names)))?;
     let counts: BTreeMap<String, usize> = info
         .topics
         .into_iter()
         .map(|topic| (topic.name, topic.partitions.len()))
         .collect_compact();
-    let dealt = deal(members, &counts);
-    Ok(dealt
+    let assigned = assign_ranges(members, &counts);
+    Ok(assigned
         .into_iter()
         .map(|(member, partitions)| {
             SyncGroupRequestAssignment::default()
@@ -332,12 +334,15 @@ fn assign(
 }
 
 /// By member: topics with their partitions.
-type Dealt = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
+type Assignments = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 /// Kafka's range assignor: each subscriber gets a contiguous range of each topic's partitions. If they do not divide
 /// evenly, the first subscribers get one extra.
-fn deal(members: &[(String, Vec<String>)], counts: &BTreeMap<String, usize>) -> Dealt {
-    let mut dealt: Dealt = members
+fn assign_ranges(
+    members: &[(String, Vec<String>)],
+    counts: &BTreeMap<String, usize>,
+) -> Assignments {
+    let mut assigned: Assignments = members
         .iter()
         .map(|(member, _)| (member.clone(), BTreeMap::new()))
         .collect_compact();
@@ -354,12 +359,12 @@ fn deal(members: &[(String, Vec<String>)], counts: &BTreeMap<String, usize>) -> 
             let end = next + count / subscribers.len() + more;
             let partitions: Vec<i32> = (next..end).map(|index| index as i32).collect();
             next = end;
-            if let (Some(own), false) = (dealt.get_mut(*member), partitions.is_empty()) {
+            if let (Some(own), false) = (assigned.get_mut(*member), partitions.is_empty()) {
                 own.insert(topic.clone(), partitions);
             }
         }
     }
-    dealt
+    assigned
 }
 
 /// Version 0 of a consumer's assignment.
@@ -421,20 +426,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_dealt_out_as_kafka_s_range_assignor_does() {
+    fn partitions_are_assigned_like_kafka_s_range_assignor() {
         let members = [("b", &["t", "u"][..]), ("a", &["t"]), ("c", &["t"])];
         let members = members.map(|(member, topics)| {
             let topics = topics.iter().map(|topic| (*topic).to_owned());
             (member.to_owned(), topics.collect())
         });
         let counts = BTreeMap::from([("t".to_owned(), 5), ("u".to_owned(), 1)]);
-        let dealt = deal(&members, &counts);
-        let own = |member: &str, topic: &str| dealt[member].get(topic).cloned().unwrap_or_default();
+        let assigned = assign_ranges(&members, &counts);
+        let own =
+            |member: &str, topic: &str| assigned[member].get(topic).cloned().unwrap_or_default();
         assert_eq!(own("a", "t"), [0, 1]);
         assert_eq!(own("b", "t"), [2, 3]);
         assert_eq!(own("c", "t"), [4]);
         assert_eq!((own("b", "u"), own("a", "u")), (vec![0], vec![]));
-        let read = read_assignment(&assignment(&dealt["b"])).unwrap();
+        let read = read_assignment(&assignment(&assigned["b"])).unwrap();
         let wanted = [("t", 2), ("t", 3), ("u", 0)].map(|(topic, it)| (topic.to_owned(), it));
         assert_eq!(read, wanted);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::groups::GroupOffsets;
-use super::positions::{PlaceError, When, offsets_at, ranges};
+use super::positions::{PositionError, When, offsets_at, ranges};
 use super::topics::all_of;
 use super::{ClientError, Cluster, TopicInfo};
 use ringmain_base::compact::CollectCompact;
@@ -31,11 +31,11 @@ pub enum Target {
 pub enum PlanError {
     /// The start or the end of a partition is not known. The others could be reset without it.
     Unavailable(ClientError),
-    Place(PlaceError),
+    Place(PositionError),
 }
 
-impl From<PlaceError> for PlanError {
-    fn from(error: PlaceError) -> Self {
+impl From<PositionError> for PlanError {
+    fn from(error: PositionError) -> Self {
         Self::Place(error)
     }
 }
@@ -48,7 +48,7 @@ pub fn plan(
     committed: &GroupOffsets,
     to: &Target,
 ) -> Result<Vec<Reset>, PlanError> {
-    let ranges = ranges(cluster, topic, partitions, false).map_err(PlaceError::from)?;
+    let ranges = ranges(cluster, topic, partitions, false).map_err(PositionError::from)?;
     let ranges = all_of(ranges).map_err(PlanError::Unavailable)?;
     let old = |partition| committed.get(&(topic.name.clone(), partition)).copied();
     let mut new = BTreeMap::new();
@@ -90,7 +90,7 @@ pub fn is_outdated(resets: &[Reset], committed: &GroupOffsets) -> bool {
 
 /// A group can be reset only while this is 0.
 pub fn member_count(cluster: &mut Cluster, group: &str) -> Result<usize, ClientError> {
-    let info = cluster.ask_coordinator(group, |coordinator| coordinator.group(group))?;
+    let info = cluster.call_coordinator(group, |coordinator| coordinator.group(group))?;
     Ok(info.map_or(0, |info| info.members.len()))
 }
 
@@ -100,7 +100,7 @@ pub fn apply(cluster: &mut Cluster, group: &str, resets: &[Reset]) -> Result<usi
         .iter()
         .map(|reset| ((reset.topic.clone(), reset.partition), reset.new_offset))
         .collect_compact();
-    cluster.ask_coordinator(group, |coordinator| {
+    cluster.call_coordinator(group, |coordinator| {
         match coordinator.describe_share_group(group)? {
             Some(_) => coordinator.reset_share_offsets(group, &new),
             None => coordinator.commit_offsets(group, ("", -1), &new),

@@ -18,8 +18,8 @@ fn murmur2(bytes: &[u8]) -> u32 {
         hash = hash.wrapping_mul(FACTOR) ^ mixed.wrapping_mul(FACTOR);
     }
     if !rest.is_empty() {
-        for (place, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * place);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(FACTOR);
     }
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_always_one_of_them() {
+    fn a_key_s_partition_is_always_in_range() {
         for key in [&b""[..], b"a", b"foobar", &[0xff; 9]] {
             assert!(partition_of_key(key, 7) < 7);
             assert_eq!(partition_of_key(key, 1), 0);

@@ -52,7 +52,7 @@ pub fn offsets_at(
     ranges: &Ranges,
     when: When,
     read_committed: bool,
-) -> Result<BTreeMap<i32, i64>, PlaceError> {
+) -> Result<BTreeMap<i32, i64>, PositionError> {
     let found = match when {
         When::Time(TimestampMs(time)) => {
             let partitions: Vec<i32> = ranges.keys().copied().collect();
@@ -68,7 +68,7 @@ pub fn offsets_at(
             When::End => end,
             When::Offset(offset) if (first..=end).contains(&offset) => offset,
             When::Offset(offset) => {
-                return Err(PlaceError::Outside {
+                return Err(PositionError::Outside {
                     topic: topic.name.clone(),
                     offset,
                     partition,
@@ -88,7 +88,7 @@ pub fn offsets_at(
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum PlaceError {
+pub enum PositionError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(

@@ -17,12 +17,15 @@ pub struct ProducedPartition {
 }
 
 /// Parses a response body, without the header.
-pub fn read_produce_answer(body: &[u8], version: i16) -> Result<Vec<ProducedPartition>, WireError> {
-    Ok(read_produce_answer_with_throttle(body, version)?.0)
+pub fn parse_produce_response(
+    body: &[u8],
+    version: i16,
+) -> Result<Vec<ProducedPartition>, WireError> {
+    Ok(parse_produce_response_with_throttle(body, version)?.0)
 }
 
-/// Like [`read_produce_answer`], and also returns the throttle time in milliseconds.
-pub fn read_produce_answer_with_throttle(
+/// Like [`parse_produce_response`], and also returns the throttle time in milliseconds.
+pub fn parse_produce_response_with_throttle(
     body: &[u8],
     version: i16,
 ) -> Result<(Vec<ProducedPartition>, i32), WireError> {
@@ -54,11 +57,11 @@ fn read_partition(reader: &mut Reader<'_>, version: i16) -> Result<ProducedParti
     }
     if version >= 8 {
         for _ in 0..reader.read_count(flexible, 5)? {
-            let place = reader.read_i32()?;
+            let index = reader.read_i32()?;
             let message = reader.read_nullable_string(flexible)?;
             reader.skip_tagged_fields(flexible)?;
             if produced.wrong_record.is_none() {
-                produced.wrong_record = Some((place, message.map(str::to_owned)));
+                produced.wrong_record = Some((index, message.map(str::to_owned)));
             }
         }
         let message = reader.read_nullable_string(flexible)?;
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_every_version_are_read() {
+    fn responses_of_every_version_are_read() {
         for version in 3..=12 {
             let mut refused = PartitionProduceResponse::default()
                 .with_index(1)
@@ -115,7 +118,7 @@ mod tests {
             let response = ProduceResponse::default().with_responses(vec![topic]);
             let mut body = BytesMut::new();
             response.encode(&mut body, version).unwrap();
-            let partitions = read_produce_answer(&body, version).unwrap();
+            let partitions = parse_produce_response(&body, version).unwrap();
             assert_eq!(partitions[0].base_offset, 70, "version {version}");
             assert_eq!(partitions[1].error_code, 87, "version {version}");
             let wrong = (version >= 8).then(|| (4, Some("no key".to_owned())));
@@ -139,7 +142,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_make_a_reader_panic(body: Vec<u8>, version in 3_i16..=12) {
-            let _ = read_produce_answer(&body, version);
+            let _ = parse_produce_response(&body, version);
             let _ = read_producer_id(&body, version);
         }
     }

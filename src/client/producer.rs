@@ -32,9 +32,9 @@ const UNSENT_BYTES_MAX: usize = 32 << 20;
 /// A batch is closed at this size, in bytes, or at the topic's limit if that is lower.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The linger time, as in Kafka's clients. It is too short for an interactive user to notice.
-const GATHER_TIME: Duration = Duration::from_millis(5);
+const LINGER_TIME: Duration = Duration::from_millis(5);
 /// Once this many bytes have accumulated, they are sent without lingering.
-const GATHERED_BYTES_ENOUGH: usize = 1 << 20;
+const LINGER_BYTES_MAX: usize = 1 << 20;
 /// The largest record that the producer accepts, in bytes. Lengths on the wire have 31 bits.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 /// An upper bound on the bytes of a record's lengths, deltas and attributes.
@@ -46,7 +46,7 @@ pub struct ProducerOptions {
     pub acks: i16,
     pub compression: Compression,
     /// How long a batch is retried before it fails.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// A record to send.
@@ -95,7 +95,7 @@ pub struct Report {
     /// The input positions of the records that were accepted but not acknowledged, in ascending order.
     pub unacknowledged: Vec<u64>,
     /// The input position of the last accepted record; 0 if there was none.
-    pub last_place: u64,
+    pub last_input_position: u64,
     pub failure: Option<Failure>,
 }
 
@@ -140,14 +140,14 @@ struct State {
     keyless: usize,
     unsent_bytes: usize,
     /// The bytes that the sender has not taken yet, and when the first of them was added.
-    gathered_bytes: usize,
-    gathered_since: Option<Instant>,
+    accumulated_bytes: usize,
+    accumulated_since: Option<Instant>,
     is_sender_waiting: bool,
     is_closing: bool,
     has_ended: bool,
     failure: Option<Failure>,
     unacknowledged: Vec<u64>,
-    last_place: u64,
+    last_input_position: u64,
 }
 
 /// The batches queued for one partition.
@@ -165,7 +165,7 @@ struct Queue {
 #[derive(Debug)]
 struct Filled {
     builder: BatchBuilder,
-    places: Vec<u64>,
+    input_positions: Vec<u64>,
 }
 
 impl Filled {
@@ -190,7 +190,7 @@ impl Producer {
     ) -> Result<Self, ClientError> {
         let message_bytes_max = message_bytes_max(cluster.home(), &topic.name);
         let producer = match options.acks {
-            -1 => cluster.patiently(|cluster| new_producer_id(cluster.home()))?,
+            -1 => cluster.with_retries(|cluster| new_producer_id(cluster.home()))?,
             _ => (ProducerId::NONE, ProducerEpoch::NONE),
         };
         let queue = |partition: i32| Queue {
@@ -208,14 +208,14 @@ impl Producer {
             queues,
             producer,
             unsent_bytes: 0,
-            gathered_bytes: 0,
-            gathered_since: None,
+            accumulated_bytes: 0,
+            accumulated_since: None,
             is_sender_waiting: false,
             is_closing: false,
             has_ended: false,
             failure: None,
             unacknowledged: Vec::new(),
-            last_place: 0,
+            last_input_position: 0,
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
@@ -224,18 +224,18 @@ impl Producer {
         });
         let sender = Sender::new(cluster, topic, options, Arc::clone(&shared))?;
         thread::spawn(move || sender.run());
-        let is_packed = options.compression != Compression::None;
+        let is_compressed = options.compression != Compression::None;
         let batch_bytes_max = message_bytes_max.min(BATCH_BYTES_MAX);
         Ok(Self {
             topic: topic.name.clone(),
             // Only the broker can determine whether a compressed record fits.
-            record_bytes_max: if is_packed {
+            record_bytes_max: if is_compressed {
                 RECORD_BYTES_MAX
             } else {
                 message_bytes_max.min(RECORD_BYTES_MAX)
             },
             // Compression slightly expands incompressible data.
-            batch_bytes_max: match is_packed {
+            batch_bytes_max: match is_compressed {
                 true => batch_bytes_max - batch_bytes_max / 64,
                 false => batch_bytes_max,
             },
@@ -266,7 +266,7 @@ impl Producer {
         if state.is_over() {
             return Err(SendError::Stopped);
         }
-        let was_empty = state.gathered_since.is_none();
+        let was_empty = state.accumulated_since.is_none();
         let at = state.choose(record).ok_or_else(|| SendError::NoPartition {
             topic: self.topic.clone(),
             partition: record.partition.unwrap_or(-1),
@@ -278,8 +278,8 @@ impl Producer {
             bytes + RECORD_OVERHEAD_BYTES,
             self.batch_bytes_max,
         );
-        let is_news = was_empty || state.gathered_bytes >= GATHERED_BYTES_ENOUGH;
-        if is_news && std::mem::take(&mut state.is_sender_waiting) {
+        let must_wake_sender = was_empty || state.accumulated_bytes >= LINGER_BYTES_MAX;
+        if must_wake_sender && std::mem::take(&mut state.is_sender_waiting) {
             self.shared.work.notify_one();
         }
         Ok(())
@@ -308,7 +308,7 @@ impl Producer {
         let mut unacknowledged = std::mem::take(&mut state.unacknowledged);
         for queue in &mut state.queues {
             let unsent = queue.full.drain(..).chain(queue.open.take());
-            unacknowledged.extend(unsent.flat_map(|batch| batch.places));
+            unacknowledged.extend(unsent.flat_map(|batch| batch.input_positions));
         }
         unacknowledged.sort_compact();
         Report {
@@ -324,7 +324,7 @@ impl Producer {
                 })
                 .collect(),
             unacknowledged,
-            last_place: state.last_place,
+            last_input_position: state.last_input_position,
             failure: state.failure.take(),
         }
     }
@@ -374,18 +374,18 @@ impl State {
                     ProducerId::NONE => builder,
                     id => builder.producer(id, epoch, queue.next_sequence),
                 },
-                places: Vec::new(),
+                input_positions: Vec::new(),
             }
         });
         let before = open.records_bytes();
         open.builder
             .push(record.timestamp, record.key, record.value, record.headers);
-        open.places.push(record.place);
-        self.last_place = record.place;
+        open.input_positions.push(record.place);
+        self.last_input_position = record.place;
         let bytes = open.records_bytes() - before;
         self.unsent_bytes += bytes;
-        self.gathered_bytes += bytes;
-        self.gathered_since.get_or_insert_with(Instant::now);
+        self.accumulated_bytes += bytes;
+        self.accumulated_since.get_or_insert_with(Instant::now);
         // Sequences wrap from the greatest number to 0 (KIP-98).
         queue.next_sequence = queue.next_sequence.checked_add(1).unwrap_or(0);
     }

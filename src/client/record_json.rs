@@ -275,7 +275,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_a_record_holds_comes_back(
+        fn any_record_round_trips(
             key: Option<Vec<u8>>,
             value: Option<Vec<u8>>,
             text in ".*",
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_record_is_told_with_its_reason() {
+    fn an_invalid_line_is_rejected_with_its_reason() {
         let table = [
             ("hello", "expected value"),
             ("[]", "expected an object"),

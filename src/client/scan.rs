@@ -102,7 +102,7 @@ impl Budget {
 #[derive(Debug)]
 struct Span {
     /// The partition's index in the topic's list.
-    place: usize,
+    partition_index: usize,
     /// `position.offset` is the next to read.
     position: FetchPosition,
     end: i64,
@@ -196,12 +196,12 @@ impl<'a> Scan<'a> {
         values.collect()
     }
 
-    fn span(&self, place: usize, offset: i64, end: i64) -> Span {
-        let partition = &self.topic.partitions[place];
+    fn span(&self, partition_index: usize, offset: i64, end: i64) -> Span {
+        let partition = &self.topic.partitions[partition_index];
         let share =
             FETCH_BYTES_MAX / i32::try_from(self.topic.partitions.len()).unwrap_or(i32::MAX);
         Span {
-            place,
+            partition_index,
             position: FetchPosition {
                 partition: partition.index,
                 leader: partition.leader_id,
@@ -366,7 +366,7 @@ impl<'a> Scan<'a> {
         BatchHeader::parse_checked(batch)?;
         let contents = loop {
             let larger = self.batch_bytes_max * RESERVATION_GROWTH;
-            match BatchContents::of_sound(batch, self.batch_bytes_max) {
+            match BatchContents::read_without_crc_check(batch, self.batch_bytes_max) {
                 Err(ContentsError::TooLarge(_))
                     if larger <= DECOMPRESSED_BYTES_MAX
                         && self.reserve(larger, self.exported_bytes).is_ok() =>

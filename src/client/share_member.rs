@@ -22,7 +22,7 @@ use ringmain_protocol::wire::{Reader, WireError};
 const ROUND_WAIT_MS: i32 = 200;
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 
-type Place = (TopicId, i32);
+type PartitionKey = (TopicId, i32);
 
 pub struct ShareMember {
     group: String,
@@ -30,11 +30,11 @@ pub struct ShareMember {
     topics: Vec<TopicInfo>,
     epoch: i32,
     next_heartbeat: Instant,
-    assigned: BTreeSet<Place>,
+    assigned: BTreeSet<PartitionKey>,
     /// By the leader's address.
     sessions: BTreeMap<String, Session>,
     /// The leaders not yet fetched from in this round, with their partitions.
-    round: VecDeque<(String, BTreeSet<Place>)>,
+    round: VecDeque<(String, BTreeSet<PartitionKey>)>,
     wait_ms: i32,
     is_stale: bool,
 }
@@ -42,7 +42,7 @@ pub struct ShareMember {
 struct Session {
     client: Client,
     epoch: i32,
-    partitions: BTreeSet<Place>,
+    partitions: BTreeSet<PartitionKey>,
 }
 
 /// The records of one partition that are locked for this member.
@@ -117,7 +117,7 @@ impl ShareMember {
                 *topic = cluster.topic(&topic.name)?;
             }
         }
-        let (mut leaders, mut failure) = (BTreeMap::<String, BTreeSet<Place>>::new(), None);
+        let (mut leaders, mut failure) = (BTreeMap::<String, BTreeSet<PartitionKey>>::new(), None);
         for topic in &self.topics {
             for partition in topic
                 .partitions
@@ -147,7 +147,7 @@ impl ShareMember {
         &mut self,
         cluster: &Cluster,
         leader: &str,
-        partitions: BTreeSet<Place>,
+        partitions: BTreeSet<PartitionKey>,
         records_max: i32,
     ) -> Result<Vec<Delivery>, ClientError> {
         let mut session = match self.sessions.remove(leader) {
@@ -241,7 +241,7 @@ impl ShareMember {
     /// Whether the coordinator reports all records of the member's partitions as completed.
     pub fn is_drained(&self, cluster: &mut Cluster) -> Result<bool, ClientError> {
         let positions =
-            cluster.ask_coordinator(&self.group, |it| it.group_positions(&self.group))?;
+            cluster.call_coordinator(&self.group, |it| it.group_positions(&self.group))?;
         Ok(self.assigned.iter().all(|&(id, index)| {
             let topic = self.topics.iter().find(|it| it.id == id);
             topic.is_none_or(|it| positions.lags.get(&(it.name.clone(), index)) == Some(&0))
@@ -303,7 +303,7 @@ impl ShareMember {
             .with_member_epoch(epoch)
             .with_subscribed_topic_names((epoch == JOINS).then(|| names.collect()));
         let what = format!("cannot be a member of share group `{}`", self.group);
-        let beat = cluster.ask_coordinator(&self.group, |client| {
+        let beat = cluster.call_coordinator(&self.group, |client| {
             let (status, beat) =
                 client.call_and_read(ApiKey::ShareGroupHeartbeat, 1, &request, read_beat)?;
             status.check(&what, &[UnknownMemberId, FencedMemberEpoch])?;
@@ -342,7 +342,7 @@ fn check(status: &share::Status, what: impl FnOnce() -> String) -> Result<(), Cl
 }
 
 /// The member's epoch, the interval in milliseconds, and a new assignment.
-type Beat = (i32, i32, Option<BTreeSet<Place>>);
+type Beat = (i32, i32, Option<BTreeSet<PartitionKey>>);
 
 fn read_beat(reader: &mut Reader<'_>) -> Result<(Status, Beat), WireError> {
     let status = Status::read(reader)?;

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{ApiKey, ProduceRequest};
 
 use super::error::is_retriable;
 use super::partitioner::partition_of_key;
-use super::produced::read_produce_answer;
+use super::produced::parse_produce_response;
 use super::producer::OutgoingRecord;
 use super::topics::{EARLIEST, topic_name};
 use super::{ClientError, Cluster, TopicInfo};
@@ -71,7 +71,7 @@ impl Cluster {
                 .ok_or_else(no_leader)?,
         )?;
         let version = client.version(ApiKey::Produce, 3, 12)?;
-        let results = client.query(ApiKey::Produce, version, request, read_produce_answer)?;
+        let results = client.query(ApiKey::Produce, version, request, parse_produce_response)?;
         let result = results.into_iter().next().ok_or_else(no_leader)?;
         if result.error_code == 0 {
             return Ok(result.base_offset);

@@ -214,29 +214,29 @@ pub fn read_source_fetch(
     version: i16,
     wanted: &[SourceFetch<'_>],
 ) -> Result<(FetchHead, Vec<Option<SourceFetched>>), WireError> {
-    let mut places = BTreeMap::new();
-    places.extend(
+    let mut indexes = BTreeMap::new();
+    indexes.extend(
         wanted
             .iter()
             .enumerate()
-            .map(|(place, it)| match version >= TOPIC_IDS_FROM {
-                true => (("", it.topic_id, it.partition), place),
-                false => ((it.topic, TopicId::ZERO, it.partition), place),
+            .map(|(index, it)| match version >= TOPIC_IDS_FROM {
+                true => (("", it.topic_id, it.partition), index),
+                false => ((it.topic, TopicId::ZERO, it.partition), index),
             }),
     );
     let mut found = Vec::new();
     let head = read_fetch_with(&body, version, |from: FetchedFrom<'_>, partition| {
-        if let Some(place) = places.remove(&(from.topic, from.topic_id, partition.partition)) {
-            found.push((place, from.log_start, from.high_watermark, partition));
+        if let Some(index) = indexes.remove(&(from.topic, from.topic_id, partition.partition)) {
+            found.push((index, from.log_start, from.high_watermark, partition));
         }
     })?;
-    drop(places);
+    drop(indexes);
     let mut results: Vec<_> = wanted.iter().map(|_| None).collect();
     let mut position = 0;
-    for (place, log_start, high_watermark, partition) in found {
+    for (index, log_start, high_watermark, partition) in found {
         body.advance(partition.records.start - position);
         position = partition.records.end;
-        results[place] = Some(SourceFetched {
+        results[index] = Some(SourceFetched {
             error_code: partition.error_code,
             log_start,
             high_watermark,

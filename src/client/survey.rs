@@ -76,7 +76,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Sends each node its request, and only then reads the responses.
-    fn ask_nodes<T>(
+    fn query_nodes<T>(
         &mut self,
         api: ApiKey,
         version: i16,
@@ -85,18 +85,21 @@ impl<'a> Survey<'a> {
     ) -> BTreeMap<i32, Found<T>> {
         let mut sent = Vec::new();
         for (node, request) in requests {
-            let asked = self.addresses.get(&node).and_then(|address| {
+            let in_flight_request = self.addresses.get(&node).and_then(|address| {
                 let client = self.cluster.broker(address).ok()?;
                 client.version(api, version, version).ok()?;
-                Some((address.clone(), client.ask(api, version, &request).ok()?))
+                Some((
+                    address.clone(),
+                    client.send_request(api, version, &request).ok()?,
+                ))
             });
-            sent.push((node, asked));
+            sent.push((node, in_flight_request));
         }
         let mut responses = BTreeMap::new();
-        for (node, asked) in sent {
-            let response = asked.and_then(|(address, asked)| {
+        for (node, in_flight_request) in sent {
+            let response = in_flight_request.and_then(|(address, in_flight_request)| {
                 let client = self.cluster.broker(&address).ok()?;
-                let body = client.answer(&asked).ok()?;
+                let body = client.response(&in_flight_request).ok()?;
                 self.is_throttled |= api == ApiKey::Fetch && client.throttled_until().is_some();
                 read(&body).ok()
             });

@@ -43,7 +43,7 @@ pub struct TransactionInfo {
 
 /// A transaction that is open in a partition, as the partition sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OpenWriter {
+pub struct OpenTransaction {
     pub partition: i32,
     pub producer_id: i64,
     pub producer_epoch: i16,
@@ -59,7 +59,7 @@ impl Cluster {
         states: &[String],
         longer_than_ms: i64,
     ) -> Result<Vec<TransactionListing>, ClientError> {
-        self.patiently(|cluster| cluster.list_transactions(states, longer_than_ms))
+        self.with_retries(|cluster| cluster.list_transactions(states, longer_than_ms))
     }
 
     fn list_transactions(
@@ -97,7 +97,7 @@ impl Cluster {
 
     /// Describes an id's last transaction; `None` if the id is unknown.
     pub fn transaction(&mut self, id: &str) -> Result<Option<TransactionInfo>, ClientError> {
-        self.ask_coordinator_of(KeyType::Transaction, id, |coordinator| {
+        self.call_coordinator_of(KeyType::Transaction, id, |coordinator| {
             let version = coordinator.version(ApiKey::DescribeTransactions, 0, 0)?;
             let request = DescribeTransactionsRequest::default()
                 .with_transactional_ids(vec![TransactionalId(text(id))]);
@@ -118,7 +118,7 @@ impl Cluster {
     /// Ends the open transaction of an id, and fences its producer.
     pub fn fence(&mut self, id: &str) -> Result<(), ClientError> {
         const TIMEOUT_MS: i32 = 1; // this producer never writes
-        self.ask_coordinator_of(KeyType::Transaction, id, |coordinator| {
+        self.call_coordinator_of(KeyType::Transaction, id, |coordinator| {
             let version = coordinator.version(ApiKey::InitProducerId, 0, 1)?;
             let request = InitProducerIdRequest::default()
                 .with_transactional_id(Some(TransactionalId(text(id))))
@@ -143,9 +143,9 @@ impl Cluster {
         &mut self,
         topic: &TopicInfo,
         partitions: &[i32],
-    ) -> Result<Vec<OpenWriter>, ClientError> {
+    ) -> Result<Vec<OpenTransaction>, ClientError> {
         require_leaders(topic, partitions)?;
-        self.ask_leaders(topic, |cluster, topic| {
+        self.query_leaders(topic, |cluster, topic| {
             cluster.describe_producers(topic, partitions)
         })
     }
@@ -154,7 +154,7 @@ impl Cluster {
         &mut self,
         topic: &TopicInfo,
         partitions: &[i32],
-    ) -> Result<Vec<OpenWriter>, ClientError> {
+    ) -> Result<Vec<OpenTransaction>, ClientError> {
         let mut writers = Vec::new();
         for (leader, partitions) in by_leader(topic, partitions) {
             let client = self.broker(&leader)?;
@@ -180,7 +180,7 @@ impl Cluster {
     pub fn abort_writer(
         &mut self,
         topic: &TopicInfo,
-        writer: &OpenWriter,
+        writer: &OpenTransaction,
     ) -> Result<(), ClientError> {
         let partition = writer.partition;
         let leaders = by_leader(topic, &[partition]);
@@ -260,7 +260,7 @@ pub(super) struct PartitionWriters {
     pub partition: i32,
     pub code: i16,
     /// The producers with an open transaction.
-    pub writers: Vec<OpenWriter>,
+    pub writers: Vec<OpenTransaction>,
 }
 
 /// DescribeProducers 0.
@@ -278,7 +278,7 @@ pub(super) fn read_producers(body: &[u8]) -> Result<Vec<PartitionWriters>, WireE
                 let producer_id = reader.read_i64()?;
                 let producer_epoch = reader.read_i32()?;
                 reader.read_i32()?; // last sequence
-                let writer = OpenWriter {
+                let writer = OpenTransaction {
                     partition,
                     producer_id,
                     producer_epoch: i16::try_from(producer_epoch).unwrap_or(-1),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_node_that_was_meant_may_answer() {
+    fn only_the_intended_node_passes_the_greeting_check() {
         let greeting = |node, cluster_id: Option<&str>, address: &str| Greeting {
             node: NodeId(node),
             cluster_id: cluster_id.map(str::to_owned),

@@ -64,7 +64,7 @@ impl Position<'_> {
     }
 
     /// Returns the pool that owns all the bytes, if the connection is on an ordinary core.
-    fn host_pool(self, bytes: &[u64]) -> PoolIndex {
+    fn traffic_pool(self, bytes: &[u64]) -> PoolIndex {
         if self.layout.pools().is_empty() || self.pool().is_some() {
             return None;
         }
@@ -83,7 +83,7 @@ pub struct Affinity {
     streak: Option<(ShardId, u32)>,
     attempts: u32,
     attempted_at: Duration,
-    is_guest: bool,
+    has_joined_pool: bool,
     /// The host core on which packing has put the connection.
     packed_on: Option<ShardId>,
     /// Whether the connection is on `packed_on` because the accepting core was packed onto that core.
@@ -101,7 +101,7 @@ impl Affinity {
             streak: None,
             attempts: 0,
             attempted_at: now,
-            is_guest: false,
+            has_joined_pool: false,
             packed_on: None,
             is_on_host: false,
             packed_cores: 0,
@@ -120,7 +120,7 @@ impl Affinity {
 
     /// Called before each request. If the accepting core is no longer packed onto this core, returns the core to move
     /// to, because the accepting core takes its budgets with it.
-    pub fn follow_guest(&mut self, at: Position<'_>) -> Option<ShardId> {
+    pub fn follow_accepting_core(&mut self, at: Position<'_>) -> Option<ShardId> {
         if !self.is_on_host {
             return None;
         }
@@ -142,11 +142,11 @@ impl Affinity {
     pub fn may_stay(&mut self, at: Position<'_>, bytes: &[u64]) -> bool {
         let pool = at.pool();
         let is_at_home = pool == at.listener_pool;
-        self.is_guest = self.is_guest
+        self.has_joined_pool = self.has_joined_pool
             && !is_at_home
             && at.listener_pool.is_none()
             && at.pools_of(bytes).all(|it| it == pool);
-        is_at_home || self.is_guest
+        is_at_home || self.has_joined_pool
     }
 
     /// Returns the destination of a connection that may not stay. `spread` must differ between connections.
@@ -168,7 +168,7 @@ impl Affinity {
         now: Duration,
     ) -> bool {
         (requests >= WINDOW_REQUESTS_MIN && now >= self.window_start + WINDOW_MIN)
-            || (now >= self.window_start + POOL_WINDOW_MAX && at.host_pool(bytes).is_some())
+            || (now >= self.window_start + POOL_WINDOW_MAX && at.traffic_pool(bytes).is_some())
     }
 
     /// Ends a window, with its `bytes` for each owner. Returns the core to which the connection should move now. That
@@ -181,7 +181,7 @@ impl Affinity {
         now: Duration,
     ) -> Option<ShardId> {
         self.window_start = now;
-        if at.layout.has_guests(at.here) {
+        if at.layout.hosts_packed_cores(at.here) {
             self.packed_on = Some(at.here);
             self.is_on_host =
                 self.accepted_by != at.here && at.layout.host_of(self.accepted_by) == at.here;
@@ -204,7 +204,7 @@ impl Affinity {
         self.attempts = (self.attempts + 1).min(DOUBLINGS_MAX);
         self.attempted_at = now;
         if is_entering {
-            (self.is_guest, self.evicted_at) = (true, None);
+            (self.has_joined_pool, self.evicted_at) = (true, None);
         }
         Some(to)
     }
@@ -216,7 +216,7 @@ impl Affinity {
         bytes: &[u64],
         busy_percent: impl Fn(ShardId) -> u8,
     ) -> Option<(ShardId, u32)> {
-        if let pool @ Some(_) = at.host_pool(bytes) {
+        if let pool @ Some(_) = at.traffic_pool(bytes) {
             let owner = main_owner(bytes).filter(|it| busy_percent(*it) < BUSY_PERCENT);
             let shards = at.layout.shards_of(pool).iter().copied();
             let to = owner.or_else(|| shards.min_by_key(|it| busy_percent(*it)))?;
@@ -224,7 +224,7 @@ impl Affinity {
         }
         let is_in_reach = |shard| at.layout.pool_of_shard(shard) == at.pool();
         let busy_here = busy_percent(at.here);
-        if busy_here >= SATURATED_PERCENT && !at.layout.has_guests(at.here) {
+        if busy_here >= SATURATED_PERCENT && !at.layout.hosts_packed_cores(at.here) {
             // A connection that moved into a pool was accepted outside it.
             let shards = at.layout.shards_of(at.pool()).iter().copied();
             let back = Some(self.accepted_by).filter(|it| is_in_reach(*it));
@@ -241,7 +241,7 @@ impl Affinity {
         }
         let owner = main_owner(bytes).filter(|it| *it != at.here && is_in_reach(*it))?;
         let busy = busy_percent(owner);
-        let has_capacity = at.layout.has_guests(owner)
+        let has_capacity = at.layout.hosts_packed_cores(owner)
             || busy < BUSY_PERCENT
             || busy.saturating_sub(busy_here) <= EVEN_GAP_PERCENT;
         has_capacity.then_some((owner, WINDOWS_MIN << self.attempts))
@@ -302,10 +302,10 @@ mod tests {
         );
         assert_eq!([host; 8].map(|it| window(&mut older, it)), [None; 8]);
         for mut it in [older, Affinity::on_host(guest, host, Duration::ZERO)] {
-            assert_eq!(it.follow_guest(at(&packed, host)), None);
-            assert_eq!(it.follow_guest(at(&spread, host)), Some(guest));
+            assert_eq!(it.follow_accepting_core(at(&packed, host)), None);
+            assert_eq!(it.follow_accepting_core(at(&spread, host)), Some(guest));
             // A failed move is not retried at each request.
-            assert_eq!(it.follow_guest(at(&spread, host)), None);
+            assert_eq!(it.follow_accepting_core(at(&spread, host)), None);
         }
     }
 
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_leaves_with_its_first_other_byte_and_takes_longer_to_return() {
+    fn a_connection_leaves_a_pool_on_other_traffic_and_takes_longer_to_return() {
         let bytes = |number| [0, u64::from(number == 5), 0, 1000];
         let found = moves_beside_pool("", 0, |number| (bytes(number), [0; 4]));
         assert_eq!(found, [(2, 3), (5, 1), (9, 3)]);

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_has_an_end_and_so_have_plans() {
+    fn a_plan_is_bounded_and_repeated_planning_converges() {
         let mut cores = vec![core(1.0, &[0.05; 20]), core(0.0, &[]), core(0.0, &[])];
         let mut planned = 0;
         loop {

@@ -36,7 +36,7 @@ pub use batch::{Batch, Request};
 /// The capacity of the command queue. When it is full, [`ControlHandle::submit`] waits.
 pub(super) const QUEUED_COMMANDS_MAX: usize = 1024;
 
-type Answer<T = Reply> = Result<T, ControllerError>;
+type ControlResult<T = Reply> = Result<T, ControllerError>;
 
 /// The receiving end, for the control plane.
 pub struct ControlReceiver(flume::Receiver<Request>);
@@ -59,7 +59,7 @@ pub fn control_channel() -> (ControlHandle, ControlReceiver) {
 impl ControlHandle {
     /// Resolves when the command's records are durable and all shards have applied them. Once accepted, a command is
     /// executed even if the future is dropped.
-    pub async fn submit(&self, command: Command) -> Answer {
+    pub async fn submit(&self, command: Command) -> ControlResult {
         self.call(|reply| Request::Command(command, reply)).await
     }
 
@@ -69,7 +69,7 @@ impl ControlHandle {
         kind: Named,
         edits: NamedEdits,
         validate_only: bool,
-    ) -> Answer<NamedRefusals> {
+    ) -> ControlResult<NamedRefusals> {
         self.call(|reply| Request::AlterNamedConfigs {
             kind,
             edits,
@@ -85,7 +85,7 @@ impl ControlHandle {
         &self,
         changes: Vec<SecurityChange>,
         validate_only: bool,
-    ) -> Answer<SecurityRefusals> {
+    ) -> ControlResult<SecurityRefusals> {
         if changes.len() > SECURITY_CHANGES_PER_REQUEST_MAX {
             return Err(ControllerErrorKind::PolicyViolation.with(format!(
                 "A request may make {SECURITY_CHANGES_PER_REQUEST_MAX} changes at most; split it."
@@ -100,19 +100,19 @@ impl ControlHandle {
     }
 
     /// Resolves when the shards' image has all changes that any node had acknowledged before the call.
-    pub async fn await_current_image(&self) -> Answer<()> {
+    pub async fn await_current_image(&self) -> ControlResult<()> {
         self.alter_security(Vec::new(), false).await.map(drop)
     }
 
     /// Stores the users that have no credential yet. This takes effect only once per cluster, and a call with an empty
     /// list does not count. Resolves as [`ControlHandle::submit`] does.
-    pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
+    pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> ControlResult<()> {
         self.call(|reply| Request::StoreInitialUsers(users, reply))
             .await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub async fn change_tokens(&self, command: TokenCommand) -> Answer<TokenResult> {
+    pub async fn change_tokens(&self, command: TokenCommand) -> ControlResult<TokenResult> {
         self.call(|reply| Request::Tokens(command, reply)).await
     }
 
@@ -121,7 +121,7 @@ impl ControlHandle {
         &self,
         kind: ElectionType,
         partitions: Option<BTreeSet<PartitionKey>>,
-    ) -> Answer<ElectionResults> {
+    ) -> ControlResult<ElectionResults> {
         self.call(|reply| Request::ElectLeaders {
             kind,
             partitions,
@@ -131,45 +131,49 @@ impl ControlHandle {
     }
 
     /// Must be called before these replicas are opened empty. Resolves as [`ControlHandle::submit`] does.
-    pub async fn give_up_sole_replicas(&self, keys: Vec<PartitionKey>) -> Answer<()> {
+    pub async fn give_up_sole_replicas(&self, keys: Vec<PartitionKey>) -> ControlResult<()> {
         self.call(|reply| Request::GiveUpSoleReplicas(keys, reply))
             .await
     }
 
     /// Resolves when the reassignments have started. An empty request resolves when the shards' image is current.
-    pub async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
+    pub async fn reassign(&self, request: Reassignments) -> ControlResult<ReassignErrors> {
         self.call(|reply| Request::Reassign(request, reply)).await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub async fn change_tiers(&self, request: TierRequest) -> Answer<()> {
+    pub async fn change_tiers(&self, request: TierRequest) -> ControlResult<()> {
         self.call(|reply| Request::Tiers(request, reply)).await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub async fn change_link(&self, name: String, command: LinkCommand) -> Answer<LinkReply> {
+    pub async fn change_link(
+        &self,
+        name: String,
+        command: LinkCommand,
+    ) -> ControlResult<LinkReply> {
         self.call(|reply| Request::Link(name, command, reply)).await
     }
 
-    pub async fn unregister_broker(&self, node: NodeId) -> Answer<()> {
+    pub async fn unregister_broker(&self, node: NodeId) -> ControlResult<()> {
         self.call(|reply| Request::Unregister(node, reply)).await
     }
 
     /// Returns `BrokerIdNotRegistered` if the node is not a registered controller.
-    pub async fn unregister_controller(&self, node: NodeId) -> Answer<()> {
+    pub async fn unregister_controller(&self, node: NodeId) -> ControlResult<()> {
         self.call(|reply| Request::UnregisterController(node, reply))
             .await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub async fn take_stop_permit(&self, request: PermitRequest) -> Answer<()> {
+    pub async fn take_stop_permit(&self, request: PermitRequest) -> ControlResult<()> {
         self.call(|reply| Request::StopPermit(request, reply)).await
     }
 
     async fn call<T>(
         &self,
-        request: impl FnOnce(flume::Sender<Answer<T>>) -> Request,
-    ) -> Answer<T> {
+        request: impl FnOnce(flume::Sender<ControlResult<T>>) -> Request,
+    ) -> ControlResult<T> {
         let (reply, answer) = flume::bounded(1);
         self.0
             .send_async(request(reply))
@@ -181,7 +185,7 @@ impl ControlHandle {
     }
 
     /// Returns the leader's view of the quorum after the request. Any change is committed by then.
-    pub async fn ask_quorum(&self, request: QuorumRequest) -> Answer<QuorumDescription> {
+    pub async fn call_quorum(&self, request: QuorumRequest) -> ControlResult<QuorumDescription> {
         self.call(|reply| Request::Quorum(request, reply)).await
     }
 

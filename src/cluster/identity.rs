@@ -234,8 +234,8 @@ pub fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
         return Ok(());
     }
     // Several cores may call this at once.
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    static FORMAT_LOCK: Mutex<()> = Mutex::new(());
+    let _guard = FORMAT_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     match found {
         // Rewrites the file even if it has format 3: a killed process may have left it unflushed.
         Some((identity, DATA_FORMAT_VERSION..)) => {

@@ -53,8 +53,8 @@ impl NameFilter {
 
     /// Does nothing if the filter is full.
     pub fn add_exclusion(&mut self, pattern: String) {
-        let has_room = self.include.len() + self.exclude.len() < Self::PATTERNS_MAX;
-        if has_room && !self.exclude.contains(&pattern) {
+        let has_capacity = self.include.len() + self.exclude.len() < Self::PATTERNS_MAX;
+        if has_capacity && !self.exclude.contains(&pattern) {
             self.exclude.push(pattern);
         }
     }

@@ -37,7 +37,7 @@ const PACKED_MAX: Limit = Limit {
     recycling: 0.1,
 };
 /// A packed group is split above this load.
-const KEPT_MAX: Limit = Limit {
+const SPLIT_THRESHOLD: Limit = Limit {
     cpu: 0.75,
     memory: 0.5,
     disk: 0.6,
@@ -45,7 +45,7 @@ const KEPT_MAX: Limit = Limit {
 };
 /// The last two groups of a class are packed on trial up to this CPU time, since one group has no messages between cores.
 const TRIED_CPU_MAX: f64 = 0.8;
-/// The trial fails if CPU time exceeds this at the end of its first window. Closer to [`KEPT_MAX`], noise would
+/// The trial fails if CPU time exceeds this at the end of its first window. Closer to [`SPLIT_THRESHOLD`], noise would
 /// eventually split the group.
 const PASSED_CPU_MAX: f64 = 0.68;
 /// After a group was too busy, the next trial needs a load that is lower by this factor.
@@ -58,7 +58,7 @@ const NEIGHBOURS_GAP: f64 = 0.3;
 
 /// The minimum commit rate, per second, that recycling is compared with, because a few fsyncs cost nothing.
 const COMMITS_MIN: f64 = 10.0;
-/// At the limit of [`KEPT_MAX`], recycling may spend four fifths of the fsyncs that packing saves.
+/// At the limit of [`SPLIT_THRESHOLD`], recycling may spend four fifths of the fsyncs that packing saves.
 const SAVED_WEIGHT: f64 = 4.0;
 
 /// After this many saturated probes in a row, a host core releases all its packed cores, because the excess load cannot
@@ -70,7 +70,7 @@ const SATURATED_CPU: f64 = 0.9;
 const CONTENDED_CPU: f64 = 0.4;
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A host core that also waits for fsyncs may never reach [`SATURATED_CPU`]. When its load jumps by this factor,
-/// [`KEPT_MAX`] applies.
+/// [`SPLIT_THRESHOLD`] applies.
 const BURST_FACTOR: f64 = 2.0;
 
 /// A limit for each component of a [`Load`].
@@ -225,7 +225,7 @@ impl Group {
         Self {
             cores,
             peak: Load::default(),
-            cpu: KEPT_MAX.cpu,
+            cpu: SPLIT_THRESHOLD.cpu,
             neighbours: 0.0,
             saturated_probes: 0,
             tried_cpu: None,
@@ -297,7 +297,7 @@ impl Packing {
 
     pub fn probe(&mut self, host: ShardId, probe: Probe, now: Duration) -> Option<Change> {
         let group = self.groups.get_mut(&host).filter(|it| it.cores.len() > 1)?;
-        let runnable_max = (BURST_FACTOR * group.cpu).clamp(KEPT_MAX.cpu, SATURATED_CPU);
+        let runnable_max = (BURST_FACTOR * group.cpu).clamp(SPLIT_THRESHOLD.cpu, SATURATED_CPU);
         let is_waiting = probe.runnable >= runnable_max || probe.wait >= WAIT_MAX;
         let is_saturated = probe.load.cpu
             >= if is_waiting {
@@ -305,7 +305,7 @@ impl Packing {
             } else {
                 SATURATED_CPU
             };
-        let is_held_back = probe.load.disk > KEPT_MAX.disk;
+        let is_held_back = probe.load.disk > SPLIT_THRESHOLD.disk;
         group.saturated_probes = if is_saturated || is_held_back {
             group.saturated_probes + 1
         } else {
@@ -314,7 +314,7 @@ impl Packing {
         let change = match group.saturated_probes >= SATURATED_PROBES {
             true if is_saturated => Change::Saturated(host),
             true => Change::Split(host, probe.load),
-            false if probe.load.memory > KEPT_MAX.memory => Change::Split(host, probe.load),
+            false if probe.load.memory > SPLIT_THRESHOLD.memory => Change::Split(host, probe.load),
             false => return None,
         };
         self.split(host, usize::MAX, now);
@@ -346,12 +346,15 @@ impl Packing {
             group.peak = group.peak.max(load);
             (group.cpu, group.neighbours) = (load.cpu, of(host).neighbours);
             let cpu = match group.tried_cpu {
-                None => KEPT_MAX.cpu,
+                None => SPLIT_THRESHOLD.cpu,
                 // The moves cost CPU time, and connections follow later.
                 Some(_) if now < self.window_start + self.limits.window_min => SATURATED_CPU,
                 Some(_) => PASSED_CPU_MAX,
             };
-            let limit = Limit { cpu, ..KEPT_MAX };
+            let limit = Limit {
+                cpu,
+                ..SPLIT_THRESHOLD
+            };
             let has_time = |it| of(it).neighbours + NEIGHBOURS_GAP < group.neighbours;
             if of(host).delay >= CONTENDED_DELAY && group.cores.iter().any(has_time) {
                 contended.push(*host);
@@ -366,13 +369,13 @@ impl Packing {
             round.change = Some(Change::Contended(host));
         }
         for (host, load) in overloaded {
-            if load.cpu > KEPT_MAX.cpu {
-                self.tried_cpu_max = self.tried_cpu_max.min(RETRY_FACTOR * KEPT_MAX.cpu);
+            if load.cpu > SPLIT_THRESHOLD.cpu {
+                self.tried_cpu_max = self.tried_cpu_max.min(RETRY_FACTOR * SPLIT_THRESHOLD.cpu);
             }
             self.split(host, load.over(PACKED_MAX).ceil() as usize, now);
             // Backs off only if most of the load is on the host core. Otherwise the partitions are still on the packed
             // cores, and the split costs nothing.
-            if of(&host).load.over(KEPT_MAX) > 0.7 * load.over(KEPT_MAX) {
+            if of(&host).load.over(SPLIT_THRESHOLD) > 0.7 * load.over(SPLIT_THRESHOLD) {
                 self.back_off(now);
             }
             round.change = Some(Change::Split(host, load));
@@ -434,13 +437,13 @@ impl Packing {
         while self.groups.len() > self.limits.in_use_min
             && let Some((one, other)) = self.lightest_pair()
         {
-            let (host, guest) = self.host_first(one, other);
-            let guests = self.groups.remove(&guest)?;
+            let (host, packed_core) = self.host_first(one, other);
+            let packed_group = self.groups.remove(&packed_core)?;
             let is_last = self.count_of_class(host) == 1;
             let group = self.groups.get_mut(&host)?;
-            group.peak = group.peak + guests.peak;
-            group.cpu += guests.cpu;
-            group.cores.extend(guests.cores);
+            group.peak = group.peak + packed_group.peak;
+            group.cpu += packed_group.cpu;
+            group.cores.extend(packed_group.cores);
             group.cores[1..].sort_compact();
             group.tried_cpu = Some(group.peak.cpu).filter(|it| *it > PACKED_MAX.cpu);
             if is_last && group.tried_cpu.is_none() {

@@ -237,7 +237,7 @@ impl CoreLayout {
             .unwrap_or(shard)
     }
 
-    pub fn has_guests(&self, shard: ShardId) -> bool {
+    pub fn hosts_packed_cores(&self, shard: ShardId) -> bool {
         self.hosts.values().any(|it| *it == shard)
     }
 

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_addresses_of_both_kinds_is_bound_where_java_s_clients_look() {
+    fn a_dual_stack_name_is_bound_to_ipv4_for_java_clients() {
         let rows = [
             (vec!["[::1]:1", "127.0.0.1:1", "127.0.0.2:1"], "127.0.0.1:1"),
             (vec!["[::1]:1", "[::2]:1"], "[::1]:1"),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_endpoint_is_refused() {
+    fn an_invalid_endpoint_is_rejected() {
         for text in [
             "",
             "9092",

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keytab_goes_before_a_ticket_cache() {
+    fn a_keytab_takes_precedence_over_a_ticket_cache() {
         let keytab = || TicketSource::Keytab {
             principal: "a@R".to_owned(),
             path: "/k".to_owned(),

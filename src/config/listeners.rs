@@ -227,7 +227,7 @@ pub(super) fn with_listen_option(
     let plain = format!("PLAINTEXT://{endpoint}");
     let mut listeners = match entries(settings, LISTENERS) {
         Ok(listeners) => listeners,
-        Err(_) if asks_for_security(settings) => return (text(settings, LISTENERS), None),
+        Err(_) if has_security_settings(settings) => return (text(settings, LISTENERS), None),
         Err(problem) => return (plain, Some(problem)),
     };
     if let Some(first) = listeners.iter_mut().find(|it| !is_controller(settings, it)) {
@@ -238,7 +238,7 @@ pub(super) fn with_listen_option(
         .map(|it| format!("{}://{}", it.name, it.endpoint));
     let moved = moved.collect::<Vec<_>>().join(",");
     match problem_with(&moved) {
-        Some(problem) if !asks_for_security(settings) && problem_with(&plain).is_none() => {
+        Some(problem) if !has_security_settings(settings) && problem_with(&plain).is_none() => {
             (plain, Some(problem))
         }
         _ => (moved, None),
@@ -247,7 +247,7 @@ pub(super) fn with_listen_option(
 
 /// Whether a listener or a TLS or SASL setting shows that the operator does not want plaintext. Tolerates malformed
 /// lists.
-pub(super) fn asks_for_security(settings: &BrokerSettings) -> bool {
+pub(super) fn has_security_settings(settings: &BrokerSettings) -> bool {
     let lists = [LISTENERS, ADVERTISED].map(|key| text(settings, key).to_ascii_uppercase());
     let map = text(settings, PROTOCOL_MAP);
     let is_secured = |entry: &str| {

@@ -125,21 +125,21 @@ struct Loading {
     /// The keys below `config.providers.`, which are not broker settings.
     provider_parameters: Entries,
     /// Where each key is set.
-    places: BTreeMap<String, Place>,
+    locations: BTreeMap<String, Location>,
     problems: Vec<Located<Problem>>,
     warnings: Vec<Warning>,
     /// Where `zookeeper.connect` is set.
-    zookeeper: Option<Place>,
+    zookeeper: Option<Location>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct Location {
     /// A file's path, or the name of a variable or an option.
     source: PathBuf,
     line: Option<usize>,
 }
 
-impl Place {
+impl Location {
     fn named(source: impl Into<PathBuf>) -> Self {
         Self {
             source: source.into(),
@@ -164,9 +164,9 @@ impl Place {
 }
 
 impl Loading {
-    fn problem(&mut self, place: Option<Place>, what: Problem) {
-        self.problems.push(match place {
-            Some(place) => place.locate(what),
+    fn problem(&mut self, location: Option<Location>, what: Problem) {
+        self.problems.push(match location {
+            Some(location) => location.locate(what),
             None => Located {
                 file: None,
                 line: None,
@@ -177,8 +177,8 @@ impl Loading {
 
     /// Adds a warning at the location that sets `key`.
     fn warn_of(&mut self, key: &str, warning: Option<String>) {
-        if let (Some(warning), Some(place)) = (warning, self.places.get(key)) {
-            self.warnings.push(place.clone().locate(warning));
+        if let (Some(warning), Some(location)) = (warning, self.locations.get(key)) {
+            self.warnings.push(location.clone().locate(warning));
         }
     }
 
@@ -186,7 +186,7 @@ impl Loading {
     fn accept(
         &mut self,
         key: &str,
-        here: Place,
+        here: Location,
         text_of: impl FnOnce(&'static Setting) -> Result<String, Problem>,
     ) {
         let is_parameter = providers::is_parameter(key);
@@ -218,7 +218,7 @@ impl Loading {
                         .retain(|it, _| families::identity(it) != identity);
                 }
                 self.entries.insert(key.clone(), text);
-                self.places.insert(key.clone(), here);
+                self.locations.insert(key.clone(), here);
                 self.warn_of(&key, setting.warning());
             }
             Err(problem) => self.problem(Some(here), problem),
@@ -232,7 +232,7 @@ impl Loading {
         let rest = assignment.trim_start_matches(is_in_key);
         let key = &assignment[..assignment.len() - rest.len()];
         match rest.trim_ascii_start().strip_prefix('=') {
-            Some(value) if !key.is_empty() => self.accept(key, Place::named(OPTION), |_| {
+            Some(value) if !key.is_empty() => self.accept(key, Location::named(OPTION), |_| {
                 Ok(value.trim_ascii().to_owned())
             }),
             // The rest may be a secret.
@@ -283,16 +283,16 @@ impl Loading {
             return self.problem(None, Problem::unusable("--listen", sentence));
         }
         let (listeners, problem) = super::listeners::with_listen_option(&settings, endpoint);
-        if let (Some(problem), Some(place)) = (problem, self.places.get("listeners")) {
+        if let (Some(problem), Some(location)) = (problem, self.locations.get("listeners")) {
             let warning =
                 format!("--listen replaces all listeners with {listeners}, because {problem}");
-            self.warnings.push(place.clone().locate(warning));
+            self.warnings.push(location.clone().locate(warning));
         }
         self.set("listeners", listeners);
     }
 
     fn set(&mut self, key: &str, text: String) {
-        self.places.remove(key);
+        self.locations.remove(key);
         self.entries.insert(key.to_owned(), text);
     }
 
@@ -303,7 +303,7 @@ impl Loading {
 
     /// Ignores settings that would make an existing single-node cluster join another cluster. It never could, and
     /// release 0.1.0 ran it alone with such settings.
-    fn keep_single_node_alone(
+    fn preserve_single_node(
         &mut self,
         overrides: &Overrides,
         is_single_node: impl Fn(&Path) -> bool,
@@ -365,13 +365,13 @@ impl Loading {
     ) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
         self.apply_command_line(&overrides);
         self.check_zookeeper();
-        self.keep_single_node_alone(&overrides, is_single_node);
+        self.preserve_single_node(&overrides, is_single_node);
         // A directory from the command line is a single path, even if it contains commas.
         if overrides.data_dir.is_some() {
             self.entries.remove("log.dirs");
         }
         if let Err(invalid) = per_core::check_overlaps(&self.entries) {
-            self.problem(self.places.get(&invalid.name).cloned(), invalid.into());
+            self.problem(self.locations.get(&invalid.name).cloned(), invalid.into());
         }
         let settings = BrokerSettings::from_static(std::mem::take(&mut self.entries));
         match BrokerConfig::from_settings(settings) {
@@ -402,8 +402,9 @@ impl Loading {
             }),
             Err(problems) => {
                 for problem in problems {
-                    let place = key_of(&problem).and_then(|key| self.places.get(key).cloned());
-                    self.problem(place, problem);
+                    let location =
+                        key_of(&problem).and_then(|key| self.locations.get(key).cloned());
+                    self.problem(location, problem);
                 }
                 Err(ConfigError {
                     problems: self.problems,

@@ -14,7 +14,7 @@ use super::layers::{BrokerSettings, Entries};
 use super::per_core::Overrides;
 use ringmain_base::limits::{
     INDEX_CACHE_BYTES, NOTED_KEYS_BYTES_MAX, QUEUED_BATCH_BYTES_PER_CORE_MAX,
-    UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
+    UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
 
 pub const MEMORY: &str = "ringmain.memory.bytes";
@@ -46,7 +46,7 @@ const SETTINGS: [(&str, u64, u64); 5] = [
 const INTERNAL_BYTES: u64 = (INDEX_CACHE_BYTES
     + NOTED_KEYS_BYTES_MAX
     + QUEUED_BATCH_BYTES_PER_CORE_MAX
-    + UNSENT_REPLY_BYTES_PER_CORE_END) as u64;
+    + UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX) as u64;
 
 /// The non-configurable budgets never shrink below this fraction of their full size.
 const INTERNAL_FACTOR_MIN: f64 = 1.0 / 128.0;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_that_is_set_stays_and_the_others_make_room() {
+    fn an_explicit_budget_stays_and_the_others_shrink() {
         let plain = fitted(&[], 1024 * MIB, 1);
         let cached = fitted(&[(TAIL_CACHE, 300 * MIB)], 1024 * MIB, 1);
         assert_eq!(cached.tail_cache_bytes, 300 << 20);

@@ -37,7 +37,7 @@ const TOPIC_RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.TopicRec
 pub(super) const STRATEGY_CLASSES: [&str; 3] = [TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME];
 
 /// An external registry, for the console of a node that runs none. It holds secrets, so it has no `Debug`.
-pub struct OutsideRegistry {
+pub struct ExternalRegistryConfig {
     pub url: String,
     /// `USER:PASSWORD`.
     pub user_info: Option<String>,
@@ -45,8 +45,8 @@ pub struct OutsideRegistry {
 }
 
 impl BrokerConfig {
-    pub fn outside_schema_registry(&self) -> Option<OutsideRegistry> {
-        Some(OutsideRegistry {
+    pub fn external_schema_registry(&self) -> Option<ExternalRegistryConfig> {
+        Some(ExternalRegistryConfig {
             url: text(&self.settings, CONSOLE_URL)?,
             user_info: user_info(&self.settings),
             tls: SecuritySettings::under_prefix(&self.settings, CONSOLE_PREFIX),
@@ -98,7 +98,7 @@ impl RegistryConfig {
     pub(super) fn from_settings(settings: &BrokerSettings) -> Result<Self, Problem> {
         let is_broker = cluster::has_broker_role(settings);
         let listen = endpoint(settings)?.filter(|_| is_broker);
-        check_outside(settings)?;
+        check_external(settings)?;
         let security_listener = text(settings, SECURITY_LISTENER);
         // A dedicated controller may share its file with brokers, whose listeners it lacks.
         if let Some(name) = security_listener.as_ref().filter(|_| is_broker) {
@@ -112,7 +112,7 @@ impl RegistryConfig {
 }
 
 /// The messages leave the values out, since those may hold a password.
-fn check_outside(settings: &BrokerSettings) -> Result<(), Problem> {
+fn check_external(settings: &BrokerSettings) -> Result<(), Problem> {
     let is_url = |it: &str| it.starts_with("http://") || it.starts_with("https://");
     if text(settings, CONSOLE_URL).is_some_and(|it| !is_url(&it) || it.contains(['@', '?', ','])) {
         let sentence = format!(

@@ -291,7 +291,7 @@ fn a_file_that_cannot_be_read_is_one_line() {
 }
 
 #[test]
-fn the_configuration_goes_before_the_profile_and_each_is_named_in_what_is_wrong() {
+fn the_configuration_overrides_the_profile_and_errors_name_their_file() {
     let load = |profile, config| {
         let files = [
             (Path::new("profile.toml"), profile),
@@ -316,7 +316,7 @@ fn the_configuration_goes_before_the_profile_and_each_is_named_in_what_is_wrong(
 }
 
 #[test]
-fn inert_settings_warn_with_place_and_reason() {
+fn inert_settings_warn_with_location_and_reason() {
     let (_, warnings) = load("num.partitions = 2\nnum.io.threads = 16").unwrap();
     let warnings: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
@@ -379,7 +379,7 @@ fn a_kraft_operators_file_works_as_it_is() {
 }
 
 #[test]
-fn the_command_line_goes_before_the_file() {
+fn the_command_line_overrides_the_file() {
     let overrides = Overrides {
         config: None,
         profile: None,
@@ -424,14 +424,14 @@ fn bad_options_are_named() {
 }
 
 #[test]
-fn node_id_goes_before_its_older_name() {
+fn node_id_overrides_broker_id() {
     assert_eq!(config("broker.id = 4").node_id, NodeId(4));
     assert_eq!(config("broker.id = 4\nnode.id = 5").node_id, NodeId(5));
     assert!(message("broker.id = -1").contains("has to be 0 or more"));
 }
 
 #[test]
-fn a_topics_own_values_go_before_the_brokers() {
+fn topic_values_override_the_broker_defaults() {
     let broker = config("log.retention.hours = 1\nlog.message.timestamp.type = \"LogAppendTime\"");
     let own = Entries::from([
         ("retention.ms".to_owned(), " -1 ".to_owned()),

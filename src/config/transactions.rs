@@ -9,7 +9,7 @@ pub struct TransactionsConfig {
     pub abort_interval_ms: u64,
     pub id_expiration_ms: i64,
     pub expiry_interval_ms: i64,
-    pub patience_ms: u64,
+    pub retry_backoff_max_ms: u64,
     pub load_buffer_bytes: usize,
     pub topic_partitions: i32,
     pub topic_replication_factor: i16,
@@ -27,7 +27,7 @@ impl TransactionsConfig {
             id_expiration_ms: reader.integer("transactional.id.expiration.ms"),
             expiry_interval_ms: reader
                 .integer("transaction.remove.expired.transaction.cleanup.interval.ms"),
-            patience_ms: reader.unsigned("add.partitions.to.txn.retry.backoff.max.ms"),
+            retry_backoff_max_ms: reader.unsigned("add.partitions.to.txn.retry.backoff.max.ms"),
             load_buffer_bytes: reader.unsigned("transaction.state.log.load.buffer.size"),
             topic_partitions: reader.unsigned("transaction.state.log.num.partitions"),
             topic_replication_factor: reader.unsigned("transaction.state.log.replication.factor"),

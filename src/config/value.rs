@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_of_the_type_is_refused_in_kafkas_words() {
+    fn a_value_of_the_wrong_type_is_rejected_with_kafkas_message() {
         let rows = [
             (
                 Kind::Long,

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn assignments_read_back_and_those_with_more_in_them_are_told_apart() {
+    fn assignments_round_trip_and_user_data_is_detected() {
         let partitions = vec![(Text::from("a"), vec![0, 2]), (Text::from("b"), vec![1])];
         let bytes = encode_assignment(3, &partitions);
         assert_eq!(decode_assignment(&bytes), Ok(Some(partitions)));

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use super::consumer::{Assignor, ConsumerGroup, ConsumerRecord, NoTopics, Topics};
 use super::group::members::protocols_bytes;
 use super::group::views::CONSUMER;
-use super::group::{ClassicGroup, Turn};
+use super::group::{ClassicGroup, EventContext};
 use super::memory::{Charge, MemoryBudget};
 use super::messages::{
     Caller, Event, GroupKind, JoinRequest, ListedGroup, Reply, Request, SyncRequest, Timer,
@@ -122,9 +122,9 @@ impl Group {
     }
 
     /// Whether the group has no stored state and no clients.
-    fn is_void(&self) -> bool {
+    fn has_no_state(&self) -> bool {
         let is_stored = self.stored.is_some() || self.consumer.is_some() || self.share.is_some();
-        !is_stored && self.offsets.is_empty() && self.classic.is_deserted()
+        !is_stored && self.offsets.is_empty() && self.classic.has_no_members()
     }
 
     /// Returns the record that keeps a group in existence if it is stored only through its offsets, and the `deleted`
@@ -138,7 +138,7 @@ impl Group {
     fn replay_consumer(&mut self, record: &ConsumerRecord) {
         let group = self.consumer.get_or_insert_default();
         group.replay(record);
-        if record.is_tombstone() && group.is_void() {
+        if record.is_tombstone() && group.has_no_state() {
             self.consumer = None;
         }
     }
@@ -248,7 +248,7 @@ impl GroupCoordinator {
             },
             Record::Group { value, .. } => {
                 group.stored = value.clone();
-                if value.is_none() && group.classic.is_deserted() {
+                if value.is_none() && group.classic.has_no_members() {
                     group.classic = ClassicGroup::new(group.classic.state_since());
                 }
             }
@@ -266,7 +266,7 @@ impl GroupCoordinator {
         let group = self.groups.get_mut(id)?;
         let outcome = act(group);
         group.recharge(id);
-        if group.is_void() {
+        if group.has_no_state() {
             self.groups.remove(id);
             self.transactions.forget_group(id);
         }
@@ -291,7 +291,7 @@ impl GroupCoordinator {
                 {
                     out.decision.replies.push((from, request.refuse(error)));
                 } else {
-                    self.answer(now, from, request, origin, &mut out);
+                    self.handle_request(now, from, request, origin, &mut out);
                 }
             }
             Event::Timeout(timer) => self.timeout(now, &timer, &mut out),
@@ -308,16 +308,16 @@ impl GroupCoordinator {
     }
 
     /// Runs an action on a group's classic state.
-    fn turn<T>(
+    fn context<T>(
         &mut self,
         now: TimestampMs,
         id: &Text,
         out: &mut Effects,
-        act: impl FnOnce(&mut ClassicGroup, &mut Turn<'_>) -> T,
+        act: impl FnOnce(&mut ClassicGroup, &mut EventContext<'_>) -> T,
     ) -> Option<T> {
         let (settings, age) = (Rc::clone(&self.settings), self.age);
         let (outcome, rebalance) = self.on_group(id, |group| {
-            let mut turn = Turn {
+            let mut context = EventContext {
                 now,
                 settings: &settings,
                 group: id.clone(),
@@ -325,7 +325,7 @@ impl GroupCoordinator {
                 decision: &mut out.decision,
             };
             let before = (group.classic.state(), group.classic.state_since());
-            let outcome = act(&mut group.classic, &mut turn);
+            let outcome = act(&mut group.classic, &mut context);
             if before != (group.classic.state(), group.classic.state_since()) {
                 group.state_changed_at = age;
             }
@@ -336,17 +336,17 @@ impl GroupCoordinator {
     }
 
     /// Runs an action on a consumer group.
-    fn consumer_turn<T>(
+    fn with_consumer_group<T>(
         &mut self,
         now: TimestampMs,
         id: &Text,
         out: &mut Effects,
-        act: impl FnOnce(&mut ConsumerGroup, &mut Turn<'_>, &dyn Topics) -> T,
+        act: impl FnOnce(&mut ConsumerGroup, &mut EventContext<'_>, &dyn Topics) -> T,
     ) -> Option<T> {
         let settings = self.settings_of(id);
         let topics = Arc::clone(&self.topics);
         let outcome = self.on_group(id, |group| {
-            let mut turn = Turn {
+            let mut context = EventContext {
                 now,
                 settings: &settings,
                 group: id.clone(),
@@ -354,7 +354,7 @@ impl GroupCoordinator {
                 decision: &mut out.decision,
             };
             let consumer = group.consumer.as_mut()?;
-            let outcome = act(consumer, &mut turn, &*topics);
+            let outcome = act(consumer, &mut context, &*topics);
             Some((outcome, consumer.take_rebalance()))
         });
         let (outcome, rebalance) = outcome.flatten().unzip();
@@ -363,7 +363,7 @@ impl GroupCoordinator {
         outcome
     }
 
-    fn answer(
+    fn handle_request(
         &mut self,
         now: TimestampMs,
         from: Caller,
@@ -377,15 +377,15 @@ impl GroupCoordinator {
             Request::Heartbeat(membership) if self.has_consumers(&membership.group) => {
                 let id = &membership.group;
                 let interval = self.assignment_interval(id);
-                let outcome = self.consumer_turn(now, id, out, |group, turn, _| {
-                    group.handle_classic_heartbeat(turn, &membership, interval)
+                let outcome = self.with_consumer_group(now, id, out, |group, context, _| {
+                    group.handle_classic_heartbeat(context, &membership, interval)
                 });
                 Reply::Heartbeat(outcome.unwrap_or(Err(GroupError::UnknownMember)))
             }
             Request::Heartbeat(membership) => {
                 let id = membership.group.clone();
-                let outcome = self.turn(now, &id, out, |group, turn| {
-                    group.heartbeat(turn, &membership)
+                let outcome = self.context(now, &id, out, |group, context| {
+                    group.heartbeat(context, &membership)
                 });
                 Reply::Heartbeat(outcome.unwrap_or(Err(GroupError::UnknownMember)))
             }
@@ -397,16 +397,18 @@ impl GroupCoordinator {
                 Reply::ConsumerHeartbeat(self.consumer_heartbeat(now, &heartbeat, sender, out))
             }
             Request::Leave { group, members } if self.has_consumers(&group) => {
-                let answers = self.consumer_turn(now, &group, out, |group, turn, topics| {
-                    group.classic_leave(turn, topics, &members)
-                });
-                Reply::Leave(Ok(answers.unwrap_or_default()))
+                let results =
+                    self.with_consumer_group(now, &group, out, |group, context, topics| {
+                        group.classic_leave(context, topics, &members)
+                    });
+                Reply::Leave(Ok(results.unwrap_or_default()))
             }
             Request::Leave { group, members } => {
-                let answers =
-                    self.turn(now, &group, out, |group, turn| group.leave(turn, &members));
+                let results = self.context(now, &group, out, |group, context| {
+                    group.leave(context, &members)
+                });
                 let unknown = || vec![Err(GroupError::UnknownMember); members.len()];
-                Reply::Leave(Ok(answers.unwrap_or_else(unknown)))
+                Reply::Leave(Ok(results.unwrap_or_else(unknown)))
             }
             Request::CommitOffsets(request) => match self.verify(from, request.transaction) {
                 Some(verification) => Reply::VerifyTransaction(verification),
@@ -463,10 +465,11 @@ impl GroupCoordinator {
         }
         if self.has_consumers(id) {
             let interval = self.assignment_interval(id);
-            let act = |group: &mut ConsumerGroup, turn: &mut Turn<'_>, topics: &dyn Topics| {
-                group.handle_join(turn, topics, request, interval)
-            };
-            if let Some(outcome) = self.consumer_turn(now, id, out, act) {
+            let act =
+                |group: &mut ConsumerGroup, context: &mut EventContext<'_>, topics: &dyn Topics| {
+                    group.handle_join(context, topics, request, interval)
+                };
+            if let Some(outcome) = self.with_consumer_group(now, id, out, act) {
                 out.decision.replies.push((from, Reply::Join(outcome)));
             }
             return;
@@ -476,7 +479,9 @@ impl GroupCoordinator {
         if self.groups.get(id).is_none_or(|it| it.stored.is_none()) {
             self.store(out, empty_group(id, now));
         }
-        self.turn(now, id, out, |group, turn| group.join(turn, from, request));
+        self.context(now, id, out, |group, context| {
+            group.join(context, from, request)
+        });
     }
 
     fn check_join(&self, request: &JoinRequest) -> Result<(), GroupError> {
@@ -497,12 +502,13 @@ impl GroupCoordinator {
             return Err(GroupError::UnknownMember);
         }
         let group_bytes = Group::OVERHEAD_BYTES + request.group.len();
-        if group.is_none() && !self.budget.has_room(group_bytes) {
+        if group.is_none() && !self.budget.has_capacity(group_bytes) {
             return Err(GroupError::NotAvailable);
         }
         let classic = group.map(|group| &group.classic);
         let is_full = |group: &ClassicGroup| {
-            group.head_count() >= MEMBERS_PER_GROUP_MAX && !group.knows(&request.member)
+            group.member_count_with_pending() >= MEMBERS_PER_GROUP_MAX
+                && !group.knows(&request.member)
         };
         if classic.is_some_and(is_full) {
             return Err(GroupError::GroupFull);
@@ -519,7 +525,7 @@ impl GroupCoordinator {
         if bytes > GROUP_RECORD_BYTES_MAX {
             return Err(GroupError::GroupTooLarge);
         }
-        if !self.budget.has_room(bytes.saturating_sub(known_bytes)) {
+        if !self.budget.has_capacity(bytes.saturating_sub(known_bytes)) {
             return Err(GroupError::NotAvailable);
         }
         Ok(())
@@ -529,8 +535,8 @@ impl GroupCoordinator {
         let id = request.membership.group.clone();
         if self.has_consumers(&id) {
             let interval = self.assignment_interval(&id);
-            let outcome = self.consumer_turn(now, &id, out, |group, turn, topics| {
-                group.handle_sync(turn, topics, &request, interval)
+            let outcome = self.with_consumer_group(now, &id, out, |group, context, topics| {
+                group.handle_sync(context, topics, &request, interval)
             });
             let outcome = outcome.unwrap_or(Err(GroupError::UnknownMember));
             out.decision.replies.push((from, Reply::Sync(outcome)));
@@ -538,11 +544,17 @@ impl GroupCoordinator {
         }
         let refusal = match self.groups.get(&id) {
             None => GroupError::UnknownMember,
-            Some(group) if !self.budget.has_room(growth(group, &request.assignments)) => {
+            Some(group)
+                if !self
+                    .budget
+                    .has_capacity(growth(group, &request.assignments)) =>
+            {
                 GroupError::NotAvailable
             }
             Some(_) => {
-                self.turn(now, &id, out, |group, turn| group.sync(turn, from, request));
+                self.context(now, &id, out, |group, context| {
+                    group.sync(context, from, request)
+                });
                 return;
             }
         };
@@ -561,17 +573,17 @@ impl GroupCoordinator {
         }
         let is_consumer = |group: &Group| group.consumer.is_some();
         if self.groups.get(group).is_some_and(is_consumer) {
-            self.consumer_turn(now, group, out, |group, turn, topics| match timer {
-                Timer::Session { member, .. } => group.session_timeout(turn, topics, member),
-                Timer::Step { member, .. } => group.step_timeout(turn, topics, member),
+            self.with_consumer_group(now, group, out, |group, context, topics| match timer {
+                Timer::Session { member, .. } => group.session_timeout(context, topics, member),
+                Timer::Step { member, .. } => group.step_timeout(context, topics, member),
                 Timer::Join { .. } | Timer::Sync { .. } => {}
             });
             return;
         }
-        self.turn(now, group, out, |group, turn| match timer {
-            Timer::Session { member, .. } => group.session_timeout(turn, member),
-            Timer::Join { .. } => group.join_timeout(turn),
-            Timer::Sync { .. } => group.sync_timeout(turn),
+        self.context(now, group, out, |group, context| match timer {
+            Timer::Session { member, .. } => group.session_timeout(context, member),
+            Timer::Join { .. } => group.join_timeout(context),
+            Timer::Sync { .. } => group.sync_timeout(context),
             Timer::Step { .. } => {}
         });
     }
@@ -584,8 +596,8 @@ impl GroupCoordinator {
                     group.classic = ClassicGroup::stored(stored);
                 }
             });
-            self.turn(now, &id, out, ClassicGroup::loaded);
-            self.consumer_turn(now, &id, out, |group, turn, _| group.loaded(turn));
+            self.context(now, &id, out, ClassicGroup::loaded);
+            self.with_consumer_group(now, &id, out, |group, context, _| group.loaded(context));
         }
     }
 

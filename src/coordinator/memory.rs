@@ -29,7 +29,7 @@ impl MemoryBudget {
     }
 
     /// Whether `bytes` more fit in the budget. Zero always fits.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub fn has_capacity(&self, bytes: usize) -> bool {
         bytes == 0 || self.used_bytes.get().saturating_add(bytes) <= self.bytes_max.get()
     }
 }
@@ -74,10 +74,10 @@ mod tests {
         let mut other = Charge::new(&budget);
         one.set(60);
         other.set(30);
-        assert!(budget.has_room(10) && !budget.has_room(11));
+        assert!(budget.has_capacity(10) && !budget.has_capacity(11));
         one.set(80);
         assert_eq!(budget.used_bytes(), 110);
-        assert!(budget.has_room(0) && !budget.has_room(1));
+        assert!(budget.has_capacity(0) && !budget.has_capacity(1));
         drop(one);
         assert_eq!(budget.used_bytes(), 30);
     }

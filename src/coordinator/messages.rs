@@ -214,7 +214,7 @@ pub enum Reply {
     Join(Result<Joined, JoinRefusal>),
     Sync(Result<Assigned, GroupError>),
     Heartbeat(Result<(), GroupError>),
-    ConsumerHeartbeat(Result<ConsumerBeat, GroupError>),
+    ConsumerHeartbeat(Result<ConsumerHeartbeatResponse, GroupError>),
     /// One for each member of the request, in its order.
     Leave(Result<Vec<Result<(), GroupError>>, GroupError>),
     /// One for each offset of the request, in its order.
@@ -231,7 +231,7 @@ pub enum Reply {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConsumerBeat {
+pub struct ConsumerHeartbeatResponse {
     pub member: Text,
     pub epoch: i32,
     /// The heartbeat interval.
@@ -450,7 +450,7 @@ impl Reply {
     }
 
     /// Whether the reply reveals nothing that a crash could undo, and so need not wait for a commit.
-    pub fn is_fleeting(&self) -> bool {
+    pub fn can_skip_commit(&self) -> bool {
         matches!(
             self,
             Self::Heartbeat(_) | Self::Join(Err(_)) | Self::VerifyTransaction(_)

@@ -261,7 +261,7 @@ impl Offsets {
         topics: Option<Vec<TopicPartitions>>,
         must_be_stable: bool,
     ) -> Vec<FetchedTopic> {
-        let tell = |partition, known: Option<&Known>| {
+        let fetch_one = |partition, known: Option<&Known>| {
             let offset = match known {
                 Some(known) if must_be_stable && !known.pending.is_empty() => {
                     Err(GroupError::Unstable)
@@ -276,18 +276,18 @@ impl Offsets {
                 FetchedTopic {
                     topic: topic.clone(),
                     partitions: committed
-                        .map(|(it, known)| tell(*it, Some(known)))
+                        .map(|(it, known)| fetch_one(*it, Some(known)))
                         .collect(),
                 }
             });
             return all.filter(|topic| !topic.partitions.is_empty()).collect();
         };
-        let known = |asked: TopicPartitions| {
-            let partitions = asked.partitions.into_iter();
-            let find = |partition| tell(partition, self.known(&asked.topic, partition));
+        let known = |requested: TopicPartitions| {
+            let partitions = requested.partitions.into_iter();
+            let find = |partition| fetch_one(partition, self.known(&requested.topic, partition));
             FetchedTopic {
                 partitions: partitions.map(find).collect(),
-                topic: asked.topic,
+                topic: requested.topic,
             }
         };
         topics.into_iter().map(known).collect()

@@ -100,7 +100,7 @@ impl Ballast {
 
     /// True if the size has changed.
     fn resize(&self, decide: impl FnOnce(u64, Space) -> u64) -> io::Result<bool> {
-        let _turn = lock(&self.resizing);
+        let _guard = lock(&self.resizing);
         let held_bytes = match std::fs::metadata(&self.path) {
             // A copy from a backup may be sparse.
             Ok(found) => whole_steps(found.len().min(found.blocks() * 512)),

@@ -110,7 +110,7 @@ impl BlockPool {
     pub fn padded(&self, bytes: &[u8]) -> Option<Bytes> {
         let mut buffer = self.buffer(0, bytes.len());
         buffer.push(bytes);
-        buffer.push(&[0; DISK_BLOCK_BYTES][..buffer.room() % DISK_BLOCK_BYTES]);
+        buffer.push(&[0; DISK_BLOCK_BYTES][..buffer.remaining() % DISK_BLOCK_BYTES]);
         buffer.share(0..bytes.len().next_multiple_of(DISK_BLOCK_BYTES))
     }
 
@@ -216,13 +216,13 @@ impl BlockBuffer {
     }
 
     /// Returns how many bytes can still be appended.
-    pub fn room(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.capacity - self.filled.end
     }
 
     /// Appends the bytes. Returns false, and changes nothing, if they do not fit.
     pub fn push(&mut self, bytes: &[u8]) -> bool {
-        if bytes.len() > self.room() {
+        if bytes.len() > self.remaining() {
             return false;
         }
         // SAFETY: the bytes fit, and no reference exists to the memory after the filled part.
@@ -356,9 +356,9 @@ impl PooledBlocks {
 
 impl Drop for PooledBlocks {
     fn drop(&mut self) {
-        let mut places = self.region.places();
-        places.allocator.free(self.allocation);
-        for page in places.pages_of(self.allocation, self.count) {
+        let mut allocations = self.region.allocations();
+        allocations.allocator.free(self.allocation);
+        for page in allocations.pages_of(self.allocation, self.count) {
             page.users = page.users.saturating_sub(1);
         }
     }
@@ -370,7 +370,7 @@ struct Region {
     mapped_bytes: usize,
     /// The first huge page of the mapping.
     start: NonNull<u8>,
-    places: Mutex<Places>,
+    allocations: Mutex<Allocations>,
 }
 
 // SAFETY: each block has one owner at a time, and the allocator's state is behind a mutex.
@@ -378,7 +378,7 @@ unsafe impl Send for Region {}
 // SAFETY: as above.
 unsafe impl Sync for Region {}
 
-struct Places {
+struct Allocations {
     /// In blocks.
     allocator: Allocator,
     pages: Vec<HugePage>,
@@ -392,7 +392,7 @@ struct HugePage {
     is_resident: bool,
 }
 
-impl Places {
+impl Allocations {
     fn pages_of(
         &mut self,
         allocation: Allocation,
@@ -426,7 +426,7 @@ impl Region {
             mapped_bytes,
             // SAFETY: the mapping is one huge page larger than the used part.
             start: unsafe { mapping.add(skip) },
-            places: Mutex::new(Places {
+            allocations: Mutex::new(Allocations {
                 allocator: Allocator::with_max_allocs(count, allocations_max),
                 pages: vec![HugePage::default(); len / HUGE_PAGE_BYTES],
                 has_given_since_trim: false,
@@ -439,19 +439,21 @@ impl Region {
         Some(Arc::new(region))
     }
 
-    fn places(&self) -> std::sync::MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn allocations(&self) -> std::sync::MutexGuard<'_, Allocations> {
+        self.allocations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take(self: &Arc<Self>, count: usize) -> Option<PooledBlocks> {
-        let mut places = self.places();
-        let allocation = places.allocator.allocate(u32::try_from(count).ok()?)?;
-        places.has_given_since_trim = true;
-        for page in places.pages_of(allocation, count) {
+        let mut allocations = self.allocations();
+        let allocation = allocations.allocator.allocate(u32::try_from(count).ok()?)?;
+        allocations.has_given_since_trim = true;
+        for page in allocations.pages_of(allocation, count) {
             page.users += 1;
             page.is_resident = true;
         }
-        drop(places);
+        drop(allocations);
         Some(PooledBlocks {
             region: Arc::clone(self),
             allocation,
@@ -460,12 +462,12 @@ impl Region {
     }
 
     fn trim(&self) {
-        let mut places = self.places();
-        if std::mem::take(&mut places.has_given_since_trim) {
+        let mut allocations = self.allocations();
+        if std::mem::take(&mut allocations.has_given_since_trim) {
             return;
         }
         let unused = |(_, page): &(usize, &mut HugePage)| page.is_resident && page.users == 0;
-        let pages = places.pages.iter_mut().enumerate();
+        let pages = allocations.pages.iter_mut().enumerate();
         for (index, page) in pages.filter(unused).take(TRIMMED_AT_A_TIME) {
             // SAFETY: the page is in the region, and cannot be allocated while the lock is held.
             let result = unsafe {

@@ -87,7 +87,7 @@ pub trait Disk: Clone + 'static {
     /// Removes the files, ignoring those that do not exist.
     async fn remove_files(&self, paths: Vec<PathBuf>) -> io::Result<()> {
         for path in paths {
-            is_gone(self.remove_file(&path).await)?;
+            ignore_not_found(self.remove_file(&path).await)?;
         }
         Ok(())
     }
@@ -155,12 +155,12 @@ pub(super) fn plain_file(path: &Path) -> io::Result<Option<(String, u64)>> {
             Ok(Some((name.into_owned(), metadata.len())))
         }
         // Not found: a dangling symlink, or a file that was just removed.
-        other => is_gone(other.map(drop)).map(|()| None),
+        other => ignore_not_found(other.map(drop)).map(|()| None),
     }
 }
 
 /// Treats the removal of a missing file as a success.
-pub(super) fn is_gone(removed: io::Result<()>) -> io::Result<()> {
+pub(super) fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),

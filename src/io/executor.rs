@@ -24,7 +24,7 @@ use rustix::time::{ClockId, clock_gettime};
 use dormancy::Dormancy;
 use threads::ExecutorThread;
 use times::TimeAccount;
-use watchdog::{OnStall, Pulse};
+use watchdog::{OnStall, WatchdogHandle};
 
 use super::backend;
 use super::runtime::{RealRuntime, Runtime};
@@ -214,12 +214,12 @@ fn spawn_boxed<T: Send + 'static>(
     let (sender, output) = flume::bounded(1);
     let main = Box::new(move |first_task| -> LocalFuture<()> {
         POLLING_TIME.set(poll);
-        let pulse = with_heartbeat.then(|| Pulse::new(first_task, on_stall));
+        let watchdog_handle = with_heartbeat.then(|| WatchdogHandle::new(first_task, on_stall));
         let work = async move {
             let on_heartbeat = Rc::new(RefCell::new(on_heartbeat));
-            if let Some(pulse) = pulse {
+            if let Some(watchdog_handle) = watchdog_handle {
                 // The heartbeat runs until the executor is gone, because even the last step may park prematurely.
-                spawn_local(beat(pulse, Rc::clone(&on_heartbeat))).detach();
+                spawn_local(beat(watchdog_handle, Rc::clone(&on_heartbeat))).detach();
             }
             if let Some(path) = first_file {
                 super::real_disk::check_direct_io(&path)
@@ -329,7 +329,7 @@ async fn take_runtime_stats(needs_times: bool) -> RuntimeStats {
     }
 }
 
-async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
+async fn beat(watchdog_handle: WatchdogHandle, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
     let mut now = Instant::now();
     let mut pace = HeartbeatPace::new(now);
     let mut dormancy = Dormancy::new(now);
@@ -343,12 +343,12 @@ async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
         let is_dormant = dormancy.update(now) && is_idle;
         let period = if is_dormant { dormancy::PERIOD } else { period };
         let due = timers::next_tick(now, period);
-        pulse.set_dormant(is_dormant);
+        watchdog_handle.set_dormant(is_dormant);
         match is_dormant {
             true => or(timers::sleep_even_if_parked(due), dormancy.ended()).await,
             false => timers::sleep_even_if_parked(due).await,
         }
-        pulse.beat();
+        watchdog_handle.beat();
         let woken = Instant::now();
         let late_by = woken.duration_since(due);
         let is_account_due = is_dormant || time.is_due(is_idle);

@@ -157,11 +157,11 @@ impl<T> Drop for OneshotReceiver<T> {
 /// }
 /// ```
 #[derive(Debug, Clone, Default)]
-pub struct Notify(Rc<Bell>);
+pub struct Notify(Rc<NotifyState>);
 
 #[derive(Debug, Default)]
-struct Bell {
-    rings: Cell<u64>,
+struct NotifyState {
+    generation: Cell<u64>,
     waiters: RefCell<Slab<Waker>>,
 }
 
@@ -172,14 +172,16 @@ impl Notify {
 
     pub fn notified(&self) -> Notified {
         Notified {
-            rings_before: self.0.rings.get(),
-            bell: self.0.clone(),
+            start_generation: self.0.generation.get(),
+            state: self.0.clone(),
             key: None,
         }
     }
 
     pub fn notify_all(&self) {
-        self.0.rings.set(self.0.rings.get().wrapping_add(1));
+        self.0
+            .generation
+            .set(self.0.generation.get().wrapping_add(1));
         let mut woken = std::mem::take(&mut *self.0.waiters.borrow_mut());
         for waker in woken.drain() {
             waker.wake();
@@ -199,14 +201,14 @@ impl Notify {
 
 #[derive(Debug)]
 pub struct Notified {
-    bell: Rc<Bell>,
-    rings_before: u64,
+    state: Rc<NotifyState>,
+    start_generation: u64,
     key: Option<usize>,
 }
 
 impl Notified {
-    pub fn is_rung(&self) -> bool {
-        self.bell.rings.get() != self.rings_before
+    pub fn is_notified(&self) -> bool {
+        self.state.generation.get() != self.start_generation
     }
 }
 
@@ -214,12 +216,12 @@ impl Future for Notified {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.is_rung() {
+        if self.is_notified() {
             self.key = None; // the notification removed the waker
             return Poll::Ready(());
         }
-        let bell = self.bell.clone();
-        let mut waiters = bell.waiters.borrow_mut();
+        let state = self.state.clone();
+        let mut waiters = state.waiters.borrow_mut();
         match self.key.and_then(|key| waiters.get_mut(key)) {
             Some(waker) => waker.clone_from(context.waker()),
             None => self.key = Some(waiters.insert(context.waker().clone())),
@@ -231,10 +233,10 @@ impl Future for Notified {
 impl Drop for Notified {
     fn drop(&mut self) {
         // After a notification the key is free, or already belongs to another waiter.
-        if !self.is_rung()
+        if !self.is_notified()
             && let Some(key) = self.key
         {
-            self.bell.waiters.borrow_mut().try_remove(key);
+            self.state.waiters.borrow_mut().try_remove(key);
         }
     }
 }
@@ -304,10 +306,10 @@ impl Gate {
 /// A FIFO semaphore for bytes, requests and the like. A large request at the front of the queue is never overtaken by
 /// smaller ones.
 #[derive(Debug, Clone)]
-pub struct Semaphore(Rc<Stock>);
+pub struct Semaphore(Rc<SemaphoreState>);
 
 #[derive(Debug)]
-struct Stock {
+struct SemaphoreState {
     capacity: Cell<usize>,
     /// Can temporarily exceed the capacity after the capacity is lowered.
     held: Cell<usize>,
@@ -323,7 +325,7 @@ struct Waiter {
 
 impl Semaphore {
     pub fn new(capacity: usize) -> Self {
-        Self(Rc::new(Stock {
+        Self(Rc::new(SemaphoreState {
             capacity: Cell::new(capacity),
             held: Cell::new(0),
             queue: RefCell::default(),
@@ -334,7 +336,7 @@ impl Semaphore {
     /// free, so an oversized request runs alone instead of starving.
     pub fn acquire(&self, wanted: usize) -> Acquire {
         Acquire {
-            stock: self.0.clone(),
+            semaphore: self.0.clone(),
             wanted: wanted.min(self.capacity()),
             waiter: None,
         }
@@ -344,7 +346,7 @@ impl Semaphore {
     pub fn try_acquire(&self, wanted: usize) -> Option<Permit> {
         let wanted = wanted.min(self.capacity());
         self.0.take_now(wanted).then(|| Permit {
-            stock: self.0.clone(),
+            semaphore: self.0.clone(),
             count: wanted,
         })
     }
@@ -373,18 +375,18 @@ impl Semaphore {
     }
 }
 
-impl Stock {
+impl SemaphoreState {
     fn free(&self) -> usize {
         self.capacity.get().saturating_sub(self.held.get())
     }
 
     /// A waiter may want more than the capacity, if that was lowered since. It then runs alone.
-    fn has_room(&self, wanted: usize) -> bool {
+    fn can_grant(&self, wanted: usize) -> bool {
         wanted <= self.free() || self.held.get() == 0
     }
 
     fn take_now(&self, wanted: usize) -> bool {
-        if !self.queue.borrow().is_empty() || !self.has_room(wanted) {
+        if !self.queue.borrow().is_empty() || !self.can_grant(wanted) {
             return false;
         }
         self.held.set(self.held.get() + wanted);
@@ -403,7 +405,7 @@ impl Stock {
             let waiter = {
                 let mut queue = self.queue.borrow_mut();
                 match queue.front() {
-                    Some(waiter) if self.has_room(waiter.wanted) => queue.pop_front(),
+                    Some(waiter) if self.can_grant(waiter.wanted) => queue.pop_front(),
                     _ => None,
                 }
             };
@@ -421,7 +423,7 @@ impl Stock {
 /// Resolves to a [`Permit`].
 #[derive(Debug)]
 pub struct Acquire {
-    stock: Rc<Stock>,
+    semaphore: Rc<SemaphoreState>,
     wanted: usize,
     waiter: Option<Rc<Waiter>>,
 }
@@ -436,20 +438,20 @@ impl Future for Acquire {
                 store_waker(&mut waiter.waker.borrow_mut(), context);
                 return Poll::Pending;
             }
-            None if self.stock.take_now(self.wanted) => {}
+            None if self.semaphore.take_now(self.wanted) => {}
             None => {
                 let waiter = Rc::new(Waiter {
                     wanted: self.wanted,
                     granted: Cell::new(false),
                     waker: RefCell::new(Some(context.waker().clone())),
                 });
-                self.stock.queue.borrow_mut().push_back(waiter.clone());
+                self.semaphore.queue.borrow_mut().push_back(waiter.clone());
                 self.waiter = Some(waiter);
                 return Poll::Pending;
             }
         }
         Poll::Ready(Permit {
-            stock: self.stock.clone(),
+            semaphore: self.semaphore.clone(),
             count: self.wanted,
         })
     }
@@ -461,13 +463,13 @@ impl Drop for Acquire {
             return;
         };
         if waiter.granted.get() {
-            self.stock.give_back(waiter.wanted);
+            self.semaphore.give_back(waiter.wanted);
         } else {
-            let mut queue = self.stock.queue.borrow_mut();
+            let mut queue = self.semaphore.queue.borrow_mut();
             queue.retain(|queued| !Rc::ptr_eq(queued, &waiter));
             drop(queue);
             // The next waiter may want fewer permits than this one.
-            self.stock.grant();
+            self.semaphore.grant();
         }
     }
 }
@@ -476,7 +478,7 @@ impl Drop for Acquire {
 #[derive(Debug)]
 #[must_use = "a permit that is dropped at once protects nothing"]
 pub struct Permit {
-    stock: Rc<Stock>,
+    semaphore: Rc<SemaphoreState>,
     count: usize,
 }
 
@@ -488,7 +490,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.stock.give_back(self.count);
+        self.semaphore.give_back(self.count);
     }
 }
 

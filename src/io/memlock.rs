@@ -94,7 +94,7 @@ pub(super) fn planned_executors() -> usize {
 
 /// Fails unless the planned rings fit beside what the user's other processes have locked. `probe` has no buffers.
 #[allow(unsafe_code)]
-pub(super) fn check_room(probe: &IoUring) -> io::Result<()> {
+pub(super) fn check_limit(probe: &IoUring) -> io::Result<()> {
     if rustix::process::getrlimit(rustix::process::Resource::Memlock)
         .current
         .is_none()

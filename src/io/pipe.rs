@@ -62,7 +62,7 @@ impl Pipe {
     }
 
     /// Whether half of this executor's pipes are free, and a quarter of the process's.
-    pub(super) fn are_plenty() -> bool {
+    pub(super) fn has_spare_pipes() -> bool {
         let idle = IDLE.with_borrow(Vec::len);
         PIPES_OF_EXECUTOR.get() - idle < PIPES_PER_EXECUTOR_MAX / 2
             && PIPES_OF_PROCESS.load(Ordering::Relaxed) - idle < PIPES_PER_PROCESS_MAX / 4 * 3

@@ -88,7 +88,7 @@ pub fn probe_io_uring() -> Result<(), ProbeError> {
     // First, since the kernel may charge the probe's own ring.
     let has_memlock = check_memlock();
     match working_ring() {
-        Ok(ring) => has_memlock.and_then(|()| memlock::check_room(&ring).map_err(explain_setup)),
+        Ok(ring) => has_memlock.and_then(|()| memlock::check_limit(&ring).map_err(explain_setup)),
         Err(broken @ ProbeError::IoUringBroken { .. }) => has_memlock.and(Err(broken)),
         Err(error) => Err(error),
     }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use rustix::fs::OFlags;
 
 use super::device::{self, Descriptor, Device, Kind, Ticket};
-use super::disk::{Disk, OpenMode, Space, is_gone, plain_file};
+use super::disk::{Disk, OpenMode, Space, ignore_not_found, plain_file};
 use super::error::with_path;
 use super::executor;
 use super::scheduler::Scheduler;
@@ -37,7 +37,7 @@ mod shared;
 mod tests;
 
 /// How often a removal retries while the queue of large files to free is full.
-const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(100);
+const QUEUE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Work on many files continues in a new call after this time. So the device's timeout applies to each file, not to their
 /// sum, and other work gets the helper thread in between.
@@ -219,20 +219,21 @@ impl Disk for RealDisk {
             let (this, paths) = (self.clone(), Arc::clone(&all));
             let remove = move || {
                 let mut paths = paths[done..].iter();
-                let (started, mut without_room) = (Instant::now(), None);
-                while without_room.is_none()
+                let (started, mut unqueued) = (Instant::now(), None);
+                while unqueued.is_none()
                     && started.elapsed() < TIME_SLICE
                     && let Some(path) = paths.next()
                 {
                     let removed = Removed::open(path);
-                    is_gone(std::fs::remove_file(path)).map_err(|error| with_path(path, error))?;
-                    without_room = removed.and_then(|file| this.free(file).err());
+                    ignore_not_found(std::fs::remove_file(path))
+                        .map_err(|error| with_path(path, error))?;
+                    unqueued = removed.and_then(|file| this.free(file).err());
                 }
-                Ok((paths.len(), without_room))
+                Ok((paths.len(), unqueued))
             };
-            let (left, without_room) = self.blocking(Kind::Change, remove).await?;
+            let (left, unqueued) = self.blocking(Kind::Change, remove).await?;
             done = all.len() - left;
-            let Some(mut file) = without_room else {
+            let Some(mut file) = unqueued else {
                 continue;
             };
             while let Err(again) = self.free(file) {
@@ -242,7 +243,7 @@ impl Disk for RealDisk {
                     return Err(io::Error::other("the disk has failed"));
                 }
                 file = again;
-                executor::sleep(LOOK_FOR_ROOM_EVERY).await;
+                executor::sleep(QUEUE_RETRY_INTERVAL).await;
             }
         }
         Ok(())

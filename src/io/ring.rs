@@ -46,7 +46,7 @@ use std::time::{Duration, Instant};
 
 use super::executor;
 use super::local::{Notify, Permit, Semaphore};
-use bell::Bell;
+use bell::CrossThreadWaker;
 use reactor::Reactor;
 use ringmain_observability::RingUsage;
 use state::State;
@@ -143,7 +143,7 @@ pub struct Ring {
     /// The most operations that all [devices](Ring::add_device) together may have in flight.
     device_operations: Cell<u32>,
     flushes: Cell<u64>,
-    bell: Arc<Bell>,
+    bell: Arc<CrossThreadWaker>,
     /// How long the executor waited in the kernel for completions.
     waited: Cell<Duration>,
     /// Wakes the driver while it sleeps.
@@ -159,7 +159,7 @@ pub struct Ring {
 
 impl Ring {
     /// The caller must drive the ring.
-    fn new(reactor: Box<dyn Reactor>, bell: Arc<Bell>) -> Rc<Self> {
+    fn new(reactor: Box<dyn Reactor>, bell: Arc<CrossThreadWaker>) -> Rc<Self> {
         Rc::new(Self {
             state: RefCell::new(State::new(reactor)),
             permits: RefCell::new(Semaphore::new(OPERATIONS_MAX as usize)),
@@ -191,10 +191,10 @@ impl Ring {
     }
 
     fn usage(&self) -> RingUsage {
-        let handed_over = self.state.borrow().reactor.handed_over();
+        let submit_stats = self.state.borrow().reactor.submit_stats();
         RingUsage {
-            submissions: handed_over.submissions,
-            operations: handed_over.operations,
+            submissions: submit_stats.submissions,
+            operations: submit_stats.operations,
             flushes: self.flushes.get(),
             in_flight: self.in_flight() as u64,
             waiting: self.permits.borrow().waiters() as u64,
@@ -245,33 +245,33 @@ impl Ring {
         has_work
     }
 
-    /// Starts `call` and resolves to its result and to `kept`.
+    /// Starts `call` and resolves to its result and to `resources`.
     ///
     /// # Safety
-    /// `kept` must own all descriptors and memory that the call references, and their addresses must not change when
-    /// `kept` is moved.
+    /// `resources` must own all descriptors and memory that the call references, and their addresses must not change when
+    /// `resources` is moved.
     async unsafe fn run<T: 'static>(
         self: &Rc<Self>,
         call: Call,
         disk: DiskQueue,
-        kept: T,
+        resources: T,
     ) -> (io::Result<usize>, T) {
         let permit = self.permits.borrow().acquire(1);
         let permit = permit.await;
-        // SAFETY: the operation holds `kept` until the completion, or passes it to the ring.
+        // SAFETY: the operation holds `resources` until the completion, or passes it to the ring.
         let key = unsafe { self.state.borrow_mut().start(call, disk) };
         self.wake_driver();
         Operation {
             ring: Rc::clone(self),
             key,
-            kept: Some((kept, permit)),
+            resources: Some((resources, permit)),
         }
         .await
     }
 
-    /// Cancels an operation. The ring holds `kept` until the kernel has completed it.
-    fn abandon(&self, key: usize, kept: impl std::any::Any) {
-        self.state.borrow_mut().abandon(key, Box::new(kept));
+    /// Cancels an operation. The ring holds `resources` until the kernel has completed it.
+    fn abandon(&self, key: usize, resources: impl std::any::Any) {
+        self.state.borrow_mut().abandon(key, Box::new(resources));
         self.wake_driver();
     }
 }
@@ -281,7 +281,7 @@ struct Operation<T: 'static> {
     ring: Rc<Ring>,
     key: usize,
     /// The resources that the kernel may access; `None` once the operation has completed.
-    kept: Option<(T, Permit)>,
+    resources: Option<(T, Permit)>,
 }
 
 // The resources are never pinned, because the memory that the kernel references is on the heap.
@@ -294,19 +294,19 @@ impl<T: 'static> Future for Operation<T> {
         let Some(result) = self.ring.state.borrow_mut().poll(self.key, context) else {
             return Poll::Pending;
         };
-        let (kept, _permit) = self
-            .kept
+        let (resources, _permit) = self
+            .resources
             .take()
             .unwrap_or_else(|| unreachable!("polled after its end"));
         let result = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result));
-        Poll::Ready((result, kept))
+        Poll::Ready((result, resources))
     }
 }
 
 impl<T: 'static> Drop for Operation<T> {
     fn drop(&mut self) {
-        if let Some(kept) = self.kept.take() {
-            self.ring.abandon(self.key, kept);
+        if let Some(resources) = self.resources.take() {
+            self.ring.abandon(self.key, resources);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! One I/O scheduler for each disk, which all cores share. It keeps background I/O from delaying small appends.
 //!
-//! Commits bypass it, and report their latency. Background work acquires a permit, a [`Turn`], for each piece of I/O,
+//! Commits bypass it, and report their latency. Background work acquires a permit, a [`IoPermit`], for each piece of I/O,
 //! and holds it until the I/O completes. Without small commits, every permit is granted immediately. With them,
 //! [`window`] decides how much may be in flight, and [`rules`] which piece goes next. Urgent work, which other work
 //! waits for, is only counted.
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 struct State {
     rules: Rules,
-    bells: BTreeMap<Ticket, Arc<Notify>>,
+    notifiers: BTreeMap<Ticket, Arc<Notify>>,
     device: Option<BlockCounters>,
     /// This process's bytes and writes, used if there are no device counters.
     written: [u64; 2],
@@ -102,14 +102,14 @@ impl Shared {
         let now = self.origin.elapsed();
         let result = change(&mut state, now);
         let next = state.rules.take_next(now);
-        let bell = next.and_then(|it| state.bells.get(&it).cloned());
+        let notifier = next.and_then(|it| state.notifiers.get(&it).cloned());
         drop(state);
-        bell.inspect(|it| it.notify_one());
+        notifier.inspect(|it| it.notify_one());
         result
     }
 
     /// Records an event without blocking the append. If another core holds the lock, the event is dropped.
-    fn tell(&self, event: impl FnOnce(&mut State, Duration)) {
+    fn try_record(&self, event: impl FnOnce(&mut State, Duration)) {
         if let Ok(mut state) = self.state.try_lock() {
             event(&mut state, self.origin.elapsed());
         }
@@ -156,7 +156,7 @@ impl AppendWatch {
         let Some(shared) = self.scheduler.shared() else {
             return;
         };
-        shared.tell(|state, now| {
+        shared.try_record(|state, now| {
             let mut waited = Duration::ZERO;
             if state.rules.volume.is_slow((append, bytes), took) {
                 state.had_slow_append = true;
@@ -234,7 +234,7 @@ impl Scheduler {
     /// Must be called for every write to the disk, scheduled or not.
     pub fn note_written(&self, bytes: usize) {
         if let Some(shared) = self.shared() {
-            shared.tell(|state, _| {
+            shared.try_record(|state, _| {
                 state.written = [state.written[0] + bytes as u64, state.written[1] + 1];
                 state.rules.note_written(bytes);
             });
@@ -258,7 +258,7 @@ impl Scheduler {
     /// Must be called once a second, so that the advice is updated after a load has ended.
     pub fn tick(&self) {
         if let Some(shared) = self.shared() {
-            shared.tell(|state, now| shared.sample_if_due(state, now));
+            shared.try_record(|state, now| shared.sample_if_due(state, now));
         }
     }
 
@@ -277,7 +277,7 @@ impl Scheduler {
     }
 
     /// Resolves when a lane may write a small commit group. Returns the `last` to pass for its next group.
-    pub async fn group_turn(&self, last: Duration) -> Duration {
+    pub async fn wait_for_group_slot(&self, last: Duration) -> Duration {
         let interval = self.advice().group_interval;
         let Some(shared) = self.shared().filter(|_| !interval.is_zero()) else {
             return Duration::ZERO;
@@ -351,7 +351,7 @@ impl Scheduler {
 
     /// Whether the device is stalled or failed. Pieces then stop waiting, and the operation reports the error: a
     /// reply's read at a stall, and any operation at a failure.
-    fn is_troubled(&self) -> bool {
+    fn is_stalled_or_failed(&self) -> bool {
         matches!(&self.0, Kind::Device(it) if it.is_stalled() || it.failure().is_some())
     }
 }
@@ -381,33 +381,33 @@ impl Account<'_> {
         (self.scheduler.read_bytes_max()).filter(|_| !(self.is_urgent)())
     }
 
-    pub async fn read(&self, bytes: usize) -> Turn {
-        self.turn(bytes, false).await
+    pub async fn read(&self, bytes: usize) -> IoPermit {
+        self.acquire(bytes, false).await
     }
 
-    pub async fn write(&self, bytes: usize) -> Turn {
-        self.turn(bytes, true).await
+    pub async fn write(&self, bytes: usize) -> IoPermit {
+        self.acquire(bytes, true).await
     }
 
     /// For an fsync, or anything else that changes the disk and has no size.
-    pub async fn flush(&self) -> Turn {
-        self.turn(0, true).await
+    pub async fn flush(&self) -> IoPermit {
+        self.acquire(0, true).await
     }
 
     /// Returns a permit immediately. No other piece waits for it, so its holder need not be polled.
-    pub fn bypass(&self, bytes: usize, is_write: bool) -> Turn {
+    pub fn bypass(&self, bytes: usize, is_write: bool) -> IoPermit {
         let piece = self.piece(bytes, is_write);
         let start = |it: &Shared| it.change(|state, now| state.rules.bypass(now, piece));
         self.begun(self.scheduler.shared().map(start))
     }
 
     /// [`write`](Self::write) for a non-executor thread. Its sleep cannot be interrupted, so it is kept short.
-    pub(crate) fn write_blocking(&self, bytes: usize) -> Turn {
+    pub(crate) fn write_blocking(&self, bytes: usize) -> IoPermit {
         let sleep = async |pause: Duration| std::thread::sleep(pause.min(Duration::from_millis(1)));
         futures_lite::future::block_on(self.wait(bytes, true, sleep))
     }
 
-    async fn turn(&self, bytes: usize, is_write: bool) -> Turn {
+    async fn acquire(&self, bytes: usize, is_write: bool) -> IoPermit {
         let Some(shared) = self.scheduler.shared() else {
             return self.begun(None);
         };
@@ -422,13 +422,13 @@ impl Account<'_> {
         }
     }
 
-    async fn wait(&self, bytes: usize, is_write: bool, sleep: impl AsyncFn(Duration)) -> Turn {
+    async fn wait(&self, bytes: usize, is_write: bool, sleep: impl AsyncFn(Duration)) -> IoPermit {
         let Some(shared) = self.scheduler.shared() else {
             return self.begun(None);
         };
-        let mut place: Option<Place<'_>> = None;
-        while !(self.is_urgent)() && !self.scheduler.is_troubled() {
-            let (ticket, bell, start) = shared.change(|state, now| {
+        let mut place: Option<QueueEntry<'_>> = None;
+        while !(self.is_urgent)() && !self.scheduler.is_stalled_or_failed() {
+            let (ticket, notifier, start) = shared.change(|state, now| {
                 let ticket = place.as_ref().map(|it| it.ticket);
                 let shares = SHARES.get().copied().unwrap_or_default();
                 let enqueue = || {
@@ -437,16 +437,16 @@ impl Account<'_> {
                         .enqueue(now, self.piece(bytes, is_write), shares)
                 };
                 let ticket = ticket.unwrap_or_else(enqueue);
-                let bell = Arc::clone(state.bells.entry(ticket).or_default());
-                (ticket, bell, state.rules.start(now, ticket))
+                let notifier = Arc::clone(state.notifiers.entry(ticket).or_default());
+                (ticket, notifier, state.rules.start(now, ticket))
             });
-            place.get_or_insert_with(|| Place { shared, ticket });
+            place.get_or_insert_with(|| QueueEntry { shared, ticket });
             let pause = match start {
                 Start::Now(running) => return self.begun(Some(running)),
                 Start::After(pause) => pause.min(URGENCY_INTERVAL),
                 Start::Behind => URGENCY_INTERVAL,
             };
-            or(across_threads(bell.notified()), sleep(pause)).await;
+            or(across_threads(notifier.notified()), sleep(pause)).await;
         }
         drop(place);
         self.bypass(bytes, is_write)
@@ -460,21 +460,21 @@ impl Account<'_> {
         }
     }
 
-    fn begun(&self, running: Option<Running>) -> Turn {
-        Turn(running.map(|it| (self.scheduler.clone(), it)))
+    fn begun(&self, running: Option<Running>) -> IoPermit {
+        IoPermit(running.map(|it| (self.scheduler.clone(), it)))
     }
 }
 
 /// A queue entry, which is removed on drop.
-struct Place<'a> {
+struct QueueEntry<'a> {
     shared: &'a Shared,
     ticket: Ticket,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
         self.shared.change(|state, now| {
-            state.bells.remove(&self.ticket);
+            state.notifiers.remove(&self.ticket);
             state.rules.dequeue(now, self.ticket);
         });
     }
@@ -483,9 +483,9 @@ impl Drop for Place<'_> {
 /// A permit for one piece of I/O, which counts as in flight until this is dropped.
 #[derive(Debug)]
 #[must_use]
-pub struct Turn(Option<(Scheduler, Running)>);
+pub struct IoPermit(Option<(Scheduler, Running)>);
 
-impl Turn {
+impl IoPermit {
     /// False if the permit bypassed the queue, for an uncontended disk or for urgent work.
     pub fn is_scheduled(&self) -> bool {
         self.0.as_ref().is_some_and(|it| it.1.is_scheduled)
@@ -496,7 +496,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for IoPermit {
     fn drop(&mut self) {
         if let Some((scheduler, running)) = self.0.take()
             && let Some(shared) = scheduler.shared()

@@ -77,11 +77,11 @@ pub(crate) fn failed_attempts() -> u64 {
 }
 
 /// Asks the caches of all cores to close their files.
-pub fn ask_for_files() {
+pub fn request_file_release() {
     FILES_WANTED.notify_waiters();
 }
 
-/// Resolves at the next [`ask_for_files`]. Only on an executor.
+/// Resolves at the next [`request_file_release`]. Only on an executor.
 pub fn files_wanted() -> impl Future<Output = ()> {
     across_threads(FILES_WANTED.notified())
 }
@@ -95,7 +95,7 @@ impl Backoff {
         static LINES: RateLimit<1, 10> = RateLimit::new();
         FAILED_ATTEMPTS.fetch_add(1, Relaxed);
         let (resource, remedy) = if is_out_of_files(error) {
-            ask_for_files();
+            request_file_release();
             ("file descriptors", "raise `ulimit -n` or fs.file-max")
         } else if was_not_started(error) {
             ("threads", "raise pids.max or `ulimit -u`")

@@ -353,20 +353,23 @@ impl SimDisk {
             state.reads += 1;
             state.failing_reads.contains(&state.reads)
         };
-        self.look(|state| match fails {
+        self.inspect_state(|state| match fails {
             true => Err(io::Error::other(UNREADABLE)),
             false => read(state),
         })
         .await
     }
 
-    async fn look<T>(&self, look: impl FnOnce(&mut SimState) -> io::Result<T>) -> io::Result<T> {
+    async fn inspect_state<T>(
+        &self,
+        inspect_state: impl FnOnce(&mut SimState) -> io::Result<T>,
+    ) -> io::Result<T> {
         let turns = {
             let mut state = self.lock();
             state.random.below(DELAY_TURNS_MAX + 1)
         };
         self.pass(turns).await;
-        look(&mut self.lock())
+        inspect_state(&mut self.lock())
     }
 
     async fn change_file(&self, inode: usize, kind: ChangeKind) -> io::Result<()> {
@@ -439,7 +442,7 @@ impl SimDisk {
     }
 
     async fn open_inode(&self, path: &Path, mode: OpenMode) -> io::Result<usize> {
-        match (self.look(|state| state.find(path)).await, mode) {
+        match (self.inspect_state(|state| state.find(path)).await, mode) {
             (Err(error), OpenMode::Create) if error.kind() == io::ErrorKind::NotFound => {
                 let (dir, name) = self.lock().parent(path)?;
                 let inode = self.lock().add(Inode::File(File::default()));
@@ -773,7 +776,7 @@ impl DiskFile for SimFile {
 
     async fn size(&self) -> io::Result<u64> {
         self.disk
-            .look(|state| Ok(state.file(self.inode)?.current.len() as u64))
+            .inspect_state(|state| Ok(state.file(self.inode)?.current.len() as u64))
             .await
     }
 

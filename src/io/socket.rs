@@ -169,7 +169,7 @@ impl Socket {
             Err(error) => return Err(error.into()),
         }
         let socket = Self::with_peer(descriptor, address)?;
-        socket.wait_for_room().await?;
+        socket.wait_until_writable().await?;
         net::sockopt::socket_error(&socket)??;
         Ok(socket)
     }
@@ -288,11 +288,11 @@ impl Socket {
 
     /// Sets how many bytes must be available before a waiting reader is woken; initially one. EOF always wakes it.
     pub fn set_low_water(&self, bytes: usize) {
-        self.set_low_water_beside(bytes, 0);
+        self.set_low_water_with_buffered(bytes, 0);
     }
 
     /// Like [`Self::set_low_water`], if up to `buffered` of those bytes may already have been read.
-    pub fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
+    pub fn set_low_water_with_buffered(&self, bytes: usize, buffered: usize) {
         self.expects_more.set(bytes > 1);
         let bytes = bytes.saturating_sub(buffered).max(1);
         if self.low_water.replace(bytes) != bytes {
@@ -371,7 +371,7 @@ impl Socket {
     }
 
     /// Resolves when the socket is writable again, after a write that would have blocked.
-    pub async fn wait_for_room(&self) -> io::Result<()> {
+    pub async fn wait_until_writable(&self) -> io::Result<()> {
         self.watch.note_full();
         self.blocked.set(Some((None, self.moved_at.get())));
         let result = poll_fn(|context| self.watch.poll_writable(context)).await;
@@ -389,7 +389,7 @@ impl Socket {
                     rest.advance(sent);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.wait_for_room().await?;
+                    self.wait_until_writable().await?;
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),

@@ -103,8 +103,8 @@ impl Splicer {
         let mut position = position;
         while position < end {
             // A pipe holds whole pages, so a part that begins within a page must be shorter.
-            let room = PIPE_BYTES as u64 - position % block;
-            let len = room.min(end - position);
+            let pipe_capacity = PIPE_BYTES as u64 - position % block;
+            let len = pipe_capacity.min(end - position);
             self.planned.push_back(Part {
                 source: source.clone(),
                 position,
@@ -182,7 +182,7 @@ impl Splicer {
         self.filling.len() < PIPES_PER_REPLY_MAX
             || (self.filling.len() < PIPES_PER_WIDE_REPLY_MAX
                 && (self.sent_bytes >= PROVEN_PEER_BYTES || of_range.count() < PIPES_PER_REPLY_MAX)
-                && Pipe::are_plenty())
+                && Pipe::has_spare_pipes())
     }
 
     /// Takes the next `len` bytes out of the plan.
@@ -274,7 +274,7 @@ async fn drain(
                 executor::yield_to_ring().await;
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                socket.wait_for_room().await?;
+                socket.wait_until_writable().await?;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),

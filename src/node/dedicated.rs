@@ -10,7 +10,7 @@ use ringmain_services::tasks::spawn;
 use tokio::time::sleep;
 
 use super::lifecycle::{Service, Signals};
-use super::settings::InForce;
+use super::settings::EffectiveSettings;
 use super::{NodeError, clean_stop, security};
 use ringmain_cluster::plane::{BrokerIdentity, Event};
 use ringmain_cluster::reports::{Incarnation, ReplicaReport};
@@ -26,7 +26,7 @@ pub(super) struct DedicatedController {
     pub incarnation: Incarnation,
     pub admin_address: SocketAddr,
     pub state: AdminState,
-    pub defaults: InForce,
+    pub defaults: EffectiveSettings,
     pub quorum: QuorumLink,
     pub security: Arc<NodeSecurity>,
 }
@@ -35,7 +35,7 @@ impl DedicatedController {
     pub async fn run(self, mut signals: Signals) -> Result<(), NodeError> {
         if self.security.has_secured_listener() {
             let (security, settings) = (Arc::clone(&self.security), self.defaults.watch());
-            spawn(security::keep_reloading(security, settings));
+            spawn(security::run_reloader(security, settings));
         }
         let (image, directory_id) = tokio::select! {
             joined = self.quorum.wait_for(|it| it.joined.clone()) => joined,

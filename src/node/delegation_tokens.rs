@@ -23,14 +23,14 @@ pub(super) async fn maintain(
 ) -> Infallible {
     let secret_id = security.token_authority().map(TokenAuthority::secret_id);
     tokio::select! {
-        never = keep_removing_expired(state, control) => never,
+        never = run_expiry(state, control) => never,
         never = warn_of_other_secrets(state, secret_id), if state.has_broker_role() => never,
     }
 }
 
 /// Only the active controller removes tokens, and it needs no secret to do so. An expired token is unusable even before
 /// its removal.
-async fn keep_removing_expired(state: &AdminState, control: &ControlHandle) -> Infallible {
+async fn run_expiry(state: &AdminState, control: &ControlHandle) -> Infallible {
     let settings = state.config().map(|it| it.settings).unwrap_or_default();
     let interval = settings.value("delegation.token.expiry.check.interval.ms");
     let interval_ms = interval.and_then(|it| it.as_integer());

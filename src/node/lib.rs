@@ -63,7 +63,7 @@ use ringmain_services::admin::{AdminState, stats};
 use ringmain_services::quorum_thread::QuorumThread;
 use ringmain_services::tasks::runtime;
 use ringmain_services::tiering;
-use settings::{InForce, controller_context};
+use settings::{EffectiveSettings, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
 
 /// The console's colours, which benchmark reports share.
@@ -223,7 +223,7 @@ impl Node {
             state.set_bucket(bucket);
         }
         self.security.set_image(self.quorum.image().security());
-        let defaults = InForce::new(Arc::clone(&config), self.quorum.image());
+        let defaults = EffectiveSettings::new(Arc::clone(&config), self.quorum.image());
         let incarnation = Incarnation(rand::random());
         let settings = PlaneSettings {
             node: config.node_id,

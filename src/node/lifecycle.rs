@@ -16,7 +16,7 @@ use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::own_flags::OwnFlag;
 use super::registry::SchemaRegistry;
-use super::settings::{InForce, update_connection_limits};
+use super::settings::{EffectiveSettings, update_connection_limits};
 use super::{NodeError, clean_stop, delegation_tokens, initial_topics, security};
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
@@ -38,7 +38,7 @@ use ringmain_io::open_files::OpenFiles;
 use ringmain_observability::{ShardMetrics, logging};
 use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
-use ringmain_services::admin::balancer::{Balancer, MoveTurn};
+use ringmain_services::admin::balancer::{Balancer, MoveLock};
 use ringmain_services::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use ringmain_services::quorum_thread::QuorumLink;
 use ringmain_services::tiering;
@@ -57,7 +57,7 @@ pub(super) struct Lifecycle {
     pub listeners: Listeners,
     pub admin_address: SocketAddr,
     pub state: AdminState,
-    pub defaults: InForce,
+    pub defaults: EffectiveSettings,
     pub quorum: QuorumLink,
     pub security: Arc<NodeSecurity>,
     pub console: ConsoleLink,
@@ -74,7 +74,7 @@ impl Lifecycle {
         mut signals: Signals,
     ) -> Result<(), NodeError> {
         if self.security.has_secured_listener() {
-            spawn(security::keep_reloading(
+            spawn(security::run_reloader(
                 Arc::clone(&self.security),
                 self.defaults.watch(),
             ));
@@ -164,7 +164,12 @@ impl Lifecycle {
                     directory_id: own_identity.directory_id.clone(),
                     incarnation: self.incarnation.0,
                 };
-                spawn(tiering::keep_up(link, own, heartbeats, self.state.clone()));
+                spawn(tiering::run_maintenance(
+                    link,
+                    own,
+                    heartbeats,
+                    self.state.clone(),
+                ));
             }
             let forgetter = Forgetter {
                 dirs: Arc::clone(&log_dirs),
@@ -254,7 +259,7 @@ impl Lifecycle {
         &self,
         shards: &Shards,
         log_dirs: &Arc<LogDirs>,
-        moving: &MoveTurn,
+        moving: &MoveLock,
         publishing: &Arc<Mutex<()>>,
         mirrors: &Arc<Mirrors>,
     ) {
@@ -360,7 +365,7 @@ impl Service<'_> {
                     control: self.quorum.control.clone(),
                 };
                 flag.publish().await;
-                spawn(flag.keep_published());
+                spawn(flag.run_publisher());
                 initial_topics::create(&config, &self.quorum.control).await;
             }
         };
@@ -415,7 +420,7 @@ struct Bridge {
 }
 
 impl Bridge {
-    async fn publish_images(self, defaults: InForce, quotas: Arc<ConnectionQuotas>) {
+    async fn publish_images(self, defaults: EffectiveSettings, quotas: Arc<ConnectionQuotas>) {
         let mut published = 0;
         loop {
             let (number, image) = self

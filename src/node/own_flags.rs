@@ -49,7 +49,7 @@ impl OwnFlag {
         true
     }
 
-    pub async fn keep_published(self) {
+    pub async fn run_publisher(self) {
         loop {
             let changed = self.state.changed();
             match self.publish().await {

@@ -97,7 +97,7 @@ impl QuorumClients {
         let mut sasl = has_sasl.then(|| SaslSession::new(listener, address));
         let (reader, mut writer) = tokio::io::split(stream);
         let mut reader = AsyncReadExt::chain(&start[..], reader);
-        let mut has_asked = false;
+        let mut has_sent_request = false;
         loop {
             let bytes_max = match sasl.as_ref().is_none_or(|it| it.principal().is_some()) {
                 true => REQUEST_BYTES_MAX,
@@ -110,7 +110,11 @@ impl QuorumClients {
                 }
                 // A client that finds no Metadata API in the ApiVersions response disconnects without sending a
                 // request.
-                _ => return has_asked.then_some(()).ok_or_else(|| ADVICE.to_owned()),
+                _ => {
+                    return has_sent_request
+                        .then_some(())
+                        .ok_or_else(|| ADVICE.to_owned());
+                }
             };
             let verdict = match &mut sasl {
                 Some(sasl) => verdict_of(sasl, &frame).await,
@@ -120,7 +124,7 @@ impl QuorumClients {
             let (response, is_last) = match verdict {
                 Verdict::Serve => {
                     let header = RequestHeader::parse(&frame).map_err(|_| ADVICE)?;
-                    has_asked |= header.api_key != ApiKey::ApiVersions as i16;
+                    has_sent_request |= header.api_key != ApiKey::ApiVersions as i16;
                     let user = sasl.as_ref().and_then(|it| it.principal().cloned());
                     let request = ControllerRequest {
                         header,

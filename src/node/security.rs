@@ -15,7 +15,7 @@ use ringmain_security::node::NodeSecurity;
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped. `settings` provides the effective settings.
-pub(super) async fn keep_reloading(
+pub(super) async fn run_reloader(
     security: Arc<NodeSecurity>,
     mut settings: watch::Receiver<BrokerSettings>,
 ) {

@@ -57,7 +57,7 @@ pub(super) async fn update_connection_limits(
 
 /// The effective topic defaults and broker settings according to the newest image. Clones share their state.
 #[derive(Clone)]
-pub(super) struct InForce {
+pub(super) struct EffectiveSettings {
     config: Arc<BrokerConfig>,
     topic_defaults: Arc<Mutex<TopicDefaults>>,
     settings: watch::Sender<BrokerSettings>,
@@ -65,7 +65,7 @@ pub(super) struct InForce {
     warnings: Arc<Mutex<Vec<String>>>,
 }
 
-impl InForce {
+impl EffectiveSettings {
     pub(super) fn new(config: Arc<BrokerConfig>, image: &MetadataImage) -> Self {
         let topic_defaults = Arc::new(Mutex::new(config.topic_defaults.clone()));
         let this = Self {
@@ -168,7 +168,10 @@ impl InForce {
     }
 }
 
-pub(super) fn controller_context(config: &BrokerConfig, in_force: InForce) -> ControllerContext {
+pub(super) fn controller_context(
+    config: &BrokerConfig,
+    in_force: EffectiveSettings,
+) -> ControllerContext {
     let validate_topic = move |overrides: &Entries| {
         let given: Vec<_> = overrides
             .iter()

@@ -64,7 +64,7 @@ impl Audience {
         group_settings: Names::All,
     };
 
-    pub const STRANGER: Self = Self {
+    pub const UNPRIVILEGED: Self = Self {
         sees_cluster: false,
         topics: Names::None,
         groups: Names::None,

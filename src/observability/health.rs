@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ready_is_who_has_no_reason_against_it() {
+    fn the_broker_is_ready_when_no_reason_remains() {
         let health = Health::starting();
         assert!(!health.is_ready());
         health.set("shard 1", "its core does not answer");

@@ -53,7 +53,7 @@ pub fn init_with(format: LogFormat) {
         .with(filter)
         .with(filter_fn(may_be_logged))
         .with(lines)
-        .with(recent::Keeper);
+        .with(recent::RecentLayer);
     if subscriber.try_init().is_err() {
         return;
     }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_filter_is_what_was_asked_for_or_the_default_with_a_complaint() {
+    fn an_invalid_filter_falls_back_to_the_default_with_an_error() {
         let table = [
             (None, "info", false),
             (Some(""), "info", false),

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_knows_this_process() {
+    fn process_usage_is_read_from_proc() {
         let usage = ProcessUsage::read();
         assert!(usage.resident_bytes > Some(100_000), "{usage:?}");
         assert!(usage.open_files >= Some(3), "{usage:?}");

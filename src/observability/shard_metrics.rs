@@ -78,7 +78,7 @@ pub struct ShardMetrics {
     pub(super) mailbox_depth_sum: Count,
     pub(super) parked_fetches: Count,
     /// 1 while its partitions are packed onto another core.
-    pub(super) is_guest: Count,
+    pub(super) is_packed: Count,
     pub(super) cross_core_messages: Count,
     pub(super) wakeups: Count,
     pub(super) tasks: Count,
@@ -156,7 +156,7 @@ impl ShardMetrics {
             mailbox_depth: Count::default(),
             mailbox_depth_sum: Count::default(),
             parked_fetches: Count::default(),
-            is_guest: Count::default(),
+            is_packed: Count::default(),
             cross_core_messages: Count::default(),
             wakeups: Count::default(),
             tasks: Count::default(),
@@ -382,7 +382,7 @@ impl ShardMetrics {
     }
 
     pub fn set_in_use(&self, is_in_use: bool) {
-        self.is_guest.set((!is_in_use).into());
+        self.is_packed.set((!is_in_use).into());
     }
 
     /// Fetches that wait for data.
@@ -634,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_heartbeat_of_all_is_kept() {
+    fn the_maximum_heartbeat_delay_is_recorded() {
         let metrics = ShardMetrics::new(0, 0);
         metrics.heartbeat(Duration::from_nanos(700));
         metrics.heartbeat_late_ns(50);

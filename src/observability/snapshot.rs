@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_goes_with_its_coordinator_or_with_age() {
+    fn lag_is_dropped_with_its_coordinator_or_when_stale() {
         let (snapshots, start) = (Snapshots::default(), Instant::now());
         for coordinator in 0..3 {
             snapshots.publish_lag(coordinator, start, Vec::new());

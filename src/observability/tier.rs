@@ -9,9 +9,9 @@ use ringmain_base::ids::PartitionKey;
 use ringmain_base::sync::lock;
 
 /// A failure that has not recurred for this long is no longer reported.
-const FAILURE_KEPT: Duration = Duration::from_secs(120);
-/// Like `FAILURE_KEPT`, for blocked writes, which are retried within 30 s unless their partition has left the node.
-const BLOCKED_KEPT: Duration = Duration::from_secs(45);
+const FAILURE_RETENTION: Duration = Duration::from_secs(120);
+/// Like `FAILURE_RETENTION`, for blocked writes, which are retried within 30 s unless their partition has left the node.
+const BLOCKED_RETENTION: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
@@ -120,7 +120,7 @@ impl TierMetrics {
     /// Returns why writes are blocked, or else the latest unresolved failure.
     pub fn failure(&self) -> Option<String> {
         let mut blocked = lock(&self.blocked);
-        blocked.retain(|_, (at, _)| at.elapsed() < BLOCKED_KEPT);
+        blocked.retain(|_, (at, _)| at.elapsed() < BLOCKED_RETENTION);
         if let Some((_, reason)) = blocked.values().next() {
             return Some(reason.clone());
         }
@@ -128,7 +128,7 @@ impl TierMetrics {
             let failure = lock(&counts.last_failure);
             let failure = failure
                 .as_ref()
-                .filter(|it| it.at.elapsed() < FAILURE_KEPT)?;
+                .filter(|it| it.at.elapsed() < FAILURE_RETENTION)?;
             Some((failure.at, failure.reason.clone()))
         });
         failures.max().map(|(_, reason)| reason)

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_freed_place_goes_to_the_next_busy_topic_and_no_counter_falls() {
+    fn a_freed_slot_goes_to_the_next_busy_topic_and_no_counter_decreases() {
         let [first, second] = [1, 2].map(|id| TopicId(uuid::Uuid::from_u128(id)));
         let traffic = |in_bytes| Traffic {
             in_bytes,

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_was_assigned_and_stamped_is_still_sound() {
+    fn a_batch_stays_valid_after_its_offset_and_timestamp_are_set() {
         let mut batch = sample();
         assign(&mut batch, Offset(41), LeaderEpoch(3));
         set_max_timestamp(&mut batch, TimestampMs(77), true);

@@ -48,7 +48,7 @@ pub fn compact(
     is_needed: bool,
     wanted: impl FnMut(&[RecordContents<'_>]) -> Vec<bool>,
 ) -> Result<Remains, ContentsError> {
-    let contents = BatchContents::of_sound(batch, RECORDS_BYTES_MAX)?;
+    let contents = BatchContents::read_without_crc_check(batch, RECORDS_BYTES_MAX)?;
     compact_contents(batch, &contents, Some(markers), is_needed, wanted)
 }
 
@@ -62,9 +62,9 @@ pub fn compact_contents(
 ) -> Result<Remains, ContentsError> {
     let header = &contents.header;
     let has_horizon = header.attributes.has_delete_horizon();
-    let are_markers_over =
+    let have_tombstones_expired =
         has_horizon && markers.is_some_and(|markers| header.base_timestamp <= markers.now);
-    let (mut kept, mut kept_count, mut must_note_time) = (Vec::new(), 0, false);
+    let (mut kept, mut kept_count, mut needs_delete_horizon) = (Vec::new(), 0, false);
     let mut records = contents.records();
     loop {
         let some = records.by_ref().take(RECORDS_AT_A_TIME);
@@ -73,11 +73,11 @@ pub fn compact_contents(
             break;
         }
         for (record, is_wanted) in some.iter().zip(wanted(&some)) {
-            let is_marker = record.value.is_none();
-            let is_kept = is_wanted && !(is_marker && are_markers_over);
+            let is_tombstone = record.value.is_none();
+            let is_kept = is_wanted && !(is_tombstone && have_tombstones_expired);
             kept.push(is_kept);
             kept_count += i32::from(is_kept);
-            must_note_time |= is_kept && is_marker && !has_horizon;
+            needs_delete_horizon |= is_kept && is_tombstone && !has_horizon;
         }
     }
     if kept_count == 0 {
@@ -88,7 +88,7 @@ pub fn compact_contents(
         });
     }
     let new_horizon = markers
-        .filter(|_| must_note_time)
+        .filter(|_| needs_delete_horizon)
         .map(|markers| TimestampMs(markers.now.0.saturating_add(markers.retention_ms)));
     if kept_count == header.record_count && new_horizon.is_none() {
         return Ok(Remains::All);
@@ -108,7 +108,7 @@ pub fn compact_marker(
     markers: Markers,
     is_needed: bool,
 ) -> Result<Remains, ContentsError> {
-    let contents = BatchContents::of_sound(batch, RECORDS_BYTES_MAX)?;
+    let contents = BatchContents::read_without_crc_check(batch, RECORDS_BYTES_MAX)?;
     let header = &contents.header;
     let is_over = header.attributes.has_delete_horizon() && header.base_timestamp <= markers.now;
     if is_over || header.record_count == 0 {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_keeps_its_offsets_and_times_in_each_compression() {
+    fn retained_records_keep_their_offsets_and_timestamps_in_each_compression() {
         for compression in Compression::ALL {
             let left = some(compact(&batch(compression), MARKERS, false, without(b"a")));
             let wanted = [
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_marker_goes_when_its_time_is_over_and_not_before() {
+    fn a_tombstone_is_removed_at_its_delete_horizon_and_not_before() {
         let all = |records: &[RecordContents<'_>]| vec![true; records.len()];
         let noted = some(compact(&batch(Compression::None), MARKERS, false, all));
         assert_eq!(rows(&noted), rows(&batch(Compression::None)));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_without_a_transaction_goes_as_delete_markers_do() {
+    fn a_marker_of_an_empty_transaction_expires_like_a_tombstone() {
         let marker = EndMarker {
             producer: ProducerSession {
                 id: ProducerId(9),
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_empty_batch_the_header_stays_where_it_is_needed() {
+    fn an_empty_batch_keeps_its_header_if_needed() {
         let nothing = |records: &[RecordContents<'_>]| vec![false; records.len()];
         let batch = batch(Compression::Zstd);
         assert_eq!(

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_compressed_comes_back() {
+    fn compression_round_trips() {
         let records: Vec<u8> = (0..100_000_u32)
             .flat_map(|n| (n / 7).to_be_bytes())
             .collect();

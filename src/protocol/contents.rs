@@ -73,7 +73,7 @@ impl BatchContents {
     pub fn read(bytes: &Bytes) -> Result<Self, ContentsError> {
         BatchHeader::parse_checked(bytes)?;
         let BatchContents { header, records } =
-            BatchContents::of_sound(bytes, DECOMPRESSED_BYTES_MAX)?;
+            BatchContents::read_without_crc_check(bytes, DECOMPRESSED_BYTES_MAX)?;
         let records = match records {
             Cow::Borrowed(records) => bytes.slice_ref(records),
             Cow::Owned(records) => records.into(),
@@ -85,7 +85,10 @@ impl BatchContents {
 impl<'a> BatchContents<Cow<'a, [u8]>> {
     /// Reads the complete batch at the front of `bytes`, without checking its CRC. Fails unless the decompressed
     /// records are smaller than `records_bytes_max`.
-    pub fn of_sound(bytes: &'a [u8], records_bytes_max: u64) -> Result<Self, ContentsError> {
+    pub fn read_without_crc_check(
+        bytes: &'a [u8],
+        records_bytes_max: u64,
+    ) -> Result<Self, ContentsError> {
         let header = BatchHeader::parse_whole(bytes)?;
         let packed = &bytes[BATCH_HEADER_BYTES..header.total_bytes];
         let compression = header

@@ -68,9 +68,9 @@ impl ResponseFrame {
         self.finish_with(0)
     }
 
-    /// Returns the start of a frame whose remaining `bytes_beside` bytes are sent separately.
-    pub fn finish_with(mut self, bytes_beside: usize) -> Bytes {
-        patch_length(&mut self.buffer, bytes_beside);
+    /// Returns the start of a frame whose remaining `external_bytes` bytes are sent separately.
+    pub fn finish_with(mut self, external_bytes: usize) -> Bytes {
+        patch_length(&mut self.buffer, external_bytes);
         self.buffer.freeze()
     }
 }
@@ -84,8 +84,8 @@ pub(super) fn put_response_header(buffer: &mut BytesMut, request: &RequestHeader
 }
 
 /// Writes the frame's length over its first four bytes.
-pub fn patch_length(buffer: &mut BytesMut, bytes_beside: usize) {
-    let len = buffer.len() - 4 + bytes_beside;
+pub fn patch_length(buffer: &mut BytesMut, external_bytes: usize) {
+    let len = buffer.len() - 4 + external_bytes;
     // Fetches are limited far below 2 GiB, and nothing else is as large.
     let len = i32::try_from(len).unwrap_or(i32::MAX);
     buffer[..4].copy_from_slice(&len.to_be_bytes());

@@ -79,12 +79,12 @@ impl Ingest {
 
     /// Like [`run`](Self::run), if that takes no more than `effort`. The caller's deadline, `is_overdue`, bounds gzip
     /// decoding, so that ordinary batches need not be treated as the worst case. A batch is also expensive unless
-    /// `can_judge` says that the caller can validate its schema ids immediately.
+    /// `can_validate` says that the caller can validate its schema ids immediately.
     pub fn run_within(
         &self,
         effort: Effort,
         is_overdue: &dyn Fn() -> bool,
-        can_judge: &dyn Fn(&BatchIds) -> bool,
+        can_validate: &dyn Fn(&BatchIds) -> bool,
         records: BytesMut,
     ) -> Result<Attempt, RecordsError> {
         let header = BatchHeader::parse(&records).ok();
@@ -112,7 +112,7 @@ impl Ingest {
         let (mut ids, bytes_max) = (BatchIds::default(), effort.records_bytes_max);
         let collection = self.collection(&mut ids);
         let inspected = inspect_within(&records, &self.rules, bytes_max, is_overdue, collection)?;
-        match inspected.filter(|it| is_cheap(it) && can_judge(&ids)) {
+        match inspected.filter(|it| is_cheap(it) && can_validate(&ids)) {
             Some(inspected) => self.finish(records, &inspected, ids).map(Attempt::Done),
             None => Ok(Attempt::Expensive(records)),
         }

@@ -392,7 +392,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_of_variable_length_come_back(value: i64, small: i32) {
+        fn varints_round_trip(value: i64, small: i32) {
             let mut buffer = BytesMut::new();
             buffer.put_varlong(value);
             buffer.put_varint(small);
@@ -405,7 +405,7 @@ mod tests {
         }
 
         #[test]
-        fn text_comes_back_in_both_forms(text in ".{0,40}", flexible: bool) {
+        fn strings_round_trip_in_both_forms(text in ".{0,40}", flexible: bool) {
             let mut buffer = BytesMut::new();
             buffer.put_nullable_string(Some(&text), flexible);
             buffer.put_nullable_string(None, flexible);
@@ -415,7 +415,7 @@ mod tests {
         }
 
         #[test]
-        fn no_foreign_bytes_make_a_reader_panic(bytes: Vec<u8>, flexible: bool) {
+        fn no_input_makes_a_reader_panic(bytes: Vec<u8>, flexible: bool) {
             let mut reader = Reader::new(&bytes);
             let _ = reader.read_nullable_string(flexible);
             let _ = reader.read_count(flexible, 3);

@@ -19,7 +19,7 @@ use super::quota::buckets::QuotaBuckets;
 use super::sasl::credential::{
     ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
 };
-use super::sasl::{CredentialLookup, keep_replays_in};
+use super::sasl::{CredentialLookup, set_replay_cache_dir};
 use super::trial::{ListenerAddresses, Trial};
 use super::{ANONYMOUS, FetchFailure, SecurityError, audit};
 use ringmain_base::sync::lock;
@@ -167,7 +167,7 @@ impl NodeSecurity {
 
     /// Must be called after the node has locked the directory, and before it serves clients. Blocks.
     pub fn use_data_dir(&self, data_dir: &Path) {
-        keep_replays_in(data_dir);
+        set_replay_cache_dir(data_dir);
         let path = data_dir.join(admin_token::FILE_NAME);
         if (self.has_secured_listener() || self.authorizer.is_some())
             && let Err(error) = self.admin_token.write(&path)

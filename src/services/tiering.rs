@@ -82,7 +82,12 @@ pub fn prepare(
 }
 
 /// Runs until the task is dropped.
-pub fn keep_up(link: TierLink, own: Writer, heartbeats: Heartbeats, state: AdminState) -> Task {
+pub fn run_maintenance(
+    link: TierLink,
+    own: Writer,
+    heartbeats: Heartbeats,
+    state: AdminState,
+) -> Task {
     Box::pin(run(link, own, heartbeats, state))
 }
 

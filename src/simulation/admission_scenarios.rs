@@ -121,7 +121,7 @@ fn lose_the_first_batch_with_the_leader() {
     let script = Script::start(plan(3, 2, Never));
     script.power_off(1);
     script.wait_for(2, &[2, 3]);
-    let response = script.ask(Request::Produce(batch(1), Acks::All));
+    let response = script.send_and_wait(Request::Produce(batch(1), Acks::All));
     assert_eq!(response, Err(PartitionError::NotLeader.into()));
     assert_eq!(pipeline(&script, 2, 0), Ok(Offset(3)));
     script.finish();
@@ -139,7 +139,7 @@ fn a_batch_does_not_overtake_one_that_went_to_the_former_leader() {
 
 fn truncate_the_first_batch_and_lead_again() {
     let script = Script::start(plan(3, 2, Never));
-    let produce = |sequence| script.ask(Request::Produce(batch(sequence), Acks::All));
+    let produce = |sequence| script.send_and_wait(Request::Produce(batch(sequence), Acks::All));
     script.hold_responses(1, 2);
     script.hold_responses(1, 3);
     produce(0).unwrap_err();
@@ -169,7 +169,7 @@ fn a_batch_that_an_unclean_election_has_taken_delays_the_next_for_a_second() {
         allows_unclean_election: true,
         ..plan(3, 1, Never)
     });
-    let produce = |sequence| script.ask(Request::Produce(batch(sequence), Acks::All));
+    let produce = |sequence| script.send_and_wait(Request::Produce(batch(sequence), Acks::All));
     script.power_off(2);
     script.wait_for(1, &[1, 3]);
     produce(0).unwrap();
@@ -198,17 +198,19 @@ fn back_pressure_ends_when_the_disk_has_caught_up() {
     script.stall_disk(node, true);
     // Several segments, since a few batches would stay in the commit log.
     let batches = vec![Batch::plain(vec![(0, Some(0)); 30]); 20];
-    script.ask(Request::Pipeline(batches, 0)).unwrap_err();
+    script
+        .send_and_wait(Request::Pipeline(batches, 0))
+        .unwrap_err();
     let bytes_max = storage.unwritten_bytes() / 2;
     assert!(bytes_max > 0);
     let mut changed = Box::pin(storage.capacity_change(bytes_max));
     script.stall_disk(node, false);
     script.run_until("the wakeup", || {
         let is_woken = block_on(poll_once(&mut changed)).is_some();
-        let has_room = storage.unwritten_bytes() <= bytes_max;
-        assert!(is_woken || !has_room, "the wakeup is lost");
+        let has_capacity = storage.unwritten_bytes() <= bytes_max;
+        assert!(is_woken || !has_capacity, "the wakeup is lost");
         // A check of the free space wakes it too.
         changed = Box::pin(storage.capacity_change(bytes_max));
-        has_room
+        has_capacity
     });
 }

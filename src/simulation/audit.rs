@@ -149,7 +149,7 @@ impl World {
             let (replica, records) = self.block_on(node, async move {
                 let _placement = broker.dirs().moves.turn.lock().await;
                 let replica = broker.replica(key).expect("it has converged");
-                let _segments = replica.keep_segments().await;
+                let _segments = replica.lock_segments().await;
                 let mut records = broker.world.audit(node, &replica).await;
                 // A group coordinator goes on writing as sessions expire.
                 records.retain(|it| it.offset < replica.high_watermark());

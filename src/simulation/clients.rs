@@ -24,7 +24,7 @@ impl World {
         self.call(CLIENTS, leader, key, request).await
     }
 
-    pub async fn ask_coordinator(
+    pub async fn request_coordinator(
         self: &Rc<Self>,
         topic: &str,
         call: Call,

@@ -67,7 +67,7 @@ fn fail_over(topic: &str, seed: u64) {
 
 #[test]
 #[ignore = "gate"]
-fn promises_outlast_the_failover_of_a_coordinator() {
+fn guarantees_survive_the_failover_of_a_coordinator() {
     for seed in 0..3 {
         fail_over(OFFSETS_TOPIC, seed);
         fail_over(TRANSACTIONS_TOPIC, seed);

@@ -28,7 +28,7 @@ impl Script {
         }
     }
 
-    fn ask_node_1(&self, request: Request) -> Response {
+    fn request_node_1(&self, request: Request) -> Response {
         let (world, key) = (std::rc::Rc::clone(self), self.key);
         self.block_on(CLIENTS, async move {
             world.call(CLIENTS, NodeId(1), key, request).await
@@ -39,7 +39,7 @@ impl Script {
     fn assert_writes_refused(&self) {
         let end = self.replica(1).log_end();
         for acks in [Acks::Leader, Acks::All] {
-            let response = self.ask_node_1(Request::Produce(self.record(), acks));
+            let response = self.request_node_1(Request::Produce(self.record(), acks));
             assert_eq!(response, Err(NotLeader.into()), "a former leader writes");
         }
         assert_eq!(self.replica(1).log_end(), end);
@@ -108,7 +108,7 @@ fn a_leader_without_a_quorum_writes_on_if_no_replica_can_have_replaced_it() {
         (3..=5).for_each(|node| script.stop_node(NodeId(node), stop));
         for _ in 0..20 {
             script.run_for(500);
-            let response = script.ask_node_1(Request::Produce(script.record(), acks));
+            let response = script.request_node_1(Request::Produce(script.record(), acks));
             assert!(response.is_ok(), "{replicas} replicas: {response:?}");
         }
         script.finish();
@@ -122,7 +122,10 @@ fn a_last_survivor_serves_reads_and_writes_again_with_its_follower() {
     (3..=5).for_each(|node| script.power_off(node));
     script.run_for(SILENCE_MS);
     script.assert_writes_refused();
-    assert_eq!(script.ask(Request::Consume(Offset::ZERO)), Ok(Offset(1)));
+    assert_eq!(
+        script.send_and_wait(Request::Consume(Offset::ZERO)),
+        Ok(Offset(1))
+    );
 
     // It must not report a shorter log to a consumer that has read from a later leader.
     let (replica, isolation) = (script.replica(1), Isolation::HighWatermark);

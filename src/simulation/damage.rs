@@ -106,7 +106,7 @@ impl World {
     /// Fills the disk down to the reserve, so appends are rejected but other writes continue.
     pub fn fill_disk(&self, node: NodeId, is_full: bool) {
         if is_full {
-            self.count_excuse(node, "full disk");
+            self.record_injected_fault(node, "full disk");
         }
         match is_full {
             true => self.disk(node, self.any_dir()).report_free_bytes(0),

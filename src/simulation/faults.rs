@@ -349,7 +349,7 @@ impl Injector {
             return self.stall_disk(key, node);
         }
         let is_full = world.percent(50);
-        world.count_excuse(node, "unwritable map");
+        world.record_injected_fault(node, "unwritable map");
         world.machine(node).map_files.borrow().set_faults(Faults {
             is_full,
             fails_dir_syncs: !is_full,

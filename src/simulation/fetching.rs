@@ -76,7 +76,7 @@ impl Session {
 /// The follower's end.
 impl Broker {
     pub fn wake_fetcher(self: &Rc<Self>, key: PartitionKey) {
-        self.tell_fetcher(key, FetcherEvent::Woken);
+        self.notify_fetcher(key, FetcherEvent::Woken);
     }
 
     pub fn receive_fetched(
@@ -86,16 +86,16 @@ impl Broker {
         response: FetchResponse,
         batches: Bytes,
     ) {
-        self.tell_fetcher(key, FetcherEvent::Fetched(from, response, batches));
+        self.notify_fetcher(key, FetcherEvent::Fetched(from, response, batches));
     }
 
     pub fn disconnected_from(self: &Rc<Self>, leader: NodeId) {
         for replica in self.replicas() {
-            self.tell_fetcher(replica.key(), FetcherEvent::Disconnected(leader));
+            self.notify_fetcher(replica.key(), FetcherEvent::Disconnected(leader));
         }
     }
 
-    fn tell_fetcher(self: &Rc<Self>, key: PartitionKey, event: FetcherEvent) {
+    fn notify_fetcher(self: &Rc<Self>, key: PartitionKey, event: FetcherEvent) {
         let mut fetchers = self.connections.fetchers.borrow_mut();
         let fetcher = fetchers.entry(key).or_insert_with(|| {
             let (sender, events) = flume::unbounded();
@@ -108,7 +108,7 @@ impl Broker {
             .expect("a fetcher runs as long as its process");
     }
 
-    fn tell_fetcher_after(
+    fn notify_fetcher_after(
         self: &Rc<Self>,
         pause: Duration,
         key: PartitionKey,
@@ -116,7 +116,7 @@ impl Broker {
     ) {
         let this = Rc::clone(self);
         self.process.after(pause.as_millis() as u64, move || {
-            this.tell_fetcher(key, event)
+            this.notify_fetcher(key, event)
         });
     }
 
@@ -195,7 +195,7 @@ impl Broker {
                     Next::Fetch => {}
                     Next::RetryAfter(pause) => {
                         world.trace.count(self.node, "fetch backoff");
-                        self.tell_fetcher_after(pause, key, FetcherEvent::RetryDue);
+                        self.notify_fetcher_after(pause, key, FetcherEvent::RetryDue);
                     }
                     Next::AwaitFlush => {
                         world.trace.count(self.node, "fetch waits for a flush");
@@ -211,7 +211,7 @@ impl Broker {
                     let lasted = world.clock.now() - connected_at;
                     let pause = settings.reconnect_backoff(fetcher.reconnect_backoff, lasted);
                     fetcher.reconnect_backoff = pause;
-                    self.tell_fetcher_after(pause, key, FetcherEvent::Reconnected);
+                    self.notify_fetcher_after(pause, key, FetcherEvent::Reconnected);
                 }
             }
             FetcherEvent::Reconnected => fetcher.connected_at = Some(world.clock.now()),

@@ -352,7 +352,7 @@ impl World {
             && self.trace.count_of("damaged folder") > 0)
             || (reason.contains("commit log") && self.trace.count_of("damaged commit log") > 0)
             || self.machine(node).lacks_file.get()
-            || (reason.contains("disk is full") && self.has_excuse(node, "full disk"))
+            || (reason.contains("disk is full") && self.has_injected_fault(node, "full disk"))
             || self.has_damaged_segment(node, key);
         assert!(
             is_expected,
@@ -362,19 +362,23 @@ impl World {
         self.trace.count(node, "offline replica");
     }
 
-    pub fn count_excuse(&self, node: NodeId, fault: &'static str) {
+    pub fn record_injected_fault(&self, node: NodeId, fault: &'static str) {
         self.trace.count(node, fault);
-        self.machine(node).excuses.borrow_mut().insert(fault);
+        self.machine(node)
+            .injected_faults
+            .borrow_mut()
+            .insert(fault);
     }
 
-    fn has_excuse(&self, node: NodeId, fault: &str) -> bool {
-        self.machine(node).excuses.borrow().contains(fault)
+    fn has_injected_fault(&self, node: NodeId, fault: &str) -> bool {
+        self.machine(node).injected_faults.borrow().contains(fault)
     }
 
     /// Checks that only an injected fatal fault ends a process.
     pub fn check_exit(&self, node: NodeId, message: &str) {
         let is_expected = self.machine(node).lacks_file.get()
-            || (message.contains("replica-dirs") && self.has_excuse(node, "unwritable map"));
+            || (message.contains("replica-dirs")
+                && self.has_injected_fault(node, "unwritable map"));
         assert!(is_expected, "node {node} ends: {message}");
         self.trace.count(node, "exit");
     }

@@ -45,7 +45,7 @@ impl Load {
                         Error::Rebalancing | Error::IllegalGeneration | Error::UnknownMember,
                     )),
                     _,
-                )) = world.ask_group(Request::Heartbeat(own.clone())).await
+                )) = world.request_group(Request::Heartbeat(own.clone())).await
                 {
                     break;
                 }
@@ -76,7 +76,7 @@ impl Load {
             needs_known_id: true,
             can_skip_assignment: false,
         });
-        let Reply::Join(joined) = world.ask_group(join).await?.0 else {
+        let Reply::Join(joined) = world.request_group(join).await?.0 else {
             return None;
         };
         let joined = joined
@@ -101,7 +101,7 @@ impl Load {
             protocol: None,
             assignments: assignments.collect(),
         });
-        match world.ask_group(sync).await?.0 {
+        match world.request_group(sync).await?.0 {
             Reply::Sync(Ok(it)) => {
                 Some(self.accept(own, it.assignment.into_iter().map(Into::into)))
             }
@@ -138,7 +138,7 @@ impl Load {
                 assignor: None,
                 owned: Some(owned.clone()),
             }));
-            match world.ask_group(heartbeat).await.map(|(reply, _)| reply) {
+            match world.request_group(heartbeat).await.map(|(reply, _)| reply) {
                 Some(Reply::ConsumerHeartbeat(Ok(beat))) => {
                     if std::mem::replace(&mut own.generation, beat.epoch) != beat.epoch {
                         world.trace.count(CLIENTS, "member epoch");
@@ -187,7 +187,7 @@ impl Load {
         }
         let offset = world.ledger.next_number() as i64;
         let commit = Request::CommitOffsets(offset_commit(own.clone(), partition.1, offset));
-        if let (Reply::CommitOffsets(Ok(verdicts)), epoch) = world.ask_group(commit).await? {
+        if let (Reply::CommitOffsets(Ok(verdicts)), epoch) = world.request_group(commit).await? {
             assert_eq!(verdicts, [Ok(())]);
             world
                 .ledger
@@ -221,16 +221,16 @@ impl World {
             }]),
             must_be_stable: true,
         };
-        let (Reply::FetchOffsets(Ok(topics)), epoch) = self.ask_group(fetch).await? else {
+        let (Reply::FetchOffsets(Ok(topics)), epoch) = self.request_group(fetch).await? else {
             return None;
         };
         let committed = topics[0].partitions[0].1.as_ref().ok()?;
         Some((committed.as_ref().map(|it| it.offset.0), epoch))
     }
 
-    async fn ask_group(self: &Rc<Self>, request: Request) -> Option<(Reply, LeaderEpoch)> {
+    async fn request_group(self: &Rc<Self>, request: Request) -> Option<(Reply, LeaderEpoch)> {
         match self
-            .ask_coordinator(OFFSETS_TOPIC, Call::Group(request, None), false)
+            .request_coordinator(OFFSETS_TOPIC, Call::Group(request, None), false)
             .await?
         {
             CallReply::Group(reply, epoch) => Some((reply, epoch)),

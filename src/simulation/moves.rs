@@ -6,7 +6,7 @@ use super::broker::Broker;
 use super::disks::{FIRST, SECOND};
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_engine::replica_manager::core_moves::{
-    MAINTENANCE_PATIENCE, MoveRefusal, Owners, move_to_cores,
+    MAINTENANCE_TIMEOUT, MoveRefusal, Owners, move_to_cores,
 };
 use ringmain_io::local::join_all;
 
@@ -37,7 +37,7 @@ impl Broker {
     async fn move_set(&self, from: ShardId, mut set: Owners) -> Owners {
         let (world, owner) = (&self.world, self.shard(from));
         let _lock = owner.replicas.image_lock().acquire(1).await;
-        let refused = move_to_cores(&**owner, set.clone(), MAINTENANCE_PATIENCE)
+        let refused = move_to_cores(&**owner, set.clone(), MAINTENANCE_TIMEOUT)
             .await
             .refused;
         set.retain(|key, _| {

@@ -10,12 +10,12 @@ use ringmain_storage::log_manager::PartitionKey;
 
 impl World {
     /// A `target` of `None` cancels the reassignment.
-    pub fn reassign(&self, asked: NodeId, key: PartitionKey, target: Option<Vec<NodeId>>) {
+    pub fn reassign(&self, via_node: NodeId, key: PartitionKey, target: Option<Vec<NodeId>>) {
         let request = Reassignments {
             targets: [(key, target)].into(),
             keeps_replication_factor: false,
         };
-        self.on_broker(asked, 0, |broker| {
+        self.on_broker(via_node, 0, |broker| {
             broker.handle(Event::Request(Request::Reassign(
                 request,
                 flume::bounded(1).0,
@@ -24,12 +24,12 @@ impl World {
     }
 
     /// Starts a few reassignments in quick succession, so that they overlap and removed replicas return.
-    pub fn reassign_randomly(&self, asked: NodeId, key: PartitionKey) {
+    pub fn reassign_randomly(&self, via_node: NodeId, key: PartitionKey) {
         for _ in 0..=self.below(3) {
             let mut nodes: Vec<NodeId> = self.plan.nodes().collect();
             nodes.sort_by_cached_key(|_| self.next_seed());
             nodes.truncate(self.pick(&[self.plan.min_in_sync, 2, 3]));
-            self.reassign(asked, key, self.percent(80).then_some(nodes));
+            self.reassign(via_node, key, self.percent(80).then_some(nodes));
             self.run_for(self.below(self.pick(&[100, 1_000])));
         }
     }

@@ -62,7 +62,7 @@ fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
 
 /// The leader gets no progress from the empty replica, and must not add it to the ISR based on the damaged one's
 /// progress.
-fn rebuild_unheard() {
+fn rebuild_with_progress_held() {
     let script = Script::start(plan(2, 1, Cleanup::Never));
     script.write_and_damage(2);
     script.scrub_damaged();
@@ -80,11 +80,11 @@ fn rebuild_unheard() {
 
 #[test]
 fn progress_from_before_a_rebuild_does_not_count() {
-    rebuild_unheard();
+    rebuild_with_progress_held();
     assert_caught(
         Flaw::ProgressBeforeRebuild,
         "an electable replica lacks committed records",
-        rebuild_unheard,
+        rebuild_with_progress_held,
     );
 }
 

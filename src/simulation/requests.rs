@@ -9,7 +9,7 @@ use futures_lite::future::{FutureExt, ready};
 use super::broker::{Broker, Replica};
 use super::records::{Batch, Content, bytes_of, decode};
 use ringmain_base::{LeaderEpoch, Offset};
-use ringmain_engine::partition::producers::verification::Opening;
+use ringmain_engine::partition::producers::verification::TransactionStart;
 use ringmain_engine::partition::replica::commit::{CommitError, CommitTarget};
 use ringmain_engine::partition::replication::MarkerStamp;
 use ringmain_engine::partition::state::Isolation;
@@ -74,7 +74,11 @@ impl Broker {
                 let start = replica
                     .delete_records_with(self.tiering(replica.key()), Some(before))
                     .await?;
-                let saved = self.owner(key).replicas.give_up_segments(&[key]).await;
+                let saved = self
+                    .owner(key)
+                    .replicas
+                    .schedule_segment_deletion(&[key])
+                    .await;
                 saved.map_err(|error| {
                     PartitionError::from(StorageError::Checkpoint(error.to_string()))
                 })?;
@@ -150,7 +154,7 @@ impl Broker {
     ) -> Result<(Replica, Produced), PartitionError> {
         let mut replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
         let (world, epoch) = (&self.world, replica.leader_epoch());
-        let opening = Opening {
+        let opening = TransactionStart {
             producer: batch.producer,
             first_sequence: batch.sequence,
             has_own_epoch: batch

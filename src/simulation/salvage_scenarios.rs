@@ -30,7 +30,7 @@ use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
 
 /// What the salvage has reported for a partition.
 #[derive(Default)]
-struct Shown {
+struct SalvageSummary {
     lost: Vec<Range<Offset>>,
     /// The first of the offsets that were skipped because the log end is uncertain.
     skipped_from: Option<Offset>,
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Returns whether the salvage completed.
-    fn salvage(&self, node: NodeId, shown: &mut BTreeMap<PartitionKey, Shown>) -> bool {
+    fn salvage(&self, node: NodeId, shown: &mut BTreeMap<PartitionKey, SalvageSummary>) -> bool {
         let replica = |key| Replica {
             key,
             folder: self.folder(key),
@@ -95,11 +95,11 @@ impl World {
 
     /// Checks that the replica has every committed record that was not reported as lost, and that its transactions have
     /// their results.
-    fn check_salvaged(self: &Rc<Self>, node: NodeId, key: PartitionKey, shown: &Shown) {
+    fn check_salvaged(self: &Rc<Self>, node: NodeId, key: PartitionKey, shown: &SalvageSummary) {
         let replica = self.broker(node).unwrap().replica(key).unwrap();
         let (reader, end) = (Rc::clone(&replica), replica.log_end());
         let (start, mut records) = self.block_on(node, async move {
-            let _segments = reader.keep_segments().await;
+            let _segments = reader.lock_segments().await;
             let (mut records, mut next) = (Vec::new(), reader.log_start());
             while next < end {
                 let extents = match reader.read_for_copy(next, 1 << 20).await {
@@ -168,7 +168,7 @@ fn salvage_a_node(seed: u64) -> Cluster {
     cluster
         .trace
         .log(node, format_args!("harming {}", path.display()));
-    let mut shown = BTreeMap::<PartitionKey, Shown>::new();
+    let mut shown = BTreeMap::<PartitionKey, SalvageSummary>::new();
     if size_bytes > 4 && cluster.percent(50) {
         if !is_clean && path.to_string_lossy().contains("/commit-") {
             // Damage in the last groups cannot be told from a torn write.
@@ -213,7 +213,7 @@ fn salvage_a_node(seed: u64) -> Cluster {
 }
 
 #[test]
-fn salvage_seeds_lose_only_what_was_shown() {
+fn salvage_seeds_lose_only_what_was_reported() {
     run_seeds("salvage_seeds", sized(2, 100), salvage_a_node);
 }
 
@@ -277,14 +277,14 @@ impl Script {
 }
 
 #[test]
-fn a_gap_that_all_replicas_have_is_skipped_and_copied_and_rebuilds_nobody() {
+fn a_gap_that_all_replicas_have_is_skipped_and_copied_without_a_rebuild() {
     let script = Script::with_segments();
     let ends = [1, 2, 3].map(|node| script.remove_segment(node, 0));
     script.notice_gap(1);
     script.run_until("a consumer passes the gap", || {
         script.run_for(200);
         script
-            .ask(Request::Consume(Offset::ZERO))
+            .send_and_wait(Request::Consume(Offset::ZERO))
             .is_ok_and(|end| ends.iter().any(|it| end > *it))
     });
     let leader = script.partition(script.key).leader.0;
@@ -307,7 +307,7 @@ fn a_gap_that_all_replicas_have_is_skipped_and_copied_and_rebuilds_nobody() {
     script.run_until("a write", || {
         script.run_for(200);
         script
-            .ask(Request::Produce(script.record(), Acks::All))
+            .send_and_wait(Request::Produce(script.record(), Acks::All))
             .is_ok()
     });
 }
@@ -322,7 +322,11 @@ fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
     }
     script.notice_gap(1);
     script.run_for(20_000);
-    assert!(script.ask(Request::Consume(Offset::ZERO)).is_err());
+    assert!(
+        script
+            .send_and_wait(Request::Consume(Offset::ZERO))
+            .is_err()
+    );
     let leader = script.replica(1);
     let found = script.block_on(NodeId(1), async move {
         let found = leader.find_offset(0, 7, LeaderEpoch::UNKNOWN, Isolation::HighWatermark);

@@ -240,7 +240,9 @@ fn a_follower_starts_over_at_a_log_start_inside_a_batch() {
     script.power_off(3);
     script.wait_for(1, &[1, 2]);
     script.commit(Batch::plain(vec![(1, Some(1)); 3]));
-    script.ask(Request::DeleteRecords(Offset(3))).unwrap();
+    script
+        .send_and_wait(Request::DeleteRecords(Offset(3)))
+        .unwrap();
     script.start_node(NodeId(3));
     script.wait_for(1, &[1, 2, 3]);
     assert_eq!(
@@ -264,8 +266,8 @@ fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() 
     });
     ledger.request_commit(first);
     let late = marker(Commit);
-    script.ask(marker(Commit)).unwrap();
-    script.ask(marker(Commit)).unwrap();
+    script.send_and_wait(marker(Commit)).unwrap();
+    script.send_and_wait(marker(Commit)).unwrap();
     let second = ledger.begin(None, producer, false);
     script.commit(Batch {
         producer,
@@ -273,8 +275,8 @@ fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() 
         transaction: Some(second),
         ..script.record()
     });
-    script.ask(late).unwrap_err();
-    script.ask(marker(Abort)).unwrap();
+    script.send_and_wait(late).unwrap_err();
+    script.send_and_wait(marker(Abort)).unwrap();
     script.finish();
 }
 
@@ -317,7 +319,7 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
     };
     script.hold((NodeId(1), CLIENTS, Kind::Response));
     script
-        .ask(Request::Produce(batch.clone(), Acks::All))
+        .send_and_wait(Request::Produce(batch.clone(), Acks::All))
         .unwrap_err();
     script.power_off(1);
     script.wait_for(2, &[2, 3]);
@@ -328,9 +330,17 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
         ),
         (Offset(2), 1)
     );
-    assert_eq!(script.ask(Request::Consume(Offset::ZERO)), Ok(Offset(1)));
-    script.ask(script.marker(producer, Abort)).unwrap();
-    assert_eq!(script.ask(Request::Consume(Offset(1))), Ok(Offset(3)));
+    assert_eq!(
+        script.send_and_wait(Request::Consume(Offset::ZERO)),
+        Ok(Offset(1))
+    );
+    script
+        .send_and_wait(script.marker(producer, Abort))
+        .unwrap();
+    assert_eq!(
+        script.send_and_wait(Request::Consume(Offset(1))),
+        Ok(Offset(3))
+    );
     script.finish();
 }
 

@@ -81,7 +81,7 @@ impl Script {
         script
     }
 
-    pub fn ask(&self, request: Request) -> Response {
+    pub fn send_and_wait(&self, request: Request) -> Response {
         let (world, key, leader) = (Rc::clone(self), self.key, self.partition(self.key).leader);
         self.block_on(CLIENTS, async move {
             world.call(CLIENTS, leader, key, request).await
@@ -90,13 +90,14 @@ impl Script {
 
     #[track_caller]
     pub fn commit(&self, batch: Batch) -> Offset {
-        self.ask(Request::Produce(batch, Acks::All)).unwrap()
+        self.send_and_wait(Request::Produce(batch, Acks::All))
+            .unwrap()
     }
 
     /// Appends with `acks=1`, and leaves time for the followers to fetch.
     #[track_caller]
     pub fn append(&self) {
-        self.ask(Request::Produce(self.record(), Acks::Leader))
+        self.send_and_wait(Request::Produce(self.record(), Acks::Leader))
             .unwrap();
         self.run_for(500);
     }

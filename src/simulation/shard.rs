@@ -93,12 +93,12 @@ impl Shard {
             self.spawn(send_markers);
         }
         self.spawn(Self::tick_replicas);
-        self.spawn(async |this| this.replicas.keep_saving_high_watermarks().await);
+        self.spawn(async |this| this.replicas.run_high_watermark_checkpoints().await);
         self.spawn(async |this| {
             while this.replicas.own_id().is_none() {
                 running_broker().image_changed.notified().await;
             }
-            this.replicas.keep_repairing(&this).await;
+            this.replicas.run_repairs(&this).await;
         });
         if let Some(tiering) = self.tiering.clone() {
             self.spawn(async move |this| this.replicas.run_tiering(&tiering).await);
@@ -196,7 +196,7 @@ impl Core for Shard {
     }
 
     /// What a follower serves must be right even if it is cut off.
-    fn hears_leader(&self, _: NodeId) -> bool {
+    fn has_leader_contact(&self, _: NodeId) -> bool {
         true
     }
 
@@ -212,7 +212,7 @@ impl Core for Shard {
         self.replicas.apply(image, &mut []).await;
     }
 
-    fn show_image(&self, image: &Arc<MetadataImage>) {
+    fn publish_image(&self, image: &Arc<MetadataImage>) {
         let former = self.image.replace(Arc::clone(image));
         self.replicas.routes().forget_deleted(&former, image);
         self.host_coordinators();
@@ -238,11 +238,7 @@ impl Core for Shard {
     /// There are no worker threads.
     async fn validations_ended(&self, _: PartitionKey) {}
 
-    async fn ask_about_gap(
-        self: &Rc<Self>,
-        peer: NodeId,
-        request: GapRequest,
-    ) -> Option<GapResponse> {
+    async fn query_gap(self: &Rc<Self>, peer: NodeId, request: GapRequest) -> Option<GapResponse> {
         let broker = running_broker();
         let request = |id| Message::GapRequest(id, request);
         match broker.world.exchange(broker.node, peer, request).await? {

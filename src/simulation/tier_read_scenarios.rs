@@ -308,7 +308,7 @@ fn a_fast_consumer_leaves_a_slow_one_what_was_loaded_for_it() {
 }
 
 #[test]
-fn loads_that_nobody_comes_back_for_hold_up_others_only_briefly() {
+fn abandoned_loads_delay_others_only_briefly() {
     run(async {
         let source = Source::new(4 * MIB, &[500]);
         let cache = Cache::new(Rc::clone(&source), 8 * MIB);

@@ -106,7 +106,7 @@ impl Script {
 }
 
 #[test]
-fn nothing_local_goes_during_an_outage() {
+fn no_local_segment_is_deleted_during_an_outage() {
     fn scenario() {
         let script = start(3, false);
         script.objects.is_down.set(true);

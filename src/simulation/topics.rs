@@ -41,26 +41,28 @@ impl World {
     }
 
     /// Nodes may skip the image between the two steps.
-    pub fn recreate_topic(&self, asked: NodeId) {
+    pub fn recreate_topic(&self, via_node: NodeId) {
         let Some(topic) = self.plan.topics.iter().find(|it| it.name == CHANGING) else {
             return;
         };
-        self.delete_topic(asked);
+        self.delete_topic(via_node);
         let topics = [topic.clone()];
-        self.on_broker(asked, self.pick(&[0, 30, 1_000]), move |it| {
+        self.on_broker(via_node, self.pick(&[0, 30, 1_000]), move |it| {
             it.create(&topics)
         });
     }
 
-    pub fn delete_topic(&self, asked: NodeId) {
+    pub fn delete_topic(&self, via_node: NodeId) {
         let topics = vec![TopicSelector {
             name: Some(CHANGING.to_owned()),
             id: TopicId::ZERO,
         }];
-        self.on_broker(asked, 0, |it| it.submit(Command::DeleteTopics { topics }));
+        self.on_broker(via_node, 0, |it| {
+            it.submit(Command::DeleteTopics { topics })
+        });
     }
 
-    pub fn add_partition(&self, asked: NodeId) {
+    pub fn add_partition(&self, via_node: NodeId) {
         let image = self.image();
         let Some(topic) = image.topic(CHANGING).filter(|it| it.partitions.len() < 3) else {
             return;
@@ -74,7 +76,7 @@ impl World {
             topics: vec![growth],
             validate_only: false,
         };
-        self.on_broker(asked, 0, |it| it.submit(command));
+        self.on_broker(via_node, 0, |it| it.submit(command));
     }
 }
 

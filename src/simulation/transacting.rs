@@ -73,7 +73,7 @@ impl Load {
             expected,
             new_id: Some(self.world.ledger.new_producer().id),
         });
-        let session = self.ask(init, false).await??;
+        let session = self.send_and_wait(init, false).await??;
         self.world.ledger.observe_session(session, process);
         Some(session)
     }
@@ -91,7 +91,7 @@ impl Load {
             bumps_epoch: transaction.has_own_epoch,
             new_id: None,
         });
-        let next = self.ask(end, transaction.has_own_epoch).await??;
+        let next = self.send_and_wait(end, transaction.has_own_epoch).await??;
         ledger.observe_result(number, result, "EndTxn");
         let event = match result {
             Commit => "transaction committed",
@@ -120,7 +120,7 @@ impl Load {
                 partitions: all.map(|key| world.topic_partition(key)).collect(),
                 verify_only: false,
             });
-            self.ask(add, false).await?;
+            self.send_and_wait(add, false).await?;
         }
         for key in keys {
             let batch = self.next_batch(
@@ -152,7 +152,7 @@ impl Load {
             });
             let call = Call::Group(commit, Some(number));
             let reply = world
-                .ask_coordinator(OFFSETS_TOPIC, call, transaction.has_own_epoch)
+                .request_coordinator(OFFSETS_TOPIC, call, transaction.has_own_epoch)
                 .await?;
             let CallReply::Group(group::Reply::CommitOffsets(Ok(verdicts)), epoch) = reply else {
                 return None;
@@ -164,12 +164,16 @@ impl Load {
     }
 
     /// Sends a request with retries. On success, returns the session in the response.
-    async fn ask(&self, request: Request, may_be_late: bool) -> Option<Option<ProducerSession>> {
+    async fn send_and_wait(
+        &self,
+        request: Request,
+        may_be_late: bool,
+    ) -> Option<Option<ProducerSession>> {
         for _ in 0..ATTEMPTS_MAX {
             let call = Call::Transaction(request.clone());
             let outcome = match self
                 .world
-                .ask_coordinator(TRANSACTIONS_TOPIC, call, may_be_late)
+                .request_coordinator(TRANSACTIONS_TOPIC, call, may_be_late)
                 .await
             {
                 Some(CallReply::Transaction(Reply::InitProducer(it) | Reply::End(it))) => {

@@ -60,7 +60,7 @@ pub struct Machine {
     /// A salvage has dropped records, so the node's replicas no longer match the history.
     pub is_salvaged: Cell<bool>,
     /// The faults injected since the last stop that make an error expected.
-    pub excuses: RefCell<BTreeSet<&'static str>>,
+    pub injected_faults: RefCell<BTreeSet<&'static str>>,
     /// The node was restored from a backup. Its older copy stays in the ELR, where it loses to any longer log.
     pub is_restored: Cell<bool>,
     /// A machine with power but no process refuses connections.
@@ -100,7 +100,7 @@ impl Cluster {
             clean_stop: Cell::new(None),
             lacks_file: Cell::new(false),
             is_salvaged: Cell::new(false),
-            excuses: RefCell::default(),
+            injected_faults: RefCell::default(),
             is_restored: Cell::new(false),
             has_power: Cell::new(true),
             destroyed: RefCell::default(),
@@ -224,7 +224,7 @@ impl World {
             broker.kill();
         }
         metadata.set_faults(Faults::default());
-        machine.excuses.take();
+        machine.injected_faults.take();
         machine.has_power.set(stop == Stop::Kill);
         match stop {
             Stop::Kill => {

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_list_is_refused() {
+    fn a_malformed_list_is_rejected() {
         let good = encode_aborted(&[aborted(1, 5), aborted(2, 9)]);
         assert_eq!(decode_aborted(&good).map(|list| list.len()), Ok(2));
         let mut other_version = good.clone();

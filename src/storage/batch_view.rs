@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_seen_as_it_was_made_and_any_flipped_byte_shows() {
+    fn a_batch_round_trips_and_any_flipped_byte_is_detected() {
         let bytes = testing::batch(Offset(42), 5, 100, TimestampMs(1_000), 3);
         let view = BatchView::whole(&bytes).unwrap();
         assert_eq!(view.base_offset(), Offset(42));

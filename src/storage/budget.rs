@@ -105,7 +105,7 @@ impl Budget {
 
     pub fn set_max(&self, max: usize) {
         self.max.set(max);
-        self.make_room();
+        self.evict_to_fit();
     }
 
     pub(crate) fn evict_all(&self) {
@@ -124,7 +124,7 @@ impl Budget {
         if pinned.weight.get() != weight {
             let total = pinned.total.get_or_init(|| Rc::clone(&self.pinned));
             total.set(total.get() + weight - pinned.weight.replace(weight));
-            self.make_room();
+            self.evict_to_fit();
         }
     }
 
@@ -133,12 +133,12 @@ impl Budget {
         *slot.value.borrow_mut() = Some(value);
         let as_evict: Rc<dyn Evict> = slot.clone();
         self.used.set(self.used.get() + weight);
-        self.make_room();
+        self.evict_to_fit();
         let mut loaded = self.loaded.borrow_mut();
         loaded.push_back((Rc::downgrade(&as_evict), weight));
     }
 
-    fn make_room(&self) {
+    fn evict_to_fit(&self) {
         let mut loaded = self.loaded.borrow_mut();
         let mut chances = loaded.len();
         while self.used() > self.max()

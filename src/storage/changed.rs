@@ -65,7 +65,7 @@ impl ChangedLogs {
 
     /// Takes over the marks of a failed log store that this empty log store replaces, so that the readers learn that
     /// its logs are gone.
-    pub fn succeed(&self, former: &Self) {
+    pub fn inherit_marks(&self, former: &Self) {
         self.fresh.borrow_mut().extend(former.fresh.take());
         self.pending.replace(former.pending.take());
     }
@@ -137,7 +137,7 @@ mod tests {
         flag.mark();
         assert_eq!(logs.take(Health), Some(vec![key]));
         let successor = ChangedLogs::default();
-        successor.succeed(&logs);
+        successor.inherit_marks(&logs);
         assert_eq!(counts(&successor), [Some(0), Some(1)]);
     }
 }

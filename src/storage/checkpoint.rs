@@ -82,7 +82,7 @@ pub struct CoreCheckpoint {
     /// This generation's commit groups up to this sequence are no longer needed, and their files may have been reused.
     pub released_group: u64,
     /// This generation's commit log may hold entries of partitions whose initial owner is one of these shards.
-    pub guests_from: BTreeSet<ShardId>,
+    pub foreign_shards: BTreeSet<ShardId>,
     pub entries: Vec<CheckpointEntry>,
 }
 
@@ -96,7 +96,7 @@ pub struct MergedCheckpoint {
     pub released_groups: HashMap<PathBuf, (u64, u64)>,
     /// For each core folder: the other shards whose partitions its commit log may hold. Absent if unknown, because no
     /// intact checkpoint says so.
-    pub guests_from: HashMap<PathBuf, BTreeSet<ShardId>>,
+    pub foreign_shards: HashMap<PathBuf, BTreeSet<ShardId>>,
     /// Damaged files that were ignored, each with the reason. Their partitions are scanned in full.
     pub damaged: Vec<(PathBuf, String)>,
 }
@@ -202,8 +202,8 @@ async fn read<D: Disk>(
         match CoreCheckpoint::decode(&bytes) {
             Ok(checkpoint) => {
                 merged.generation = merged.generation.max(checkpoint.generation);
-                let guests = merged.guests_from.entry(dir.clone()).or_default();
-                guests.extend(checkpoint.guests_from);
+                let foreign = merged.foreign_shards.entry(dir.clone()).or_default();
+                foreign.extend(checkpoint.foreign_shards);
                 let released = (checkpoint.generation, checkpoint.released_group);
                 let known = merged.released_groups.entry(dir).or_insert(released);
                 *known = released.max(*known);
@@ -229,7 +229,8 @@ async fn read<D: Disk>(
     }
     for (file, _) in &merged.damaged {
         // The damaged file may have listed more shards.
-        file.parent().and_then(|dir| merged.guests_from.remove(dir));
+        file.parent()
+            .and_then(|dir| merged.foreign_shards.remove(dir));
     }
     Ok(merged)
 }
@@ -247,13 +248,13 @@ pub async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> 
         let holds_partition = core_folders::is_ambiguous(&dir)
             && Contents::of(&disk.list_dir(&dir).await?) != Contents::Core;
         if !kept.contains(&dir) && !holds_partition {
-            let mut doomed = dir.clone().into_os_string();
-            doomed.push(REMOVED_SUFFIX);
-            let doomed = PathBuf::from(doomed);
-            if disk.list_dir(&doomed).await.is_ok() {
-                disk.remove_dir_all(&doomed).await?;
+            let mut to_delete = dir.clone().into_os_string();
+            to_delete.push(REMOVED_SUFFIX);
+            let to_delete = PathBuf::from(to_delete);
+            if disk.list_dir(&to_delete).await.is_ok() {
+                disk.remove_dir_all(&to_delete).await?;
             }
-            disk.rename(&dir, &doomed).await?;
+            disk.rename(&dir, &to_delete).await?;
             renamed = true;
         }
     }
@@ -305,8 +306,8 @@ impl CoreCheckpoint {
         body.extend_from_slice(&self.generation.to_be_bytes());
         body.extend_from_slice(&self.sequence.to_be_bytes());
         body.extend_from_slice(&self.released_group.to_be_bytes());
-        body.extend_from_slice(&(self.guests_from.len() as u16).to_be_bytes());
-        for shard in &self.guests_from {
+        body.extend_from_slice(&(self.foreign_shards.len() as u16).to_be_bytes());
+        for shard in &self.foreign_shards {
             body.extend_from_slice(&shard.0.to_be_bytes());
         }
         body.extend_from_slice(&(self.entries.len() as u32).to_be_bytes());
@@ -365,14 +366,14 @@ impl CoreCheckpoint {
             } else {
                 u64::from_be_bytes(body.array()?)
             },
-            guests_from: BTreeSet::new(),
+            foreign_shards: BTreeSet::new(),
             entries: Vec::new(),
         };
         let has_moves = version > VERSION_WITHOUT_MOVES;
         if has_moves {
             for _ in 0..u16::from_be_bytes(body.array()?) {
                 let shard = ShardId(u16::from_be_bytes(body.array()?));
-                checkpoint.guests_from.insert(shard);
+                checkpoint.foreign_shards.insert(shard);
             }
         }
         let count = u32::from_be_bytes(body.array()?);

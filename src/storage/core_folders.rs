@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::KEPT_ENTRIES;
+use super::SPILL_FILE;
 use ringmain_base::ShardId;
 use ringmain_io::folders::{Folders, RealFolders};
 use ringmain_io::shortage::retry_blocking;
@@ -52,7 +52,7 @@ pub(crate) enum Contents {
 impl Contents {
     pub fn of(files: &[String]) -> Self {
         // Either kind of folder can have a spill file. Replay assigns its entries to partitions.
-        let fits_core = |file: &String| is_core_file(file) || file.starts_with(KEPT_ENTRIES);
+        let fits_core = |file: &String| is_core_file(file) || file.starts_with(SPILL_FILE);
         if !files.is_empty() && files.iter().all(fits_core) {
             Self::Core
         } else if files.iter().any(|file| is_core_file(file)) {

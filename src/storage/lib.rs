@@ -40,12 +40,12 @@ pub mod waiters;
 pub use aborted::AbortedTransaction;
 pub use batch_view::{BatchFault, BatchView};
 pub use checkpoint::PartitionCheckpoint;
-pub use commit::kept::{KEPT_ENTRIES, read_kept};
+pub use commit::kept::{SPILL_FILE, read_spill_file};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
 pub use log::AgeCheck;
 pub use log::{
-    AppendBatch, Compacted, CompactionPace, CompactionRules, CoreStorage, KEY_BYTES, Log,
+    AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES, Log,
     LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, RecoveryReport,
     Replacement, Retention, TimestampedOffset,
 };

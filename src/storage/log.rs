@@ -100,13 +100,13 @@ use ringmain_io::local::{Notified, Notify, Semaphore};
 use ringmain_observability::snapshot::DiskWrites;
 use segment::Segment;
 use space::Reserve;
-use upkeep::Upkeep;
+use upkeep::Maintenance;
 
 pub(crate) use self::member::place;
 pub use append::AgeCheck;
 pub use append::AppendBatch;
 pub(crate) use compaction::Output;
-pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
+pub use compaction::{Compacted, CompactionRules, CompactionThrottle, Replacement};
 pub use keys::KEY_BYTES;
 #[cfg(any(test, feature = "testing"))]
 pub use lifecycle::SegmentInfo;
@@ -140,7 +140,7 @@ pub struct CoreStorage<D: Disk> {
     pub backlog: Rc<CoreBacklog<D>>,
     pub changed: Rc<super::changed::ChangedLogs>,
     /// The dirty logs, which the next tick visits.
-    stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
+    dirty_logs: RefCell<Vec<Weak<dyn Maintenance>>>,
     /// Limits how many logs concurrently stage batches from the commit log to their segments.
     staging: Semaphore,
     /// Limits how many logs concurrently finish a segment with runs.
@@ -175,7 +175,7 @@ pub struct CoreStorage<D: Disk> {
     reserve: Reserve,
     is_stalled: Cell<bool>,
     data_dir_flushes: DataDirFlushes,
-    compaction_pace: RefCell<CompactionPace>,
+    compaction_throttle: RefCell<CompactionThrottle>,
     /// A deliberately injected bug, so that tests can show that it is detected.
     #[cfg(test)]
     flaw: Cell<Flaw>,
@@ -192,11 +192,11 @@ enum Flaw {
     /// A direct append is acknowledged once it is written, before it is flushed.
     DirectWithoutFlush,
     /// A partition moves to a core whose checkpoint does not say that its commit log has partitions from another core.
-    UnannouncedGuest,
+    UnannouncedCoreMove,
     /// A commit file is reused although its entries are not in flushed segments.
     ReleasedTooEarly,
     /// Startup writes its first checkpoint without having saved the WAL-only batches to a spill file.
-    CarriedUnkept,
+    WalOnlyNotSpilled,
     /// A span is released although its segment was not flushed.
     WriteBackWithoutFlush,
 }
@@ -232,7 +232,7 @@ impl<D: Disk> CoreStorage<D> {
             spilling: Rc::default(),
             commit_log: RefCell::new(None),
             changed: Rc::default(),
-            stirred: RefCell::default(),
+            dirty_logs: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
             rolling: Semaphore::new(MARKED_AT_A_TIME),
             marking: Semaphore::new(MARKED_AT_A_TIME),
@@ -257,7 +257,7 @@ impl<D: Disk> CoreStorage<D> {
             reserve: Reserve::default(),
             is_stalled: Cell::new(false),
             data_dir_flushes: DataDirFlushes::default(),
-            compaction_pace: RefCell::new(Rc::new(|_| Box::pin(async { true }))),
+            compaction_throttle: RefCell::new(Rc::new(|_| Box::pin(async { true }))),
             #[cfg(test)]
             flaw: Cell::default(),
         })
@@ -335,8 +335,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Sets the throttle that compaction calls periodically.
-    pub fn set_compaction_pace(&self, pace: CompactionPace) {
-        *self.compaction_pace.borrow_mut() = pace;
+    pub fn set_compaction_throttle(&self, pace: CompactionThrottle) {
+        *self.compaction_throttle.borrow_mut() = pace;
     }
 }
 
@@ -362,7 +362,7 @@ pub struct LogConfig {
     pub write_bytes_max: usize,
     /// A write of at least this size starts while the previous flush is still running.
     pub ahead_bytes_min: usize,
-    /// Above this many unwritten bytes, [`Log::wait_for_room`] waits.
+    /// Above this many unwritten bytes, [`Log::wait_for_capacity`] waits.
     pub pending_bytes_max: usize,
     /// Whether `cleanup.policy` includes `compact`. If so, the keys of appended records are collected for compaction.
     pub is_compacted: bool,
@@ -450,7 +450,7 @@ pub struct LogSetup<S> {
     /// Where recovery begins; without one, everything is scanned.
     pub checkpoint: Option<PartitionCheckpoint>,
     /// The partition's commit log entries, in order. After recovery, a few of their batches may be only in memory: see
-    /// [`Log::carried_over`].
+    /// [`Log::wal_only_batches`].
     pub logged: Vec<Entry>,
     pub derived: Rc<RefCell<S>>,
     pub events: LogEvents,
@@ -489,7 +489,7 @@ struct LogInner<D: Disk, S: DerivedState> {
     /// Held while removing or replacing segments, and never for long.
     maintenance: Semaphore,
     /// One compaction runs at a time.
-    compaction_turn: Semaphore,
+    compaction_lock: Semaphore,
     /// The number of copies to another disk in progress. No compaction starts during a copy.
     copies: Cell<usize>,
     /// Held throughout a truncation.
@@ -548,7 +548,7 @@ struct CommitState {
     has_large_batches: bool,
     /// Outstanding acknowledgements from the commit log. The stale ones arrive first, and are for records from before a
     /// truncation.
-    due_acks: u16,
+    pending_acks: u16,
     stale_acks: u16,
     /// The newest pending batches, which are not in the commit log yet.
     unlogged_count: usize,
@@ -577,7 +577,7 @@ struct LogState<F: ringmain_io::disk::DiskFile> {
     /// Where the log ended at the last [tick](CoreStorage::tick).
     end_at_tick: Offset,
     /// Whether the next tick visits this log.
-    is_stirred: bool,
+    is_dirty: bool,
     /// The last batches of `tail`, which are not yet completely in the segment file.
     pending_count: usize,
     pending_bytes: usize,
@@ -695,7 +695,7 @@ impl<S: DerivedState> OpenedLog<S> {
             removed_segments: 0,
             integrity: Default::default(),
             end_at_tick: log_end,
-            is_stirred: false,
+            is_dirty: false,
             unflushed_since: None,
         };
         state.update_missing_below();
@@ -711,7 +711,7 @@ impl<S: DerivedState> OpenedLog<S> {
                 durable_waiters: Waiters::default(),
                 progress_waiters: Waiters::default(),
                 maintenance: Semaphore::new(1),
-                compaction_turn: Semaphore::new(1),
+                compaction_lock: Semaphore::new(1),
                 copies: Cell::new(0),
                 truncations: Cell::new(flushed.truncations),
                 truncating: Semaphore::new(1),
@@ -781,7 +781,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Opens and recovers a partition's log. Creates no files: the first append creates the first segment file.
     ///
     /// When it resolves, everything below the log end offset is durable and reflected in the derived state. [WAL-only
-    /// batches](Self::carried_over) are durable only once they are saved to a spill file, because a killed process may
+    /// batches](Self::wal_only_batches) are durable only once they are saved to a spill file, because a killed process may
     /// have written them to its commit log without a flush.
     ///
     /// # Errors
@@ -889,7 +889,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 let is_stuck = commit_log.is_some_and(|log| {
                     let (commit, deferring) = (&state.commit, &state.commit.deferring);
                     ((commit.is_waiting || deferring.is_waiting) && log.is_out_of_space())
-                        || ((commit.due_acks > 0 || deferring.in_flight > 0)
+                        || ((commit.pending_acks > 0 || deferring.in_flight > 0)
                             && log.is_write_stuck())
                 });
                 is_stuck.then_some(Err(LogError::StorageFull))
@@ -901,7 +901,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// As [`wait_durable`](Self::wait_durable).
-    pub async fn wait_for_room(&self) -> Result<(), LogError> {
+    pub async fn wait_for_capacity(&self) -> Result<(), LogError> {
         self.inner
             .progress_waiters
             .wait(0, || {

@@ -35,7 +35,7 @@ use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
 use ringmain_io::disk::{Disk, LocalTask, local_task};
 use ringmain_io::local::{Semaphore, oneshot};
-pub use startup::Found;
+pub use startup::StartupScan;
 pub use unassigned::FormerLog;
 
 /// An ownership epoch consists of the generation and, in this many low bits, the partition's core moves within that
@@ -44,7 +44,7 @@ const MOVES_BITS: u32 = u16::BITS;
 
 /// A core with more logs uses the [fast close](Log::close_with), or it would exceed a container's grace period. The
 /// limit is small in simulations.
-fn unhurried_logs_max() -> usize {
+fn full_close_logs_max() -> usize {
     ringmain_base::limits::small_in_tests(2, 64)
 }
 
@@ -98,7 +98,7 @@ pub struct ManagerSetup {
     pub shard: ShardId,
     pub shard_count: u16,
     pub placement: Placement,
-    /// This process's generation, greater than [`Found::generation`].
+    /// This process's generation, greater than [`StartupScan::generation`].
     pub generation: u64,
     pub commit_log_bytes: u64,
     /// See [`CoreStorage::set_reserve`].
@@ -233,7 +233,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.departed.borrow().contains_key(&key)
     }
 
-    /// Takes a log from another core, after [`expect_guests`](Self::expect_guests).
+    /// Takes a log from another core, after [`expect_partitions_from`](Self::expect_partitions_from).
     pub fn adopt(&self, key: PartitionKey, log: L) {
         self.departed.borrow_mut().remove(&key);
         self.put_slot(key, Slot::Online(log));
@@ -301,9 +301,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let online = self.online();
         let mut entries = self.absent_entries();
         self.slots.borrow_mut().clear();
-        let is_hurried = online.len() > unhurried_logs_max();
+        let is_fast = online.len() > full_close_logs_max();
         let closings = online.into_iter().map(|(key, owner)| async move {
-            let closed = owner.log().close_with(is_hurried).await;
+            let closed = owner.log().close_with(is_fast).await;
             (key, owner, closed)
         });
         let mut unclosed = Vec::new();
@@ -328,7 +328,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 .await?;
             let closed = [self.inventory_entry()];
             inventory::remove(&self.storage.disk, &self.setup.data_dir, &closed).await?;
-            self.storage.backlog.keep_up().await;
+            self.storage.backlog.maintain_files().await;
         } else {
             commit_log.close_with_entries().await;
         }

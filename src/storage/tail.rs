@@ -333,17 +333,17 @@ impl TailCache {
         &self,
         chunks: &[Rc<Chunk>],
         head: Vec<u8>,
-        stretch: Range<u64>,
+        byte_range: Range<u64>,
     ) -> Option<(Vec<Bytes>, Vec<u8>)> {
         let mut pieces = Vec::with_capacity(2 * chunks.len() + 1);
         // The part of a block that is known, up to `at`.
         let mut block = head;
-        let mut at = stretch.start;
+        let mut at = byte_range.start;
         for chunk in chunks {
-            if at == stretch.end {
+            if at == byte_range.end {
                 break;
             }
-            let end = chunk.end.get().min(stretch.end);
+            let end = chunk.end.get().min(byte_range.end);
             if !block.is_empty() {
                 let missing = (DISK_BLOCK_BYTES - block.len()) as u64;
                 let known_end = end.min(at + missing);

@@ -158,7 +158,7 @@ async fn append_until_end<D: Disk>(load: Rc<Load<D>>, number: u64) -> io::Result
     while !load.ends.get() {
         let log = &load.logs[random.random_range(0..load.logs.len())];
         let began = Instant::now();
-        log.wait_for_room().await.map_err(io::Error::other)?;
+        log.wait_for_capacity().await.map_err(io::Error::other)?;
         let offset = log.log_end_offset();
         let batch = AppendBatch {
             bytes: load.record.clone(),

@@ -47,7 +47,7 @@ impl Waiters {
             key: (key, ticket),
         };
         poll_fn(|context| match check() {
-            Some(answer) => Poll::Ready(answer),
+            Some(value) => Poll::Ready(value),
             None => {
                 let waker = context.waker().clone();
                 self.state.borrow_mut().set((key, ticket), waker);

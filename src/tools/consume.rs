@@ -21,7 +21,7 @@ use crate::command::options::{
 use crate::command::registry::RegistryOption;
 use crate::command::topic_selection::{PatternArgs, TopicSelection};
 use crate::command::{Failure, tell};
-use ringmain_client::consumer::{Consumer, ConsumerOptions, Stretch};
+use ringmain_client::consumer::{Consumer, ConsumerOptions, PartitionRange};
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 
@@ -127,7 +127,7 @@ impl ConsumeArgs {
     fn options(&self) -> ConsumerOptions {
         ConsumerOptions {
             read_committed: self.read_committed,
-            patience: (!self.follows()).then_some(self.connect.timeout),
+            timeout: (!self.follows()).then_some(self.connect.timeout),
         }
     }
 
@@ -186,7 +186,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         return pattern::follow(&args, &mut cluster, watch, &reads, &mut printing);
     }
     let mut consumer = Consumer::start_topics(&mut cluster, &reads, args.options())?;
-    while printing.turn(&mut consumer)? {}
+    while printing.print_next(&mut consumer)? {}
     printing.finish(&format!(
         "no records there in `{}`; --follow waits for new ones",
         names.join("`, `")
@@ -249,7 +249,7 @@ fn stretches_of(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     partitions: &[i32],
-) -> Result<Vec<Stretch>, ReadError> {
+) -> Result<Vec<PartitionRange>, ReadError> {
     let found = ranges(cluster, topic, partitions, args.read_committed)?;
     let ranges = all_of(found).map_err(|error| ReadError {
         failure: unreadable_partition(args, &error),
@@ -258,7 +258,7 @@ fn stretches_of(
     let mut at = |when| offsets_at(cluster, topic, &ranges, when, args.read_committed);
     let from = at(from.unwrap_or(When::Start))?;
     let until = at(args.until.unwrap_or(When::End))?;
-    let stretches = from.into_iter().map(|(partition, next)| Stretch {
+    let stretches = from.into_iter().map(|(partition, next)| PartitionRange {
         partition,
         next,
         end: match args.follows() {

@@ -129,7 +129,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let options = ProducerOptions {
         acks: args.acks,
         compression: args.compression.compression(),
-        patience: args.connect.timeout,
+        timeout: args.connect.timeout,
     };
     let producer = Arc::new(Producer::start(cluster, &topic, options)?);
     if io::stdin().is_terminal() && is_watched() {
@@ -283,12 +283,12 @@ impl Outcome {
             topic: &self.topic,
             acknowledged: self.report.acknowledged,
             unacknowledged: self.report.unacknowledged.len(),
-            unacknowledged_lines: stretches(&self.report.unacknowledged),
+            unacknowledged_lines: consecutive_ranges(&self.report.unacknowledged),
             partitions: partitions.collect(),
         }
     }
 
-    fn finish(mut self, end: End, is_told: bool) -> Result<(), Failure> {
+    fn finish(mut self, end: End, is_reported: bool) -> Result<(), Failure> {
         let failure = self
             .report
             .failure
@@ -307,7 +307,7 @@ impl Outcome {
                 }
                 "interrupted".to_owned()
             }
-            (End::Input(Ok(())), None) if is_told => return Ok(()),
+            (End::Input(Ok(())), None) if is_reported => return Ok(()),
             (End::Input(Ok(())), None) => return print_line(&self.success()),
         };
         let is_read_whole = matches!(end, End::Input(Ok(())));
@@ -341,29 +341,29 @@ impl Outcome {
 
     /// Describes which lines were acknowledged and which were not, so that the user can send the rest.
     fn loss(&self, is_read_whole: bool) -> String {
-        const STRETCHES_SHOWN: usize = 5;
+        const RANGES_SHOWN: usize = 5;
         let mut text = format!(
             "{} acknowledged",
             counted(self.report.acknowledged, "record")
         );
-        let lost = stretches(&self.report.unacknowledged);
+        let lost = consecutive_ranges(&self.report.unacknowledged);
         if !lost.is_empty() {
-            let shown =
-                lost.iter()
-                    .take(STRETCHES_SHOWN)
-                    .map(|(first, last)| match first == last {
-                        true => first.to_string(),
-                        false => format!("{first}-{last}"),
-                    });
+            let shown = lost
+                .iter()
+                .take(RANGES_SHOWN)
+                .map(|(first, last)| match first == last {
+                    true => first.to_string(),
+                    false => format!("{first}-{last}"),
+                });
             let shown: Vec<String> = shown.collect();
             let count = counted(self.report.unacknowledged.len() as u64, "record");
             text.push_str(&format!(", {count} not: lines {}", shown.join(",")));
-            if lost.len() > STRETCHES_SHOWN {
+            if lost.len() > RANGES_SHOWN {
                 text.push_str(" and more (--json lists them)");
             }
         }
         if !is_read_whole {
-            let next = self.report.last_place + 1;
+            let next = self.report.last_input_position + 1;
             text.push_str(&format!("; nothing was sent from line {next} on"));
         }
         text
@@ -371,7 +371,7 @@ impl Outcome {
 }
 
 /// Groups ascending numbers into ranges of consecutive ones, as (first, last).
-fn stretches(numbers: &[u64]) -> Vec<(u64, u64)> {
+fn consecutive_ranges(numbers: &[u64]) -> Vec<(u64, u64)> {
     numbers
         .chunk_by(|a, b| a + 1 == *b)
         .filter_map(|chunk| Some((*chunk.first()?, *chunk.last()?)))
@@ -383,8 +383,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_told_in_stretches() {
-        assert_eq!(stretches(&[]), []);
-        assert_eq!(stretches(&[3, 4, 5, 7, 9, 10]), [(3, 5), (7, 7), (9, 10)]);
+    fn lines_are_reported_as_ranges() {
+        assert_eq!(consecutive_ranges(&[]), []);
+        assert_eq!(
+            consecutive_ranges(&[3, 4, 5, 7, 9, 10]),
+            [(3, 5), (7, 7), (9, 10)]
+        );
     }
 }

@@ -6,7 +6,7 @@ use jiff::{Span, Timestamp, ZonedDateTime};
 
 use crate::command::Failure;
 use ringmain_base::TimestampMs;
-use ringmain_client::positions::PlaceError;
+use ringmain_client::positions::PositionError;
 pub use ringmain_client::positions::{When, offsets_at, ranges};
 
 /// A parser for clap, which shows the error after the option's name.
@@ -80,11 +80,11 @@ pub fn show_time(timestamp: TimestampMs, zone: &TimeZone) -> String {
     }
 }
 
-impl From<PlaceError> for Failure {
-    fn from(error: PlaceError) -> Self {
+impl From<PositionError> for Failure {
+    fn from(error: PositionError) -> Self {
         match error {
-            PlaceError::Client(error) => error.into(),
-            PlaceError::Outside { .. } => Self::run(error),
+            PositionError::Client(error) => error.into(),
+            PositionError::Outside { .. } => Self::run(error),
         }
     }
 }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_told_apart() {
+    fn offsets_and_times_are_distinguished() {
         assert_eq!(parse_when("start"), Ok(When::Start));
         assert_eq!(parse_when("latest"), Ok(When::End));
         assert_eq!(parse_when("17"), Ok(When::Offset(17)));

@@ -5,7 +5,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
 
 use crate::clients;
-use crate::runner::{Ended, PATIENCE, run};
+use crate::runner::{Ended, TIMEOUT, run};
 use crate::support::calls::create_topic;
 use crate::support::groups::{commit, find_coordinator};
 use crate::support::log_dirs::{MOVE_RATE, move_to, places};
@@ -86,7 +86,7 @@ fn a_shift_stops_at_the_ends_and_skips_partitions_without_an_offset() {
     let committed = || {
         let mut partitions = TopicPartitionList::new();
         partitions.add_partition_range("t", 0, 2);
-        let found = consumer.committed_offsets(partitions, PATIENCE).unwrap();
+        let found = consumer.committed_offsets(partitions, TIMEOUT).unwrap();
         Vec::from_iter(found.elements().iter().map(|it| it.offset()))
     };
     for (by, [first, second]) in [
@@ -187,7 +187,7 @@ fn replicas_move_to_the_named_disk_and_a_move_is_cancelled_by_naming_its_source(
     assert_eq!(json_of(&broker, &to_target)["moves"], json!([]));
     let rate = json_of(&broker, &format!("config get {MOVE_RATE}"));
     assert_eq!(rate[0]["source"], "default");
-    clients::consume(&clients::consumer(&at, "t", 1), 2000, PATIENCE, |_| ());
+    clients::consume(&clients::consumer(&at, "t", 1), 2000, TIMEOUT, |_| ());
 
     let drain = format!("disk drain {}", source.display());
     json_of(&broker, &drain);

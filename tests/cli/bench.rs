@@ -59,7 +59,7 @@ fn end_offsets(at: &str, topic: &str) -> Vec<u64> {
 
 #[test]
 #[ignore = "gate, release"]
-fn every_batch_is_followed_from_its_due_time_to_the_consumer() {
+fn every_batch_is_timed_from_its_scheduled_send_to_the_consumer() {
     let broker = Broker::start();
     let at = broker.bootstrap();
     let dir = temp_dir();

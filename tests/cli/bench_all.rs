@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::runner::{Ended, PATIENCE, command, run};
+use crate::runner::{Ended, TIMEOUT, command, run};
 use crate::support::waiting::wait_until;
 use crate::support::{Broker, Settings, temp_dir, wait};
 
@@ -164,7 +164,7 @@ fn ctrl_c_deletes_the_topic() {
         topics(&broker).contains("ringmain-bench-all")
     });
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
-    let status = wait(&mut child, PATIENCE).expect("it ends");
+    let status = wait(&mut child, TIMEOUT).expect("it ends");
     assert_eq!(status.signal(), Some(libc::SIGINT));
     assert!(!topics(&broker).contains("ringmain-bench-all"));
 }

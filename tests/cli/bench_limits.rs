@@ -105,7 +105,7 @@ impl SecondHost {
     }
 
     /// Returns the megabytes sent to and received from the host, including headers.
-    fn carried_megabytes(&self) -> [f64; 2] {
+    fn transferred_megabytes(&self) -> [f64; 2] {
         [("", "node1"), (&*self.wrapper, "eth0")].map(|(wrapper, device)| {
             let shown = run(&format!("{wrapper} tc -s -j qdisc show dev {device}"));
             number(&json_of(&shown)[0]["bytes"]) / 1e6
@@ -211,9 +211,12 @@ fn the_rates_over_a_slow_link_agree_with_its_counters() {
         .listen(&listen)
         .start();
     let check = |words: &str, rates: &[(&str, usize)]| {
-        let (before, started) = (host.carried_megabytes(), Instant::now());
+        let (before, started) = (host.transferred_megabytes(), Instant::now());
         let found = ringmain(words);
-        let (seconds, after) = (started.elapsed().as_secs_f64(), host.carried_megabytes());
+        let (seconds, after) = (
+            started.elapsed().as_secs_f64(),
+            host.transferred_megabytes(),
+        );
         for &(pointer, way) in rates {
             let rate = number(found.pointer(pointer).expect("a rate"));
             let carried = (after[way] - before[way]) / seconds;

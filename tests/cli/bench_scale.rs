@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::runner::{PATIENCE, command, run};
+use crate::runner::{TIMEOUT, command, run};
 use crate::support::{self, pair_of_cores, temp_dir, two_cores, wait_for};
 
 fn words<'a>(dir: &'a Path, cores: &'a str, more: &[&'a str]) -> Vec<&'a str> {
@@ -111,7 +111,7 @@ fn ctrl_c_ends_broker_and_generator_and_removes_their_files() {
         }
     });
     kill_process(Pid::from_child(&scale), Signal::INT).unwrap();
-    let status = support::wait(&mut scale, PATIENCE).expect("it ends");
+    let status = support::wait(&mut scale, TIMEOUT).expect("it ends");
     assert_eq!(status.signal(), Some(Signal::INT.as_raw()));
     assert!(!children.iter().any(|it| it.exists()), "{children:?}");
     assert_eq!(fs::read_dir(data.path()).unwrap().count(), 0);

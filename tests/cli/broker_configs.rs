@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::runner::{PATIENCE, run};
+use crate::runner::{TIMEOUT, run};
 use crate::support::{Broker, Settings, eventually};
 
 #[test]
@@ -35,7 +35,7 @@ fn inert_keys_and_relaxed_flushing_are_not_silent() {
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         assert!(ended.stderr.contains(warning), "{}", ended.stderr);
     }
-    eventually("the warning at startup", PATIENCE, || {
+    eventually("the warning at startup", TIMEOUT, || {
         broker.stderr().contains(
             "`log.flush.interval.messages` is 10000, so records are acknowledged before fsync",
         )
@@ -49,7 +49,7 @@ fn inert_keys_and_relaxed_flushing_are_not_silent() {
         .enumerate()
     {
         assert!(text.contains(notice), "{text}");
-        eventually("the console's notice", PATIENCE, || {
+        eventually("the console's notice", TIMEOUT, || {
             overview()["notices"][index]
                 .as_str()
                 .is_some_and(|it| it.starts_with(notice))

@@ -12,7 +12,7 @@ use std::thread;
 use ringmain_io::sim_disk::SimRandom;
 use serde_json::{Value, json};
 
-use crate::runner::{PATIENCE, command, read_to_end, run, wait};
+use crate::runner::{TIMEOUT, command, read_to_end, run, wait};
 use crate::support::calls::{create_topic_with, fetch_all};
 use crate::support::groups::{Consumer, find_coordinator};
 use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
@@ -94,7 +94,7 @@ fn a_topic_is_created_described_altered_and_deleted() {
     assert_eq!(described["partitions"].as_array().map(Vec::len), Some(5));
 
     run(&at, &["topic", "delete", &topic], b"").ok();
-    eventually("the topic is gone", PATIENCE, || {
+    eventually("the topic is gone", TIMEOUT, || {
         let listed = run(&at, &["topic", "list", "--names"], b"").ok();
         !listed.text().lines().any(|line| line == topic)
     });
@@ -193,7 +193,7 @@ fn text_carries_keys_headers_and_times() {
 }
 
 #[test]
-fn reading_begins_and_ends_where_it_is_told() {
+fn consume_starts_and_ends_at_the_given_positions() {
     let broker = Broker::start();
     let at = broker.bootstrap();
     let topic = unique_topic("where");
@@ -545,7 +545,7 @@ fn what_comes_before_a_damaged_batch_is_printed() {
 }
 
 #[test]
-fn a_person_who_types_is_heard_at_once_and_ctrl_c_ends_both_sides() {
+fn interactive_input_is_sent_at_once_and_ctrl_c_ends_both_sides() {
     let broker = Broker::start();
     let at = broker.bootstrap();
     let topic = unique_topic("typed");
@@ -624,7 +624,7 @@ fn a_closed_pipe_stops_no_work() {
     let mut child = command(&at, &words).spawn().expect("it starts");
     drop(child.stdout.take());
     assert_eq!(wait(&mut child, "topic delete"), Some(0));
-    eventually("all topics are gone", PATIENCE, || {
+    eventually("all topics are gone", TIMEOUT, || {
         let listed = run(&at, &["topic", "list", "--names"], b"").ok();
         let is_there = |topic: &String| listed.text().lines().any(|line| line == topic);
         !topics.iter().any(is_there)
@@ -645,7 +645,7 @@ fn a_producer_that_has_failed_waits_for_no_more_input() {
         .expect("it starts");
     let mut stdin = writer.stdin.take().expect("stdin is piped");
     writeln!(stdin, "one").expect("it reads");
-    eventually("the first line is stored", PATIENCE, || {
+    eventually("the first line is stored", TIMEOUT, || {
         run(&at, &["consume", &topic], b"").ok().text() == "one\n"
     });
     broker.kill();
@@ -1187,7 +1187,7 @@ fn members_of_a_group_share_its_partitions_and_take_over_from_each_other() {
         owners.sort_unstable();
         owners
     };
-    eventually("two partitions each", PATIENCE, || {
+    eventually("two partitions each", TIMEOUT, || {
         let owners = owners();
         owners.len() == 4
             && owners[0] == owners[1]
@@ -1209,7 +1209,7 @@ fn members_of_a_group_share_its_partitions_and_take_over_from_each_other() {
         committed == count
     };
     produce(0, 100);
-    eventually("all is read and committed", PATIENCE, || is_read(100));
+    eventually("all is read and committed", TIMEOUT, || is_read(100));
 
     let refused = run(
         &at,
@@ -1223,12 +1223,12 @@ fn members_of_a_group_share_its_partitions_and_take_over_from_each_other() {
     );
 
     interrupt(&mut members[0]);
-    eventually("all partitions with one", PATIENCE, || {
+    eventually("all partitions with one", TIMEOUT, || {
         let owners = owners();
         owners.len() == 4 && owners[0] == owners[3]
     });
     produce(100, 200);
-    eventually("all is read and committed", PATIENCE, || is_read(200));
+    eventually("all is read and committed", TIMEOUT, || is_read(200));
     interrupt(&mut members[1]);
     let mut lines = Vec::new();
     for printed in printed {
@@ -1257,7 +1257,7 @@ fn a_group_that_began_at_the_end_misses_nothing_between_two_members() {
     run(&at, &["produce", &topic], b"old\n").ok();
     let words = ["consume", &topic, "--group", &group, "--from", "end"];
     let mut member = command(&at, &words).spawn().expect("it starts");
-    eventually("the group has its place", PATIENCE, || {
+    eventually("the group has its place", TIMEOUT, || {
         let ended = run(&at, &["group", "describe", &group, "--json"], b"");
         let described: Value = serde_json::from_slice(&ended.stdout).unwrap_or_default();
         described["partitions"][0]["offset"] == 1
@@ -1288,7 +1288,7 @@ fn members_of_a_group_read_partitions_that_come_later() {
             run(&at, &["topic", "alter", &topic, "-p", partitions], b"").ok();
         }
         members.push(command(&at, &words).spawn().expect("it starts"));
-        eventually("each partition has a reader", PATIENCE, || {
+        eventually("each partition has a reader", TIMEOUT, || {
             let owned = described();
             let owned = owned.iter().filter(|it| it["member"].is_string());
             owned.count().to_string() == partitions
@@ -1296,7 +1296,7 @@ fn members_of_a_group_read_partitions_that_come_later() {
     }
     let input: String = (0..100).map(|line| format!("{line}:{line}\n")).collect();
     run(&at, &["produce", &topic, "-K", ":"], input.as_bytes()).ok();
-    eventually("all is read and committed", PATIENCE, || {
+    eventually("all is read and committed", TIMEOUT, || {
         let described = described();
         let committed = described.iter().filter_map(|it| it["offset"].as_u64());
         committed.sum::<u64>() == 100

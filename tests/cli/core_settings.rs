@@ -193,7 +193,7 @@ fn the_budgets_for_groups_and_producers_change_at_run_time() {
 
 #[test]
 #[ignore = "gate, release"]
-fn only_the_core_that_is_told_to_polls() {
+fn only_the_core_configured_to_poll_polls() {
     let (broker, mut wire) = start("");
     // Both cores go idle after each batch. Their times are compared with each other, so the host's speed cancels out.
     let mut polls_more = |core: usize| {

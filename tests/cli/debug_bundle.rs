@@ -15,7 +15,7 @@ use ringmain_config::value::Kind;
 use tempfile::TempDir;
 
 use crate::clients::{self, Deliveries};
-use crate::runner::{self, PATIENCE};
+use crate::runner::{self, TIMEOUT};
 use crate::support::bundle::{Bundle, MARKER};
 use crate::support::certificates::Authority;
 use crate::support::waiting::wait_until;
@@ -24,13 +24,13 @@ use crate::support::{self, Broker, Ended, Settings, reserve_port, temp_dir};
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// The command's working directory. It is also its `PATH`, so the host's journal is not read.
-struct Desk {
+struct Workdir {
     dir: TempDir,
     bootstrap: String,
     _closed_port: std::os::fd::OwnedFd,
 }
 
-impl Desk {
+impl Workdir {
     /// With a bootstrap address at which nothing listens.
     fn new() -> Self {
         let (port, address) = reserve_port();
@@ -102,12 +102,12 @@ sasl.mechanism.inter.broker.protocol = "PLAIN"
     text.replace("@@", MARKER)
 }
 
-fn write_login(desk: &Desk, user: &str) {
+fn write_login(workdir: &Workdir, user: &str) {
     let text = format!(
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
          sasl.jaas.config={PLAIN} username=\"{user}\" password=\"@@-{user}\";\n"
     );
-    desk.write(user, &text);
+    workdir.write(user, &text);
 }
 
 fn produce_marked_record(broker: &Broker) {
@@ -129,15 +129,15 @@ fn produce_marked_record(broker: &Broker) {
         .key(key.as_bytes())
         .payload(value.as_bytes());
     clients::send(&producer, record.headers(headers));
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(deliveries.acknowledged_count(), 1);
 }
 
 #[test]
 #[ignore = "gate"]
 fn the_bundle_of_a_running_node_has_every_part_and_no_secret_or_record() {
-    let mut desk = Desk::new();
-    let closed = desk.bootstrap.clone();
+    let mut workdir = Workdir::new();
+    let closed = workdir.bootstrap.clone();
     let authority = Authority::create();
     let pem = fs::read_to_string(authority.keystore("broker", &[])).unwrap();
     let (key, chain) = pem.split_at(pem.find("-----BEGIN CERTIFICATE").unwrap());
@@ -169,27 +169,27 @@ plugin.api.key = "@@-plugin"
     let settings = Settings::default().wrapper(&["env", "RINGMAIN_LOG=debug", &variable]);
     let broker = settings.config(&config).start();
     let source = Settings::default().config(&sasl_settings("")).start();
-    desk.bootstrap = broker.bootstrap();
-    write_login(&desk, "admin");
-    write_login(&desk, "bob");
-    desk.write("password", "@@-dave");
+    workdir.bootstrap = broker.bootstrap();
+    write_login(&workdir, "admin");
+    write_login(&workdir, "bob");
+    workdir.write("password", "@@-dave");
     for line in [
         "topic create orders --config retention.ms=86400123",
         "user create dave --password-file password",
         "config set --broker 1 listener.name.sasl_plaintext.ssl.key.password=@@-dynamic",
         "acl add --allow User:bob --operation describe --cluster",
     ] {
-        desk.run(&format!("{line} --command-config admin"));
+        workdir.run(&format!("{line} --command-config admin"));
     }
     let source_address = source.bootstrap();
-    desk.run(&format!(
+    workdir.run(&format!(
         "link create old --source {source_address} --command-config bob --target-config admin"
     ));
     produce_marked_record(&broker);
-    desk.write("node.log", &broker.stderr());
+    workdir.write("node.log", &broker.stderr());
 
     let (admin, data_dir) = (&broker.ready().admin, broker.data_dir());
-    let bundle = desk.bundle(&format!(
+    let bundle = workdir.bundle(&format!(
         "--command-config admin --admin {admin} --config {} --data-dir {} --log node.log",
         data_dir.with_extension("toml").display(),
         data_dir.display()
@@ -217,12 +217,12 @@ plugin.api.key = "@@-plugin"
     }
 
     // Describe is enough for the status, but events show settings.
-    let bundle = desk.bundle(&format!("--command-config bob --admin {admin}"));
+    let bundle = workdir.bundle(&format!("--command-config bob --admin {admin}"));
     bundle.assert_has("nodes/1/status.json", &["cluster_id"]);
     for path in ["nodes/1/events.json", "nodes/1/host.json"] {
         assert!(bundle.missing()[path].contains("DescribeConfigs"));
     }
-    let missing = desk.bundle("--command-config admin").missing();
+    let missing = workdir.bundle("--command-config admin").missing();
     let reason = &missing["nodes/1/status.json"];
     assert!(
         reason.contains(&format!("give --admin http://{admin}")),
@@ -232,15 +232,15 @@ plugin.api.key = "@@-plugin"
 
 #[test]
 fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
-    let mut desk = Desk::new();
+    let mut workdir = Workdir::new();
     let broker = Settings::default().config(&sasl_settings("")).start();
-    desk.bootstrap = broker.bootstrap();
-    write_login(&desk, "admin");
-    desk.run("topic create orders --command-config admin");
+    workdir.bootstrap = broker.bootstrap();
+    write_login(&workdir, "admin");
+    workdir.run("topic create orders --command-config admin");
     let (admin, data_dir) = (&broker.ready().admin, broker.data_dir());
-    let missing = desk.bundle(&format!("--admin {admin}")).missing();
+    let missing = workdir.bundle(&format!("--admin {admin}")).missing();
     assert!(missing["nodes/1/events.json"].contains("log-in"));
-    let missing = desk.bundle("--command-config admin").missing();
+    let missing = workdir.bundle("--command-config admin").missing();
     let advice = format!("give --admin http://{admin}");
     assert!(
         missing["nodes/1/events.json"].contains(&advice),
@@ -248,7 +248,7 @@ fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
     );
 
     // As release 0.4.0 logged it.
-    desk.write(
+    workdir.write(
         "node.log",
         "WARN audit: log-in failed user=\"@@\" reason=\"unknown user\"\n",
     );
@@ -259,7 +259,7 @@ fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
             data_dir.display()
         ),
     ] {
-        let bundle = desk.bundle(&options);
+        let bundle = workdir.bundle(&options);
         bundle.assert_has("nodes/1/events.json", &["orders"]);
         bundle.assert_lacks(&fs::read_to_string(data_dir.join("admin-token")).unwrap());
     }
@@ -267,7 +267,7 @@ fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
 
 #[test]
 fn the_configuration_leads_to_a_running_node_whose_parts_lack_a_comment_and_a_foreign_key() {
-    let desk = Desk::new();
+    let workdir = Workdir::new();
     let (_port, registry) = reserve_port();
     let config =
         format!("broker.rack = \"a # {MARKER}\"\nringmain.schema.registry.listen = \"{registry}\"");
@@ -290,33 +290,33 @@ fn the_configuration_leads_to_a_running_node_whose_parts_lack_a_comment_and_a_fo
     });
 
     let text = format!("log.dirs=data\nbroker.rack=a # @@\nringmain.admin.listener={admin}\n");
-    desk.write("server.properties", &text);
-    let bundle = desk.bundle("--config server.properties");
+    workdir.write("server.properties", &text);
+    let bundle = workdir.bundle("--config server.properties");
     bundle.assert_has("nodes/1/events.json", &["another registry writes"]);
     bundle.assert_has("nodes/1/status.json", &["cluster_id"]);
     bundle.assert_lacks("foreign-key");
     // Without the file.
-    let bundle = desk.bundle_of({
+    let bundle = workdir.bundle_of({
         let mut command = runner::command(&bootstrap, &["debug", "bundle"]);
-        command.current_dir(&desk.dir);
+        command.current_dir(&workdir.dir);
         command
     });
     bundle.assert_has("cluster/metadata.json", &["\"rack\": \"[hidden]\""]);
 
     broker.kill();
-    let missing = desk.bundle("--config server.properties").missing();
+    let missing = workdir.bundle("--config server.properties").missing();
     assert!(missing["nodes/local/events.json"].contains(&admin));
 }
 
 #[test]
 fn secrets_in_other_files_are_removed_although_the_configuration_is_invalid() {
-    let desk = Desk::new();
-    let closed = &desk.bootstrap;
-    desk.write("secrets.properties", "pw=@@-provided\n");
+    let workdir = Workdir::new();
+    let closed = &workdir.bootstrap;
+    workdir.write("secrets.properties", "pw=@@-provided\n");
     let jaas = format!(
         "KafkaServer {{ {PLAIN} user_a=\"@@-all\"; }};\nown.KafkaServer {{ {PLAIN} user_a=\"@@-own\"; }};"
     );
-    desk.write("jaas.conf", &jaas);
+    workdir.write("jaas.conf", &jaas);
     let text = format!(
         "log.dirs=data\nnum.partitions=oops\nconfig.providers=f\n\
          config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
@@ -324,25 +324,25 @@ fn secrets_in_other_files_are_removed_although_the_configuration_is_invalid() {
          listener.security.protocol.map=OWN:SASL_PLAINTEXT\n\
          ringmain.tier.s3.endpoint=http://u:@@-url@{closed}\n"
     );
-    desk.write("server.properties", &text);
-    desk.write(
+    workdir.write("server.properties", &text);
+    workdir.write(
         "node.log",
         &format!("@@-provided @@-all @@-own @@-url at {closed}\n"),
     );
     let mut command =
-        desk.command("debug bundle --config server.properties --kafka-env --log node.log");
+        workdir.command("debug bundle --config server.properties --kafka-env --log node.log");
     command.env("KAFKA_OPTS", "-Djava.security.auth.login.config=jaas.conf");
     let expected = format!("[hidden] [hidden] [hidden] [hidden] at {closed}\n");
-    assert_eq!(desk.bundle_of(command).text("local/log.txt"), expected);
+    assert_eq!(workdir.bundle_of(command).text("local/log.txt"), expected);
 
-    let refused = support::run_to_end(desk.command("debug bundle --config /dev/null"));
+    let refused = support::run_to_end(workdir.command("debug bundle --config /dev/null"));
     assert_eq!(refused.code, Some(2), "{refused:?}");
     assert!(refused.stderr.contains("not a regular file"), "{refused:?}");
 }
 
 #[test]
 fn bad_settings_are_reported_without_their_secrets() {
-    let desk = Desk::new();
+    let workdir = Workdir::new();
     let passwords = broker_settings().filter(|it| it.kind == Kind::Password);
     let passwords: Vec<&str> = passwords.map(|it| it.name).collect();
     let mut text = format!(
@@ -363,8 +363,8 @@ fn bad_settings_are_reported_without_their_secrets() {
          listener.name.a.ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMII@@Pem+/==\n"
     );
     text.extend(passwords.iter().map(|it| format!("{it}=@@-{it}\n")));
-    desk.write("server.properties", &text);
-    let mut command = desk.command(
+    workdir.write("server.properties", &text);
+    let mut command = workdir.command(
         "debug bundle --config server.properties --kafka-env --override log.retention.ms=@@-option \
          --override @@-no-key",
     );
@@ -376,7 +376,7 @@ fn bad_settings_are_reported_without_their_secrets() {
     ] {
         command.env(name, format!("{MARKER}-{}", name.len()));
     }
-    let bundle = desk.bundle_of(command);
+    let bundle = workdir.bundle_of(command);
     for key in passwords {
         bundle.assert_has("local/settings.txt", &[&format!("  {key}=[hidden]\n")]);
     }
@@ -396,16 +396,16 @@ fn bad_settings_are_reported_without_their_secrets() {
     bundle.assert_has("local/host.json", &["\"file system\""]);
     bundle.assert_has("index.json", &[env!("CARGO_PKG_VERSION")]);
     assert!(bundle.missing()["local/data-dir-1/files.txt"].starts_with("cannot read data:"));
-    assert!(!desk.dir.path().join("data").exists());
+    assert!(!workdir.dir.path().join("data").exists());
 }
 
 #[test]
 fn a_file_that_does_not_parse_is_shown_line_by_line() {
-    let desk = Desk::new();
+    let workdir = Workdir::new();
     let toml = "log.dirs = \"data\"\nbroker.rack = \"@@-unclosed\n@@ stray\n\
                 [ssl]\nkey.password = \"@@-key\"\nkeystore.type = \"PEM\"\n";
-    desk.write("node.toml", toml);
-    let bundle = desk.bundle("--config node.toml");
+    workdir.write("node.toml", toml);
+    let bundle = workdir.bundle("--config node.toml");
     let expected = "node.toml:1  log.dirs=data\nnode.toml:2  broker.rack=[hidden]\nnode.toml:3  [hidden]\n\
                     node.toml:5  ssl.key.password=[hidden]\nnode.toml:6  ssl.keystore.type=PEM\n--config=node.toml\n";
     assert_eq!(bundle.text("local/settings.txt"), expected);
@@ -421,7 +421,7 @@ fn files_of(dir: &Path) -> String {
 
 #[test]
 fn a_damaged_data_directory_is_described_and_left_unchanged() {
-    let desk = Desk::new();
+    let workdir = Workdir::new();
     let mut broker = Broker::start();
     runner::run(&broker.bootstrap(), &["topic", "create", "orders"], b"").ok();
     let record = format!("{MARKER}-value\n");
@@ -438,7 +438,7 @@ fn a_damaged_data_directory_is_described_and_left_unchanged() {
         let refused = Settings::default().run_to_end(dir);
         assert!(refused.code > Some(0), "{refused:?}");
         let before = files_of(dir);
-        let bundle = desk.bundle(&options);
+        let bundle = workdir.bundle(&options);
         assert_eq!(files_of(dir), before);
         bundle.assert_has("local/data-dir-1/files.txt", &[" ./orders-0/", name]);
         let state = bundle.json("local/data-dir-1/state.json");
@@ -458,7 +458,7 @@ fn a_damaged_data_directory_is_described_and_left_unchanged() {
     bundle.assert_has("local/serve-check.txt", &["ringmain.json cannot be read"]);
 
     let inside = format!("debug bundle {options} -o {}/b.tar.gz", dir.display());
-    let refused = support::run_to_end(desk.command(&inside));
+    let refused = support::run_to_end(workdir.command(&inside));
     assert!(
         refused.stderr.contains("is in the data directory"),
         "{refused:?}"
@@ -467,35 +467,36 @@ fn a_damaged_data_directory_is_described_and_left_unchanged() {
 
 #[test]
 fn the_log_is_redacted_and_cut_to_its_end() {
-    let desk = Desk::new();
+    let workdir = Workdir::new();
     let lines = format!(
         "started\nsasl.jaas.config = {PLAIN} user_a=\"@@-jaas\";\nGET https://a:@@-url@host/ failed\n\
          {{\"password\":\"@@-json\"}}\nAuthorization: Bearer @@-token\n\
          -----BEGIN EC PRIVATE KEY-----\n@@\n-----END EC PRIVATE KEY-----\nstopped\n"
     );
-    let script = desk.write("journalctl", &format!("#!/bin/sh\necho \"$1\" '{lines}'"));
+    let script = workdir.write("journalctl", &format!("#!/bin/sh\necho \"$1\" '{lines}'"));
     fs::set_permissions(script, fs::Permissions::from_mode(0o700)).unwrap();
     let expected = [
         "--unit=ringmain started",
         "https://[hidden]@host/ failed",
         "stopped",
     ];
-    desk.bundle("--data-dir data")
+    workdir
+        .bundle("--data-dir data")
         .assert_has("local/log.txt", &expected);
 
     // As logrotate's copytruncate leaves it.
     let mut file = fs::File::options()
         .append(true)
-        .open(desk.write("long.log", "first\n"))
+        .open(workdir.write("long.log", "first\n"))
         .unwrap();
     file.set_len(9 << 20).unwrap();
     file.write_all(b"partial\nlast\n").unwrap();
-    let bundle = desk.bundle("--log long.log");
+    let bundle = workdir.bundle("--log long.log");
     assert_eq!(bundle.text("local/log.txt"), "last\n");
     bundle.assert_has("index.json", &["\"cut\": \"only the last 8"]);
 
-    desk.write("segment.log", "\0\0\0\x02@@-value");
-    let missing = desk.bundle("--log segment.log").missing();
+    workdir.write("segment.log", "\0\0\0\x02@@-value");
+    let missing = workdir.bundle("--log segment.log").missing();
     assert!(missing["local/log.txt"].contains("it is not text"));
 }
 
@@ -517,35 +518,35 @@ fn a_node_of_an_earlier_release_and_a_silent_one_are_noted() {
             );
         }
     });
-    let desk = Desk::new();
-    let bundle = desk.bundle(&format!("--admin {old_address}"));
+    let workdir = Workdir::new();
+    let bundle = workdir.bundle(&format!("--admin {old_address}"));
     assert_eq!(bundle.json("nodes/7/status.json")["version"], "0.1.0");
     assert!(bundle.missing()["nodes/7/events.json"].contains("earlier release"));
-    let bundle = desk.bundle(&format!("--admin {silent_address} --timeout 0.1"));
+    let bundle = workdir.bundle(&format!("--admin {silent_address} --timeout 0.1"));
     assert!(bundle.missing()["nodes/admin-1"].contains("timeout"));
 }
 
 #[test]
 fn an_archive_replaces_no_file_and_a_failed_write_leaves_none() {
-    let desk = Desk::new();
+    let workdir = Workdir::new();
     let mut limited = Command::new("sh");
     limited
         .args([
             "-c",
             "trap '' XFSZ; ulimit -f 0; exec \"$0\" debug bundle -b \"$1\"",
         ])
-        .args([&support::broker_binary(), &desk.bootstrap])
-        .current_dir(&desk.dir);
+        .args([&support::broker_binary(), &workdir.bootstrap])
+        .current_dir(&workdir.dir);
     let failed = support::run_to_end(limited);
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("cannot write"), "{failed:?}");
-    assert_eq!(fs::read_dir(&desk.dir).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(&workdir.dir).unwrap().count(), 0);
 
-    let taken = desk.write("taken", "mine");
-    let refused = support::run_to_end(desk.command("debug bundle -o taken"));
+    let taken = workdir.write("taken", "mine");
+    let refused = support::run_to_end(workdir.command("debug bundle -o taken"));
     assert_eq!(refused.code, Some(2), "{refused:?}");
     assert_eq!(fs::read_to_string(taken).unwrap(), "mine");
-    let summary = desk.run("debug bundle --output other").stdout;
+    let summary = workdir.run("debug bundle --output other").stdout;
     for expected in [
         "Wrote other (",
         "No node was reached",

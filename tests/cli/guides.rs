@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use rdkafka::Message;
 
 use crate::clients;
-use crate::runner::{PATIENCE, run};
+use crate::runner::{TIMEOUT, run};
 use crate::support::Broker;
 use crate::support::calls::create_topic;
 use crate::support::groups::find_coordinator;
@@ -76,7 +76,7 @@ fn the_commands_for_a_dead_letter_topic_work() {
     assert_eq!(member.acknowledge(&[(1, 1, REJECT)]), 0);
 
     let consumer = clients::consumer(&at, "dlq.jobs", 1);
-    clients::consume(&consumer, 1, PATIENCE, |letter| {
+    clients::consume(&consumer, 1, TIMEOUT, |letter| {
         assert_eq!(letter.payload(), Some(&b"bad"[..]));
     });
 }

@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::clients;
-use crate::runner::{PATIENCE, run};
+use crate::runner::{TIMEOUT, run};
 use crate::support::batch::{Batch, now_ms};
 use crate::support::calls::{create_topic, create_topic_with, produce_ok};
 use crate::support::{Broker, Settings, wait_until};
@@ -51,7 +51,7 @@ fn the_last_records_of_a_transactional_topic_are_records() {
     create_topic(&mut broker.wire(), "t", 1);
     let mut config = clients::config(&broker.bootstrap());
     let producer: BaseProducer = config.set("transactional.id", "writer").create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     let begin = |values: &[&str]| {
         producer.begin_transaction().unwrap();
         for value in values {
@@ -59,15 +59,15 @@ fn the_last_records_of_a_transactional_topic_are_records() {
                 .send(BaseRecord::<(), _>::to("t").payload(*value))
                 .unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     };
     for values in [&["a", "b", "c"][..], &["d"], &["e"]] {
         begin(values);
-        producer.commit_transaction(PATIENCE).unwrap();
+        producer.commit_transaction(TIMEOUT).unwrap();
     }
     // More than the first window of the search.
     begin(&["aborted"; 40]);
-    producer.abort_transaction(PATIENCE).unwrap();
+    producer.abort_transaction(TIMEOUT).unwrap();
     begin(&["open"]);
 
     for (options, expected) in [

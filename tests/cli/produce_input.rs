@@ -4,7 +4,7 @@ use rdkafka::Message;
 use rdkafka::message::Headers;
 
 use crate::clients;
-use crate::runner::{PATIENCE, run};
+use crate::runner::{TIMEOUT, run};
 use crate::support::calls::create_topic;
 use crate::support::{Broker, unique_topic};
 
@@ -23,7 +23,7 @@ fn check(broker: &Broker, cases: &[Case<'_>]) {
     let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"-")).into_owned();
     let mut stored = Vec::new();
     let consumer = clients::consumer(&at, &topic, 1);
-    clients::consume(&consumer, expected.len(), PATIENCE, |record| {
+    clients::consume(&consumer, expected.len(), TIMEOUT, |record| {
         let headers = record.headers().into_iter().flat_map(|it| it.iter());
         let headers: Vec<String> = headers
             .map(|it| format!("{}={}", it.key, text(it.value)))

@@ -6,7 +6,7 @@ use std::thread;
 
 use serde_json::Value;
 
-pub use crate::support::waiting::PATIENCE;
+pub use crate::support::waiting::TIMEOUT;
 use crate::support::{self, broker_binary};
 
 pub struct Ended {
@@ -81,7 +81,7 @@ pub fn read_to_end(mut source: impl Read + Send + 'static) -> thread::JoinHandle
 
 /// The exit code, or none after a signal.
 pub fn wait(child: &mut Child, what: &str) -> Option<i32> {
-    let Some(status) = support::wait(child, PATIENCE) else {
+    let Some(status) = support::wait(child, TIMEOUT) else {
         let _ = child.kill();
         panic!("`{what}` did not end");
     };

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::json;
 
-use crate::runner::{self, Ended, PATIENCE};
+use crate::runner::{self, Ended, TIMEOUT};
 use crate::support::certificates::Authority;
 use crate::support::{Broker, Settings, eventually, reserve_port};
 
@@ -376,7 +376,7 @@ fn long_running_commands_reauthenticate() {
     input.write_all(b"after\n").unwrap();
     drop(input);
     assert_eq!(runner::wait(&mut producer, "produce"), Some(0));
-    eventually("both records arrive", PATIENCE, || {
+    eventually("both records arrive", TIMEOUT, || {
         secured.as_admin("consume slow", "").text() == "before\nafter\n"
     });
 

@@ -166,7 +166,7 @@ fn it_survives_a_kill() {
 }
 
 #[test]
-fn the_admin_address_tells_health_and_metrics() {
+fn the_admin_address_serves_health_and_metrics() {
     if foreign() {
         return;
     }
@@ -439,7 +439,7 @@ fn a_listener_without_a_host_takes_clients_of_both_kinds() {
 }
 
 #[test]
-fn clients_are_told_the_host_as_it_is_written_and_the_rack() {
+fn the_host_is_advertised_as_written_with_the_rack() {
     if foreign() {
         return;
     }

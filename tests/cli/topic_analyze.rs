@@ -8,7 +8,7 @@ use rdkafka::producer::BaseRecord;
 use serde_json::{Value, json};
 
 use crate::clients::{self, Deliveries};
-use crate::runner::{PATIENCE, run};
+use crate::runner::{TIMEOUT, run};
 use crate::support::batch::{Batch, GZIP, ZSTD, now_ms};
 use crate::support::calls::{create_topic, create_topic_with, produce_ok, produce_request};
 use crate::support::{Broker, Settings, transactions, unique_topic, wait_for};
@@ -82,7 +82,7 @@ impl Load {
                 .timestamp(start_ms + (number * 2000 / (self.records - 1)) as i64);
             clients::send(&producer, record);
             let must_wait = self.waits_for_each || number + 1 == self.records;
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while must_wait && deliveries.acknowledged_count() <= number {
                 assert!(Instant::now() < deadline, "no acknowledgement");
                 producer.poll(Duration::from_millis(1));

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::sync::mpsc::channel;
 use std::thread;
 
-use crate::runner::{PATIENCE, command, read_to_end, run, wait};
+use crate::runner::{TIMEOUT, command, read_to_end, run, wait};
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, delete_topic, produce_ok};
 use crate::support::groups::{committed, find_coordinator};
@@ -84,7 +84,7 @@ fn follow_topics_that_come_and_go(options: &[&str]) {
     thread::spawn(move || stdout.lines().try_for_each(|it| sender.send(it.unwrap())));
     let pass = |topic: &str, value: &str| {
         run(&at, &["produce", topic], value.as_bytes()).ok();
-        let line = lines.recv_timeout(PATIENCE).expect("a record");
+        let line = lines.recv_timeout(TIMEOUT).expect("a record");
         assert_eq!(line, format!("{topic} {value}"));
     };
 
@@ -101,7 +101,7 @@ fn follow_topics_that_come_and_go(options: &[&str]) {
     create_topic(wire, &a, 1);
     produce_ok(wire, &a, 0, Batch::of(&["11", "12", "13"]).build());
     for value in 11..=13 {
-        let line = lines.recv_timeout(PATIENCE).expect("a record");
+        let line = lines.recv_timeout(TIMEOUT).expect("a record");
         assert_eq!(line, format!("{a} {value}"));
     }
     pass(&b, "nothing comes twice");

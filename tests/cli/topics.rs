@@ -4,7 +4,7 @@ use rdkafka::consumer::Consumer;
 use serde_json::json;
 
 use crate::clients;
-use crate::runner::{PATIENCE, run};
+use crate::runner::{TIMEOUT, run};
 use crate::support::calls::{create_topic, create_topic_with};
 use crate::support::{Broker, unique_topic};
 
@@ -40,7 +40,7 @@ fn records_are_deleted_before_an_offset_or_time() {
         let output = format!("{}{}", ended.text(), ended.stderr);
         assert_eq!(ended.code, Some(code), "{options:?}: {output}");
         assert!(output.contains(expected), "{options:?}: {output}");
-        let found = [0, 1].map(|it| observer.fetch_watermarks(&topic, it, PATIENCE).unwrap().0);
+        let found = [0, 1].map(|it| observer.fetch_watermarks(&topic, it, TIMEOUT).unwrap().0);
         assert_eq!(found, starts, "{options:?}");
     }
 

@@ -18,7 +18,7 @@ use crate::support::calls::create_topic;
 use crate::support::{Broker, Settings, lacks_own_process, unique_topic};
 
 const PARTITIONS: i32 = 4;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Counts the assignments that a consumer got.
 #[derive(Clone, Default)]
@@ -69,9 +69,9 @@ type Seen = RefCell<BTreeSet<(i32, i64)>>;
 
 /// Polls all consumers until `done`, and adds the received records to `seen`.
 fn poll_until(consumers: &[&GroupConsumer], seen: &Seen, what: &str, done: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !done() {
-        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
+        assert!(Instant::now() < end, "{what}: not within {TIMEOUT:?}");
         for consumer in consumers {
             if let Some(Ok(message)) = consumer.poll(Duration::from_millis(20)) {
                 seen.borrow_mut()
@@ -99,7 +99,7 @@ fn produce(broker: &Broker, topic: &str, count: usize) {
             .payload(&b"value"[..]);
         send(&producer, record);
     }
-    producer.flush(PATIENCE).expect("everything is delivered");
+    producer.flush(TIMEOUT).expect("everything is delivered");
     assert_eq!(deliveries.acknowledged_count(), count);
 }
 
@@ -112,7 +112,7 @@ fn committed(broker: &Broker, topic: &str) -> Vec<Offset> {
     let mut asked = TopicPartitionList::new();
     asked.add_partition_range(topic, 0, PARTITIONS - 1);
     let found = consumer
-        .committed_offsets(asked, PATIENCE)
+        .committed_offsets(asked, TIMEOUT)
         .expect("committed offsets");
     found.elements().iter().map(|it| it.offset()).collect()
 }

@@ -10,7 +10,7 @@ use crate::support::calls::create_topic;
 use crate::support::skip::{current_test, lacks_io_uring};
 use crate::support::{Broker, Settings, lacks_own_process};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const PARTITIONS: usize = 96;
 const RECORDS: usize = 1_000;
 
@@ -48,8 +48,8 @@ fn a_record_takes_at_most_five_messages_and_six_wakeups_on_any_number_of_shards(
                 );
                 thread::sleep(Duration::from_millis(2));
             }
-            producer.flush(PATIENCE).unwrap();
-            clients::consume(&consumer, count, PATIENCE, |_| {});
+            producer.flush(TIMEOUT).unwrap();
+            clients::consume(&consumer, count, TIMEOUT, |_| {});
             counts(&broker)
         };
         let (before, after) = (run(3 * PARTITIONS), run(RECORDS));

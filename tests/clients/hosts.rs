@@ -12,7 +12,7 @@ use crate::support::calls::create_topic;
 use crate::support::skip::{self, current_test};
 use crate::support::{Broker, Settings, broker_binary, lacks_own_process, temp_dir};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;
 const COMMIT_LOG_BYTES: u64 = 4 * MIB;
 
@@ -52,7 +52,7 @@ pub fn write(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
             clients::send(&producer, record.partition(partition).payload(&payload[..]));
         }
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(
         deliveries.acknowledged_count(),
         partitions as usize * lengths.len()
@@ -65,7 +65,7 @@ pub fn check(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
     clients::consume(
         &consumer,
         partitions as usize * lengths.len(),
-        PATIENCE,
+        TIMEOUT,
         |message| {
             let number = counts.entry(message.partition()).or_default();
             assert!(

@@ -25,7 +25,7 @@ use crate::support::calls::{code, text};
 use crate::support::{Broker, eventually, sized, unique_topic, wait_until};
 
 const PARTITIONS: i32 = 12;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parts of a record, all derived from its number.
 struct Parts {
@@ -124,7 +124,7 @@ fn records_survive(compression: &str, records: usize) {
         let contents = [parts.key.as_bytes(), &parts.value[..], &parts.header[..]];
         digest(hash, offset, parts.timestamp_ms, contents);
     }
-    producer.flush(PATIENCE).expect("everything is delivered");
+    producer.flush(TIMEOUT).expect("everything is delivered");
     let produced = started.elapsed();
     deliveries.with(|it| {
         assert!(
@@ -145,7 +145,7 @@ fn records_survive(compression: &str, records: usize) {
     let consumer = consumer(&bootstrap, &topic, PARTITIONS);
     let mut got = vec![Sha256::new(); PARTITIONS as usize];
     let mut next = vec![0; PARTITIONS as usize];
-    consume(&consumer, records, PATIENCE, |message| {
+    consume(&consumer, records, TIMEOUT, |message| {
         let partition = message.partition() as usize;
         assert_eq!(
             message.offset(),
@@ -179,7 +179,7 @@ fn records_survive(compression: &str, records: usize) {
     println!("{compression}: produced in {produced:.1?}, consumed in {consumed:.1?}");
     for partition in 0..PARTITIONS {
         let ends = consumer
-            .fetch_watermarks(&topic, partition, PATIENCE)
+            .fetch_watermarks(&topic, partition, TIMEOUT)
             .expect("watermarks");
         let count = (records as i64 - i64::from(partition) + 11) / 12;
         assert_eq!(ends, (0, count), "partition {partition}");
@@ -260,7 +260,7 @@ fn produce_at(bootstrap: &str, topic: &str, partition: i32, timestamps_ms: &[i64
             .key(&b"k"[..])
             .payload(&b"v"[..]);
         send(&producer, record);
-        producer.flush(PATIENCE).expect("it is delivered");
+        producer.flush(TIMEOUT).expect("it is delivered");
     }
     assert_eq!(deliveries.acknowledged_count(), timestamps_ms.len());
 }
@@ -286,7 +286,7 @@ fn offsets_are_found_by_time() {
                 .unwrap();
         }
         let found = consumer
-            .offsets_for_times(list, PATIENCE)
+            .offsets_for_times(list, TIMEOUT)
             .expect("an answer");
         [0, 1].map(|partition| found.find_partition(&topic, partition).unwrap().offset())
     };
@@ -295,11 +295,11 @@ fn offsets_are_found_by_time() {
     assert_eq!(look_up(base_ms + 200)[0], Offset::Offset(2));
     assert_eq!(look_up(base_ms + 201), [Offset::End, Offset::End]);
     assert_eq!(
-        consumer.fetch_watermarks(&topic, 0, PATIENCE).unwrap(),
+        consumer.fetch_watermarks(&topic, 0, TIMEOUT).unwrap(),
         (0, 3)
     );
     assert_eq!(
-        consumer.fetch_watermarks(&topic, 1, PATIENCE).unwrap(),
+        consumer.fetch_watermarks(&topic, 1, TIMEOUT).unwrap(),
         (0, 0)
     );
 }
@@ -312,7 +312,7 @@ fn metadata_names_the_broker_and_the_partitions() {
     create(&bootstrap, &topic, 5);
     let consumer = consumer(&bootstrap, &topic, 1);
     let metadata = consumer
-        .fetch_metadata(Some(&topic), PATIENCE)
+        .fetch_metadata(Some(&topic), TIMEOUT)
         .expect("metadata");
     assert_eq!(metadata.brokers().len(), 1);
     let node = &metadata.brokers()[0];
@@ -329,7 +329,7 @@ fn metadata_names_the_broker_and_the_partitions() {
             (1, &[1][..], &[1][..])
         );
     }
-    let all = consumer.fetch_metadata(None, PATIENCE).expect("metadata");
+    let all = consumer.fetch_metadata(None, TIMEOUT).expect("metadata");
     assert!(all.topics().iter().any(|it| it.name() == topic));
 }
 
@@ -341,11 +341,11 @@ fn producing_to_a_new_name_creates_the_topic() {
     produce_at(&bootstrap, &topic, 0, &[now_ms(), now_ms()]);
     let consumer = consumer(&bootstrap, &topic, 1);
     let mut payloads = Vec::new();
-    consume(&consumer, 2, PATIENCE, |message| {
+    consume(&consumer, 2, TIMEOUT, |message| {
         payloads.push(message.payload().unwrap().to_vec())
     });
     assert_eq!(payloads, [b"v", b"v"]);
-    let metadata = consumer.fetch_metadata(Some(&topic), PATIENCE).unwrap();
+    let metadata = consumer.fetch_metadata(Some(&topic), TIMEOUT).unwrap();
     assert_eq!(
         metadata.topics()[0].partitions().len(),
         1,
@@ -398,7 +398,7 @@ fn topics_are_created_grown_and_deleted() {
     create(&bootstrap, &topic, 4);
     let consumer = consumer(&bootstrap, &topic, 4);
     assert_eq!(
-        consumer.fetch_watermarks(&topic, 3, PATIENCE).unwrap(),
+        consumer.fetch_watermarks(&topic, 3, TIMEOUT).unwrap(),
         (0, 0)
     );
 }

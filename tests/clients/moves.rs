@@ -21,7 +21,7 @@ use crate::support::{
     Broker, Settings, eventually, lacks_own_process, pair_of_cores, sized, unique_topic,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the destination core and the reason for each recently moved partition.
 fn moved(broker: &Broker) -> BTreeMap<String, (usize, String)> {
@@ -95,7 +95,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
                         .payload(value.as_bytes());
                     send(&producer, to);
                 }
-                producer.flush(PATIENCE).expect("all is delivered");
+                producer.flush(TIMEOUT).expect("all is delivered");
             })
         })
         .collect();
@@ -108,7 +108,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
                 .map(|at| at % PARTITIONS)
                 .collect();
             let count = PRODUCERS * rounds * RECORDS_A_ROUND;
-            consume(&consumer, count, 5 * PATIENCE, |message| {
+            consume(&consumer, count, 5 * TIMEOUT, |message| {
                 let partition = message.partition() as usize;
                 assert_eq!(message.offset(), next_offsets[partition], "of {partition}");
                 next_offsets[partition] += 1;
@@ -131,7 +131,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
             thread::sleep(Duration::from_millis(round as u64));
             broker.kill_and_restart();
         }
-        eventually("the partitions are on their core", PATIENCE, || {
+        eventually("the partitions are on their core", TIMEOUT, || {
             let places = moved(&broker);
             // After a restart, half of the partitions are already on that core.
             places.len() >= PARTITIONS / 2 && places.values().all(|place| place.0 == core)
@@ -220,7 +220,7 @@ fn a_skewed_load_evens_out_by_itself() {
         })
     });
     let busy = [format!("{topic}-0"), format!("{topic}-2")];
-    eventually("a partition goes to the idle core", PATIENCE, || {
+    eventually("a partition goes to the idle core", TIMEOUT, || {
         let places = moved(&broker);
         places
             .iter()
@@ -249,7 +249,7 @@ fn a_set_moves_with_the_messages_of_one_partition() {
         let before = broker.metric("cross_core_messages_total");
         pin(&mut wire, &topic, &vec![cores[0]; 2 * count]);
         moves += count as u64;
-        eventually("half of them have moved", PATIENCE, || {
+        eventually("half of them have moved", TIMEOUT, || {
             broker.metric("partition_moves_total") == moves
         });
         broker.metric("cross_core_messages_total") - before

@@ -10,7 +10,7 @@ use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, produce_ok};
 use crate::support::skip::current_test;
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::{Broker, Settings, lacks_own_process, temp_dir};
 
 fn consumer(broker: &Broker, topic: &str, partitions: i32, fetch_bytes: u64) -> BaseConsumer {
@@ -76,7 +76,7 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
         }
         let before = disk.read_bytes();
         let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
-        clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
+        clients::consume(&consumer, RECORDS, TIMEOUT, |_| {});
         let read = disk.read_bytes() - before;
         let located = broker.metric("fetch_located_bytes_total");
         println!("{delivered} bytes delivered, {located} located, {read} read");
@@ -114,7 +114,7 @@ fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {
         broker.restart();
         let before = disk.read_bytes();
         let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
-        clients::consume(&consumer, PARTITIONS as usize, PATIENCE, |_| {});
+        clients::consume(&consumer, PARTITIONS as usize, TIMEOUT, |_| {});
         let read = (disk.read_bytes() - before) / PARTITIONS as u64;
         let excess = (read.checked_sub(batch.len() as u64)).expect("the page cache has served it");
         println!("fetches of {fetch_bytes}: {excess} bytes more per partition");

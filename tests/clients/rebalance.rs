@@ -68,21 +68,21 @@ impl Link {
 }
 
 /// Why a member has to start over.
-enum Trouble {
+enum Interruption {
     Broken,
     /// An error code, after which the member rejoins, with or without its id.
     Refused(i16),
     Over,
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for Interruption {
     fn from(_: io::Error) -> Self {
         Self::Broken
     }
 }
 
 /// A fault that a member injects at random.
-enum Mischief {
+enum MemberFault {
     /// The member leaves, and a new member joins.
     Leave,
     /// The member disappears without leaving, and a new member joins.
@@ -98,13 +98,13 @@ impl Shared {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    fn check(&self, error_code: i16) -> Result<(), Trouble> {
+    fn check(&self, error_code: i16) -> Result<(), Interruption> {
         if error_code == 0 {
             return Ok(());
         }
         let mut refusals = self.refusals.lock().unwrap();
         *refusals.entry(error_code).or_default() += 1;
-        Err(Trouble::Refused(error_code))
+        Err(Interruption::Refused(error_code))
     }
 
     /// Records the partitions that a member was assigned.
@@ -120,7 +120,7 @@ impl Shared {
     }
 
     /// Returns the offset at which a partition's new owner starts.
-    fn committed(&self, link: &mut Link, partition: i32) -> Result<i64, Trouble> {
+    fn committed(&self, link: &mut Link, partition: i32) -> Result<i64, Interruption> {
         let known = self.acknowledged[partition as usize].load(Ordering::SeqCst);
         let request = groups::fetch_request(8, &self.topic, &self.topic, partition);
         let found = link.call(8, &request)?.groups.swap_remove(0);
@@ -140,9 +140,9 @@ impl Shared {
         member: (i32, &str),
         partition: i32,
         position: &mut i64,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), Interruption> {
         if self.is_over() {
-            return Err(Trouble::Over);
+            return Err(Interruption::Over);
         }
         let end = read(link, self, partition, *position)?;
         if end > *position {
@@ -156,15 +156,15 @@ impl Shared {
     }
 
     /// Each kind of fault occurs once in `one_in` calls, on average.
-    fn mischief(&self, random: &mut SimRandom, one_in: u64) -> Option<Mischief> {
+    fn random_fault(&self, random: &mut SimRandom, one_in: u64) -> Option<MemberFault> {
         if self.is_calm.load(Ordering::Relaxed) {
             return None;
         }
         match random.below(one_in) {
-            0 => Some(Mischief::Leave),
-            1 => Some(Mischief::Die),
-            2 => Some(Mischief::Disconnect),
-            3 => Some(Mischief::Stall(
+            0 => Some(MemberFault::Leave),
+            1 => Some(MemberFault::Die),
+            2 => Some(MemberFault::Disconnect),
+            3 => Some(MemberFault::Stall(
                 SESSION + Duration::from_millis(random.below(500)),
             )),
             _ => None,
@@ -177,7 +177,12 @@ fn pause(milliseconds: u64) {
 }
 
 /// Fetches from `position`, and returns the offset after the received records.
-fn read(link: &mut Link, shared: &Shared, partition: i32, position: i64) -> Result<i64, Trouble> {
+fn read(
+    link: &mut Link,
+    shared: &Shared,
+    partition: i32,
+    position: i64,
+) -> Result<i64, Interruption> {
     let answer = link.call(12, &fetch_request(&shared.topic, partition, position))?;
     let found = &answer.responses[0].partitions[0];
     shared.check(found.error_code)?;
@@ -250,13 +255,13 @@ fn from_environment(name: &str, otherwise: u64) -> u64 {
 
 #[test]
 #[ignore = "gate, release"]
-fn no_rebalance_of_a_classic_group_breaks_a_promise() {
+fn classic_group_rebalances_keep_the_invariants() {
     run(|shared, random| classic::Member::new(shared, random).run());
 }
 
 #[test]
 #[ignore = "gate"]
-fn no_rebalance_of_a_consumer_group_breaks_a_promise() {
+fn consumer_group_rebalances_keep_the_invariants() {
     run(|shared, random| consumer::Member::new(shared, random).run());
 }
 

@@ -14,7 +14,7 @@ use crate::support::{Settings, lacks_own_process, skip, unique_topic, wait_for};
 const RECORDS: usize = 128;
 const RECORD_BYTES: usize = 500_000;
 const LOG_BYTES: u64 = (RECORDS * RECORD_BYTES) as u64;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn cached_bytes(segments: &[PathBuf]) -> u64 {
     let output = Command::new("fincore")
@@ -60,7 +60,7 @@ fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
             for _ in 0..consumers {
                 scope.spawn(|| {
                     let consumer = clients::consumer(&at, &topic, 1);
-                    clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
+                    clients::consume(&consumer, RECORDS, TIMEOUT, |_| {});
                 });
                 // The test is about the distance between the consumers, so this sleep is deliberate.
                 std::thread::sleep(Duration::from_millis(500));
@@ -142,7 +142,7 @@ fn the_next_response_of_a_consumer_that_catches_up_is_read_ahead() {
     }
     broker.restart();
     let consumer = clients::consumer(&broker.bootstrap(), "t", PARTITIONS);
-    clients::consume(&consumer, PARTITIONS as usize * BATCHES, PATIENCE, |it| {
+    clients::consume(&consumer, PARTITIONS as usize * BATCHES, TIMEOUT, |it| {
         assert!(it.payload() == Some(value(it.partition(), it.offset()).as_bytes()));
     });
     assert!(broker.metric("fetched_read_ahead_bytes_total") > 0);

@@ -11,7 +11,7 @@ use crate::clients::{self, Deliveries};
 use crate::harness::names::Names;
 use crate::harness::node::{ADMIN_PORT, CLIENT_PORT, CONTROLLER_PORT, INTERNAL_PORT, Node};
 use crate::harness::security::{APP, PeerListener, Peers};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::support::skip;
 
 const SETTINGS: &[(&str, &str)] = &[("broker.session.timeout.ms", "3000")];
@@ -46,10 +46,10 @@ impl Clients {
 
     /// Asserts that the next record is the one written last.
     fn read(&self) {
-        self.producer.flush(PATIENCE).unwrap();
+        self.producer.flush(TIMEOUT).unwrap();
         assert_eq!(self.deliveries.acknowledged_count(), self.count);
         let expected = (self.count - 1).to_string();
-        clients::consume(&self.consumer, 1, PATIENCE, |message| {
+        clients::consume(&self.consumer, 1, TIMEOUT, |message| {
             assert_eq!(message.payload(), Some(expected.as_bytes()));
         });
     }
@@ -285,7 +285,7 @@ fn nodes_missing_from_super_users_say_so_in_few_warnings() {
 
 #[test]
 #[ignore = "gate"]
-fn a_node_that_hears_the_controller_but_is_refused_by_it_says_why() {
+fn a_node_that_the_controller_reaches_but_rejects_reports_why() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::PlainAndTls);
     cluster.revive();

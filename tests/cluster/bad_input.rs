@@ -2,7 +2,7 @@
 
 use crate::advice::assert_serves;
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 use crate::support::wire::{Wire, header_v1};
 
 fn with_a_record() -> Cluster {
@@ -109,14 +109,14 @@ fn garbage_on_a_peer_port_closes_only_that_connection() {
         for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xff; 64], &[0; 64]] {
             let mut wire = Wire::connect(node.address(port));
             wire.send_bytes(garbage).unwrap();
-            assert!(wire.is_closed_within(PATIENCE), "{port} {garbage:?}");
+            assert!(wire.is_closed_within(TIMEOUT), "{port} {garbage:?}");
         }
     }
     node.wait_log(&["does not speak Ringmain's controller protocol"]);
     let mut wire = Wire::connect(node.address(CONTROLLER_PORT));
     // A client's Metadata request.
     wire.send_frame(&header_v1(3, 0, 1)).unwrap();
-    assert!(wire.is_closed_within(PATIENCE));
+    assert!(wire.is_closed_within(TIMEOUT));
     assert_eq!(cluster.leader("t").id, 3);
     assert_unharmed(cluster);
 }

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::harness::node::{CONTROLLER_PORT, Node};
 use crate::harness::security::{ADMIN, APP, Peers};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::support::calls::{self, name, text};
 use crate::support::controllers::unregister;
 use crate::support::wire::{Outcome, Wire};
@@ -308,7 +308,7 @@ fn requests_are_authorized_and_audited_and_a_broker_does_not_serve_them() {
         .unwrap();
     stranger.read_frame().unwrap();
     stranger.send_bytes(&(1_u32 << 20).to_be_bytes()).unwrap();
-    assert!(stranger.is_closed_within(PATIENCE));
+    assert!(stranger.is_closed_within(TIMEOUT));
     cluster[2].wait_log(&["exceeds the limit of 65536"]);
 
     let mut at_broker = Node::log_in(connect(&cluster[1]), ADMIN);
@@ -318,7 +318,7 @@ fn requests_are_authorized_and_audited_and_a_broker_does_not_serve_them() {
             .all(|it| it.api_key != ApiKey::DescribeAcls as i16)
     );
     at_broker.send(3, &DescribeAclsRequest::default());
-    assert!(at_broker.is_closed_within(PATIENCE));
+    assert!(at_broker.is_closed_within(TIMEOUT));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::clients::{self, Deliveries};
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for};
 use crate::support::batch::Batch;
 use crate::support::{calls, groups, skip, transactions};
 
@@ -112,16 +112,16 @@ fn a_topic_that_is_created_again_while_its_coordinator_is_paused_has_no_offsets(
         &ids_on(&cluster, others[0], TRANSACTION_KEY, 1)[0],
     );
     let producer = clients::producer(&config, &Deliveries::default());
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     let commit_in_transaction = |cluster: &Cluster, group: &str| {
         let group = consumer(cluster, group).group_metadata().unwrap();
         producer.begin_transaction().unwrap();
         producer
-            .send_offsets_to_transaction(&at(TOPIC, 100), &group, PATIENCE)
+            .send_offsets_to_transaction(&at(TOPIC, 100), &group, TIMEOUT)
             .unwrap();
     };
     commit_in_transaction(&cluster, ended);
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.commit_transaction(TIMEOUT).unwrap();
     wait_equal("the offset", 100, || committed(&cluster, ended, TOPIC));
     commit_in_transaction(&cluster, pending);
 
@@ -129,15 +129,15 @@ fn a_topic_that_is_created_again_while_its_coordinator_is_paused_has_no_offsets(
     recreate(&cluster, &others);
     // The kill gets the node fenced without waiting for its session timeout.
     cluster[node].kill();
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.commit_transaction(TIMEOUT).unwrap();
 
     for group in [plain, ended, pending] {
         let consumer = consumer(&cluster, group);
         consumer.subscribe(&[TOPIC]).unwrap();
         let mut offsets = Vec::new();
-        clients::consume(&consumer, 1, PATIENCE, |it| offsets.push(it.offset()));
+        clients::consume(&consumer, 1, TIMEOUT, |it| offsets.push(it.offset()));
         assert_eq!(offsets, [0], "{group}");
-        clients::consume(&consumer, 149, PATIENCE, |_| ());
+        clients::consume(&consumer, 149, TIMEOUT, |_| ());
     }
     commit(&cluster, ended, TOPIC, 20);
     others.iter().for_each(|id| cluster[*id].kill());
@@ -198,11 +198,11 @@ fn a_transaction_times_out_after_the_death_of_a_coordinator_whose_clock_was_ahea
         .set("transactional.id", id)
         .set("transaction.timeout.ms", "5000");
     let producer = clients::producer(&config, &Deliveries::default());
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     producer.begin_transaction().unwrap();
     let record = BaseRecord::with_opaque_to(TOPIC, Box::new(0));
     clients::send(&producer, record.partition(0).payload(&b"open"[..]));
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     let started_ms = transactions::describe(&mut cluster[3].wire(), id).transaction_start_time_ms;
     let started = SystemTime::UNIX_EPOCH + Duration::from_millis(started_ms as u64);
     assert!(started > SystemTime::now() + Duration::from_secs(3600));
@@ -210,7 +210,7 @@ fn a_transaction_times_out_after_the_death_of_a_coordinator_whose_clock_was_ahea
     cluster[3].kill();
     cluster.write(TOPIC, "later");
     let reader = clients::consumer(&cluster.bootstrap(), TOPIC, 1);
-    clients::consume(&reader, 1, PATIENCE, |it| {
+    clients::consume(&reader, 1, TIMEOUT, |it| {
         assert_eq!(it.payload(), Some(&b"later"[..]))
     });
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::can_stop::{can_stop, reserve};
 use crate::harness::node::{ADMIN_PORT, CONTROLLER_PORT, Node};
 use crate::harness::security::{ADMIN, APP, Peers};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::restores::{assert_holds, write};
 use crate::support::calls;
 use crate::support::wire::Wire;
@@ -255,7 +255,7 @@ fn the_controller_listener_serves_the_requests_of_kafkas_quorum_tool() {
     );
     assert_refused(&cluster, &list, "it is a controller listener");
     wire.send(12, &MetadataRequest::default());
-    assert!(wire.is_closed_within(PATIENCE));
+    assert!(wire.is_closed_within(TIMEOUT));
     cluster[1].wait_log(&["point it at a client listener"]);
 }
 
@@ -272,7 +272,7 @@ fn a_secured_controller_listener_needs_a_log_in_and_rights() {
     let connect = || Wire::connect(cluster[2].address(CONTROLLER_PORT));
     let mut stranger = connect();
     stranger.send(1, &describe_controllers());
-    assert!(stranger.is_closed_within(PATIENCE));
+    assert!(stranger.is_closed_within(TIMEOUT));
 
     let denied = ResponseError::ClusterAuthorizationFailed.code();
     let mut app = Node::log_in(connect(), APP);

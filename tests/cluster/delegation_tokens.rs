@@ -5,7 +5,7 @@ use kafka_protocol::messages::CreateDelegationTokenRequest;
 
 use crate::harness::node::{CLIENT_PORT, INTERNAL_PORT, Node};
 use crate::harness::security::{APP, Peers};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::support::broker_binary;
 use crate::support::tokens::{SHA_512, TOKEN_AUTH, Token, scram_exchange};
 use crate::support::wire::Wire;
@@ -49,7 +49,7 @@ fn a_token_holds_on_every_broker_with_the_secret() {
             .error_code,
         0
     );
-    assert!(session.is_closed_within(PATIENCE));
+    assert!(session.is_closed_within(TIMEOUT));
 
     // The node is down during a revocation, and returns with another secret, and then with the right one.
     cluster[3].kill();

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::addresses::bind_at;
 use crate::harness::node::{ADMIN_PORT, CONTROLLER_PORT, INTERNAL_PORT, Node};
 use crate::harness::security::{Operation, Resource};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::support::calls::{self, text};
 use crate::support::wire::Wire;
 
@@ -108,7 +108,7 @@ fn wait_reason(node: &Node, words: &str) {
 /// Sends this preamble, and returns everything that the port sends before it closes the connection.
 fn response_to(address: SocketAddr, magic: &[u8], version: u8) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
         .write_all(&[magic, &[0, 1, 0, version]].concat())
         .unwrap();
@@ -120,7 +120,7 @@ fn response_to(address: SocketAddr, magic: &[u8], version: u8) -> String {
 }
 
 #[test]
-fn a_broker_starts_and_refuses_strangers() {
+fn a_broker_starts_and_refuses_unauthenticated_peers() {
     let mut cluster = configure(1, 1);
     // A fixed port, so that the test finds it.
     let listeners = cluster[1].listeners();
@@ -162,7 +162,7 @@ fn a_broker_starts_and_refuses_strangers() {
     }
     let mut client = Wire::connect(controller);
     client.send(0, &ApiVersionsRequest::default());
-    assert!(client.is_closed_within(PATIENCE));
+    assert!(client.is_closed_within(TIMEOUT));
 
     let add = AddRaftVoterRequest::default()
         .with_cluster_id(None)
@@ -331,13 +331,14 @@ fn a_broker_follows_controllers_that_move_and_leaves_their_former_addresses() {
     open_topic(&cluster, "restarted");
 
     // A broker that still used the former addresses would dial them every 100 ms.
-    let heirs = Vec::from_iter(former.iter().map(|it| TcpListener::bind(it).unwrap()));
-    for heir in &heirs {
+    let old_address_listeners =
+        Vec::from_iter(former.iter().map(|it| TcpListener::bind(it).unwrap()));
+    for heir in &old_address_listeners {
         heir.set_nonblocking(true).unwrap();
     }
     let mut dialed_at = Instant::now();
     wait_until("two seconds without a connection", || {
-        if heirs.iter().any(|it| it.accept().is_ok()) {
+        if old_address_listeners.iter().any(|it| it.accept().is_ok()) {
             dialed_at = Instant::now();
         }
         dialed_at.elapsed() > Duration::from_secs(2)

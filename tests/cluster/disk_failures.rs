@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::clients::{self, Deliveries};
 use crate::harness::node::{ADMIN_PORT, Node};
 use crate::harness::requests::{NO_LEADER, sorted};
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::power::filesystem::is_unavailable;
 use crate::share_groups::{member, start_at_zero};
 use crate::support::batch::Batch;
@@ -84,7 +84,7 @@ impl Writer {
             clients::send(&self.producer, record.payload(value.as_bytes()));
         }
         self.sent += 60;
-        self.producer.flush(PATIENCE).unwrap();
+        self.producer.flush(TIMEOUT).unwrap();
         assert_eq!(self.deliveries.with(|it| it.failed.clone()), []);
     }
 
@@ -92,7 +92,7 @@ impl Writer {
     fn assert_consumed(&self, cluster: &Cluster) {
         let consumer = clients::consumer(&cluster.bootstrap(), "t", PARTITIONS);
         let mut read = BTreeSet::new();
-        clients::consume(&consumer, self.sent, PATIENCE, |message| {
+        clients::consume(&consumer, self.sent, TIMEOUT, |message| {
             let number = str::from_utf8(message.payload().unwrap()).unwrap();
             read.insert((
                 number.parse().unwrap(),
@@ -426,7 +426,7 @@ fn the_last_copies_on_an_unmounted_disk_are_given_up_only_by_force() {
 
 #[test]
 #[ignore = "gate, release"]
-fn a_node_exits_if_no_controller_hears_of_its_failed_disk() {
+fn a_node_exits_if_no_controller_confirms_its_failed_disk() {
     let Some(mut cluster) = start(1, &[("log.dir.failure.timeout.ms", "500")]) else {
         return;
     };

@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use crate::clients::{self, Deliveries};
 use crate::harness::disk::copy_over;
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::support::batch::Received;
 
 fn produce(cluster: &Cluster, topic: &str, values: &[&str]) {
@@ -17,7 +17,7 @@ fn produce(cluster: &Cluster, topic: &str, values: &[&str]) {
     for value in values {
         let record = BaseRecord::with_opaque_to(topic, Box::new(0));
         clients::send(&producer, record.payload(value.as_bytes()));
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     }
     assert_eq!(deliveries.acknowledged_count(), values.len());
 }
@@ -27,7 +27,7 @@ fn consume(cluster: &Cluster, topic: &str, count: usize) -> Vec<String> {
         clients::consumer(&cluster.bootstrap(), topic, 1),
         Vec::new(),
     );
-    clients::consume(&consumer, count, PATIENCE, |message| {
+    clients::consume(&consumer, count, TIMEOUT, |message| {
         values.push(String::from_utf8_lossy(message.payload().unwrap()).into_owned());
     });
     values

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::clients;
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::NO_LEADER;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for};
 use crate::repair::assert_consumed;
 use crate::share_groups::{coordinator, member, start_at_zero};
 use crate::support::batch::Batch;
@@ -203,7 +203,7 @@ fn groups_read_the_records_that_take_the_offsets_of_lost_ones() {
     before.take(2);
     assert_eq!(before.acknowledge(&[(0, 1, ACCEPT)]), 0);
     let consumer = group_consumer(&cluster);
-    clients::consume(&consumer, 2, PATIENCE, |_| {});
+    clients::consume(&consumer, 2, TIMEOUT, |_| {});
     consumer.commit_consumer_state(CommitMode::Sync).unwrap();
     drop(consumer);
     // As `group reset-offsets` and older clients do, without a leader epoch.
@@ -233,7 +233,7 @@ fn groups_read_the_records_that_take_the_offsets_of_lost_ones() {
     wait_equal("the group's offset", (0, 1), || committed(&cluster));
     let taken = member(&cluster, "share", "after", "t").take(1);
     assert_eq!(taken[0], (1, 1));
-    clients::consume(&group_consumer(&cluster), 1, PATIENCE, |message| {
+    clients::consume(&group_consumer(&cluster), 1, TIMEOUT, |message| {
         assert_eq!(message.payload(), Some(&b"new"[..]));
     });
 

@@ -13,7 +13,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, Prod
 
 use crate::bootstrap_servers::set_servers;
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::support::broker_binary;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -93,7 +93,7 @@ fn delivery_error(cluster: &Cluster, topic: &str) -> Option<RDKafkaErrorCode> {
         .unwrap();
     let record = BaseRecord::<(), _>::to(topic).payload("value");
     producer.send(record).unwrap();
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     delivered.recv().unwrap()
 }
 

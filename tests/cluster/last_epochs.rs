@@ -34,7 +34,7 @@ pub fn fetch_after(node: &Node, offset: i64, epoch: i32) -> Fetched {
 
 #[test]
 #[ignore = "gate"]
-fn leader_and_followers_tell_where_a_log_diverges() {
+fn leader_and_followers_return_the_diverging_epoch() {
     use Fetched::{Diverging, Error, Nothing, Records};
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);

@@ -10,7 +10,7 @@ use rdkafka::consumer::BaseConsumer;
 use serde_json::{Value, json};
 
 use crate::clients;
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::support::batch::Batch;
 use crate::support::calls::{PRODUCE_BY_NAME, describe_topic, produce_ok, produce_request};
 use crate::support::wire::Wire;
@@ -88,7 +88,7 @@ impl Application {
                 assert_eq!((it.error_code, it.base_offset), (0, self.rounds.into()));
             }
         }
-        clients::consume(&self.consumer, PARTITIONS as usize, PATIENCE, |it| {
+        clients::consume(&self.consumer, PARTITIONS as usize, TIMEOUT, |it| {
             assert_eq!(it.payload(), Some(value.as_bytes()))
         });
         self.rounds += 1;
@@ -98,7 +98,7 @@ impl Application {
 
     #[track_caller]
     fn run_until(&mut self, is_reached: impl Fn(&mut Self) -> bool) {
-        let end = Instant::now() + 2 * PATIENCE;
+        let end = Instant::now() + 2 * TIMEOUT;
         while !is_reached(self) {
             assert!(Instant::now() < end, "{}", status(&self.cluster, 1));
             (0..10).for_each(|_| self.round());

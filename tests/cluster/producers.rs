@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 
 use crate::clients::{self, Deliveries};
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::support::batch::{Batch, now_ms};
 use crate::support::calls;
 
@@ -49,7 +49,7 @@ fn assert_admits_new_producers(cluster: &Cluster, node: &Node) {
     let producer = clients::producer(config.set("enable.idempotence", "true"), &deliveries);
     let record = BaseRecord::with_opaque_to("other", Box::new(0));
     clients::send(&producer, record.payload(&b"new"[..]));
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(deliveries.acknowledged_count(), 1);
     wait_until("the producers are counted", || {
         node.metric("producer_state_bytes") > 0.0

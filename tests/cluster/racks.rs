@@ -9,7 +9,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::clients;
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::support::calls::{self, FETCH_BY_NAME};
 
 /// Node 1 leads `t`, which has one record, and node 2 serves it to `rack-2`.
@@ -65,7 +65,7 @@ fn librdkafka_reads_committed_records_in_its_rack_and_outlives_that_replica() {
         .unwrap();
     consumer.assign(&partitions).unwrap();
     let expect = |value: &str| {
-        clients::consume(&consumer, 1, PATIENCE, |it| {
+        clients::consume(&consumer, 1, TIMEOUT, |it| {
             assert!(
                 it.payload() == Some(value.as_bytes()),
                 "offset {}",
@@ -76,23 +76,23 @@ fn librdkafka_reads_committed_records_in_its_rack_and_outlives_that_replica() {
     expect("first");
 
     let producer: BaseProducer = config().set("transactional.id", "writer").create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     let send = |value: &str| {
         producer.begin_transaction().unwrap();
         producer
             .send(BaseRecord::<(), _>::to("t").payload(value))
             .unwrap();
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     };
     send("aborted");
     wait_equal("the follower's LSO and high watermark", (1, 2), || {
         let data = fetch(&cluster[2], "rack-2", 0);
         (data.last_stable_offset, data.high_watermark)
     });
-    producer.abort_transaction(PATIENCE).unwrap();
+    producer.abort_transaction(TIMEOUT).unwrap();
     let large = "x".repeat(500_000);
     send(&large);
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.commit_transaction(TIMEOUT).unwrap();
     expect(&large);
     wait_until("the follower to count what it sent", || {
         cluster[2].metric("sent_bytes_total") > 500_000.0
@@ -164,7 +164,7 @@ fn leader_and_follower_answer_fetches_by_rack() {
 
 /// Without a quorum the ISR cannot shrink, so the nodes must detect the lost contact themselves.
 #[test]
-fn consumers_go_to_the_leader_while_it_and_the_follower_do_not_hear_each_other() {
+fn consumers_go_to_the_leader_while_it_is_partitioned_from_the_follower() {
     let mut cluster = start();
     cluster[3].pause();
     cluster[2].pause();

@@ -11,7 +11,7 @@ use crate::clients;
 use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::node::Node;
 use crate::harness::requests::NO_LEADER;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::power::filesystem::is_unavailable;
 use crate::support::calls;
 use crate::support::skip::current_test;
@@ -33,7 +33,7 @@ pub fn write_segments(cluster: &Cluster, topic: &str) -> Vec<String> {
 pub fn assert_consumed(cluster: &Cluster, topic: &str, expected: &[impl AsRef<[u8]>]) {
     let consumer = clients::consumer(&cluster.bootstrap(), topic, 1);
     let mut values = expected.iter().map(AsRef::as_ref);
-    clients::consume(&consumer, expected.len(), PATIENCE, |message| {
+    clients::consume(&consumer, expected.len(), TIMEOUT, |message| {
         assert!(
             message.payload() == values.next(),
             "{topic} at {}",

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::clients::{self, Deliveries};
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::support::calls::LATEST;
 
 const SHORT_SESSIONS: (&str, &str) = ("broker.session.timeout.ms", "5000");
@@ -36,7 +36,7 @@ pub fn write(cluster: &Cluster, topic: &str, value: &str) {
     let producer = clients::producer(config.set("enable.idempotence", "true"), &deliveries);
     let record = BaseRecord::with_opaque_to(topic, Box::new(0));
     clients::send(&producer, record.payload(value.as_bytes()));
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(deliveries.acknowledged_count(), 1);
 }
 
@@ -44,7 +44,7 @@ pub fn write(cluster: &Cluster, topic: &str, value: &str) {
 pub fn assert_holds(cluster: &Cluster, topic: &str, expected: &[&str]) {
     let mut values = Vec::new();
     let consumer = clients::consumer(&cluster.bootstrap(), topic, 1);
-    clients::consume(&consumer, expected.len(), PATIENCE, |message| {
+    clients::consume(&consumer, expected.len(), TIMEOUT, |message| {
         values.push(String::from_utf8_lossy(message.payload().unwrap()).into_owned());
     });
     assert_eq!(values, expected);

@@ -15,7 +15,7 @@ use crate::harness::network::Network;
 use crate::harness::node::Node;
 use crate::harness::registry::{is_outage, schema};
 use crate::harness::security::{APP, Operation, Peers, Resource};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::support::batch::Batch;
 use crate::support::skip;
 
@@ -49,7 +49,7 @@ fn produce(
     let mut record = BaseRecord::with_opaque_to(topic, Box::new(0));
     (record.key, record.payload) = (key, value);
     clients::send(&producer, record);
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     deliveries.with(|it| it.failed.pop().map_or(Ok(()), |it| Err(it.1)))
 }
 

@@ -13,7 +13,7 @@ use crate::harness::node::{ADMIN_PORT, Node};
 use crate::harness::security::{
     APP, NODE, Operation, PeerListener, Peers, Resource, log_in, password,
 };
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::support::batch::Batch;
 use crate::support::calls::{self, LATEST, text};
 
@@ -105,14 +105,14 @@ fn a_transaction_commits(cluster: &Cluster) {
         .set("transactional.id", "writer")
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     producer.begin_transaction().unwrap();
     for topic in [TOPIC, "other"] {
         let record = BaseRecord::<(), _>::to(topic).payload("third");
         producer.send(record).unwrap();
     }
-    producer.flush(PATIENCE).unwrap();
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
+    producer.commit_transaction(TIMEOUT).unwrap();
     wait_equal("the offsets after the markers", [4, 2], || {
         [TOPIC, "other"].map(|topic| cluster.offset(topic, LATEST))
     });

@@ -9,7 +9,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use crate::clients;
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::{NO_LEADER, sorted};
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::support::{calls, groups};
 
 #[test]
@@ -114,7 +114,7 @@ fn wait_leaderless(cluster: &Cluster, topic: &str) {
     }
     let client: BaseConsumer = clients::config(&cluster.bootstrap()).create().unwrap();
     wait_equal("librdkafka's leader", Some(NO_LEADER), || {
-        let metadata = client.fetch_metadata(Some(topic), PATIENCE).ok()?;
+        let metadata = client.fetch_metadata(Some(topic), TIMEOUT).ok()?;
         Some(metadata.topics()[0].partitions()[0].leader())
     });
 }

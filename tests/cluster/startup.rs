@@ -10,7 +10,7 @@ use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use serde_json::json;
 
 use crate::harness::node::{CLIENT_PORT, CONTROLLER_PORT, Node, signal};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::support::wire::{Wire, decode_response, encode_request};
 use crate::support::{broker_binary, calls, temp_dir, two_cores, wait};
 
@@ -67,7 +67,7 @@ fn metadata_lists_a_broker_throughout_a_restart_of_all_nodes() {
     let request = encode_request(12, 1, &MetadataRequest::default());
     // Poll rapidly, because a node is registered but fenced only for the duration of one metadata write.
     let first_response = |node: &Node| {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let response = Wire::try_connect(node.address(CLIENT_PORT)).and_then(|mut wire| {
                 wire.send_frame(&request)?;
@@ -152,7 +152,7 @@ impl Drop for Dev {
     fn drop(&mut self) {
         if let Ok(None) = self.0.try_wait() {
             signal(&self.0, libc::SIGTERM);
-            wait(&mut self.0, PATIENCE);
+            wait(&mut self.0, TIMEOUT);
         }
     }
 }
@@ -202,7 +202,7 @@ fn cluster_dev_runs_three_nodes_until_ctrl_c() {
 
     // SAFETY: a plain system call. Like a terminal, it signals the child's whole process group.
     unsafe { libc::killpg(dev.0.id() as i32, libc::SIGINT) };
-    let code = wait(&mut dev.0, PATIENCE).and_then(|status| status.code());
+    let code = wait(&mut dev.0, TIMEOUT).and_then(|status| status.code());
     assert_eq!(code, Some(0), "{}", read_log());
     for pid in field("pids=").split(',') {
         assert!(!Path::new("/proc").join(pid).exists(), "{pid} still runs");

@@ -22,7 +22,7 @@ use crate::clients;
 use crate::harness::disk::flip;
 use crate::harness::node::Node;
 use crate::harness::object_store::{ObjectStore, SECRET};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::last_epochs::{Fetched, fetch_after};
 use crate::share_groups;
 use crate::support::batch::{Batch, Received, now_ms};
@@ -222,7 +222,7 @@ fn initials(cluster: &Cluster, topic: &str, count: usize) -> String {
         clients::consumer(&cluster.bootstrap(), topic, 1),
         String::new(),
     );
-    clients::consume(&consumer, count, PATIENCE, |it| {
+    clients::consume(&consumer, count, TIMEOUT, |it| {
         assert_eq!(it.offset(), found.len() as i64);
         found.push(it.payload().unwrap()[0].into());
     });
@@ -317,7 +317,7 @@ fn librdkafka_skips_aborted_transactions_in_the_store() {
     cluster.create("t", &[1], TIERED);
     let mut config = clients::config(&cluster.bootstrap());
     let producer: BaseProducer = config.set("transactional.id", "p").create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     let value = vec![b'x'; 400_000];
     for key in ["kept", "aborted", "kept", "aborted", "kept"] {
         producer.begin_transaction().unwrap();
@@ -326,17 +326,17 @@ fn librdkafka_skips_aborted_transactions_in_the_store() {
                 .send(BaseRecord::to("t").key(key).payload(&value))
                 .unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
         match key {
-            "kept" => producer.commit_transaction(PATIENCE).unwrap(),
-            _ => producer.abort_transaction(PATIENCE).unwrap(),
+            "kept" => producer.commit_transaction(TIMEOUT).unwrap(),
+            _ => producer.abort_transaction(TIMEOUT).unwrap(),
         }
     }
     wait_until("both are remote", || {
         listed(&cluster[1], EARLIEST_LOCAL).is_ok_and(|it| it.0 >= 16)
     });
     let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
-    clients::consume(&consumer, 9, PATIENCE, |it| {
+    clients::consume(&consumer, 9, TIMEOUT, |it| {
         assert_eq!(it.key(), Some(&b"kept"[..]))
     });
 }
@@ -682,7 +682,7 @@ fn a_store_of_the_first_format_is_restored() {
     assert!(cluster.run("tier verify").contains("intact"));
     let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
     let mut values = Vec::new();
-    clients::consume(&consumer, 3, PATIENCE, |it| {
+    clients::consume(&consumer, 3, TIMEOUT, |it| {
         values.push(it.payload().unwrap().to_vec())
     });
     assert_eq!(values, [&b"plain"[..], b"committed", b"last"]);

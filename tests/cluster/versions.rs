@@ -4,13 +4,13 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
-use crate::harness::{Cluster, PATIENCE, wait_for};
+use crate::harness::{Cluster, TIMEOUT, wait_for};
 
 const CONTROLLER_MAGIC: &[u8] = b"RMQUORUM";
 const BROKER_MAGIC: &[u8] = b"\xF2RMP";
 
 fn offer(stream: &mut TcpStream, magic: &[u8], min: u8, max: u8) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(&[magic, &[0, min, 0, max]].concat())?;
     let mut theirs = vec![0; magic.len() + 4];
     stream.read_exact(&mut theirs)?;

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::clients;
 use crate::harness::node::Node;
-use crate::harness::{Cluster, PATIENCE, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_for, wait_until};
 use crate::support::calls::{self, LATEST};
 
 fn describe(node: &Node, version: i16) -> describe_quorum_response::PartitionData {
@@ -63,7 +63,7 @@ fn three_voters_grow_to_five_and_shrink_under_load() {
             thread::sleep(Duration::from_millis(5));
         }
     });
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(cluster.read("t"), sent);
 }
 

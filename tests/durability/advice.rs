@@ -835,7 +835,7 @@ fn metadata_is_rebuilt_from_all_directories_or_from_those_that_are_left() {
 
 #[test]
 #[ignore = "gate, release"]
-fn a_rebuild_leaves_no_folder_out_without_a_word() {
+fn a_rebuild_skips_no_folder_silently() {
     let Some(mut node) = Node::new(&["a", "b"]) else {
         return;
     };

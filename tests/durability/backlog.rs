@@ -13,7 +13,7 @@ use crate::power::workload::{KnownTopic, Model};
 use crate::support::backlog::{Load, RUN_BYTES, backlog_files, files, format, is_marked};
 use crate::support::batch::{Batch, now_ms, read_batches};
 use crate::support::calls::{self, LATEST, create_topic, delete_topic, list_offsets, pin};
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::{
     Broker, Ended, Settings, broker_binary, lacks_own_process, pair_of_cores, run_to_end, skip,
     temp_dir, transactions, two_cores, wait_until,
@@ -127,7 +127,7 @@ fn librdkafka_reads_committed_records_from_the_backlog_after_a_kill() {
     }
     let mut committed = (0..offsets.len()).filter(|number| number % 8 >= 4);
     let reader = consumer(&broker.bootstrap(), "t", 1);
-    consume(&reader, offsets.len() / 2, PATIENCE, |message| {
+    consume(&reader, offsets.len() / 2, TIMEOUT, |message| {
         let number = committed.next().unwrap();
         assert_eq!(message.offset(), offsets[number]);
         assert!(message.payload() == Some(value(number).as_bytes()));
@@ -321,6 +321,6 @@ fn salvage_gives_up_the_batch_that_stops_write_back() {
     let last = calls::produce_ok(&mut broker.wire(), "known", 0, batch);
     let (reader, mut found) = (consumer(&broker.bootstrap(), "known", 1), Vec::new());
     let kept = Vec::from_iter((0..=last).filter(|it| !lost.contains(it)));
-    consume(&reader, kept.len(), PATIENCE, |it| found.push(it.offset()));
+    consume(&reader, kept.len(), TIMEOUT, |it| found.push(it.offset()));
     assert_eq!(found, kept);
 }

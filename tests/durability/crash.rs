@@ -32,7 +32,7 @@ use crate::support::calls::{
 use crate::support::wire::{Outcome, Wire, decode_response};
 use crate::support::{Broker, Settings, lacks_own_process, two_cores, unique_topic, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Seeded from `RINGMAIN_TEST_SEED` if set, else from the clock. Prints the seed, so that a failure can be repeated.
 fn announced_random(test: &str) -> SimRandom {
@@ -93,7 +93,7 @@ fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
     };
     for round in 0..10 {
         let before = deliveries.acknowledged_count();
-        support::eventually("records are acknowledged", PATIENCE, || {
+        support::eventually("records are acknowledged", TIMEOUT, || {
             deliveries.acknowledged_count() > before
         });
         thread::sleep(Duration::from_millis(100 + random.below(700)));
@@ -106,7 +106,7 @@ fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
     stop.store(true, Ordering::Relaxed);
     let sent = worker.join().expect("the producing thread");
     producer
-        .flush(PATIENCE)
+        .flush(TIMEOUT)
         .expect("everything is delivered in the end");
 
     let places: HashMap<(i32, i64), usize> = deliveries.with(|it| {
@@ -125,7 +125,7 @@ fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
     let consumer = consumer(&bootstrap, &topic, PARTITIONS);
     let mut next = vec![0; PARTITIONS as usize];
     let mut last = vec![None; PARTITIONS as usize];
-    consume(&consumer, sent, PATIENCE, |message| {
+    consume(&consumer, sent, TIMEOUT, |message| {
         let partition = message.partition() as usize;
         assert_eq!(
             message.offset(),
@@ -175,7 +175,7 @@ fn try_call<R: Request>(wire: &mut Wire, version: i16, request: &R) -> Option<R:
     let frame = support::wire::encode_request(version, 1, request);
     wire.send_frame(&frame).ok()?;
     match wire.outcome() {
-        Outcome::Answered(frame) => Some(decode_response::<R>(version, 1, frame)),
+        Outcome::Responded(frame) => Some(decode_response::<R>(version, 1, frame)),
         _ => None,
     }
 }
@@ -228,7 +228,7 @@ fn change_until_broken(
     random: &mut SimRandom,
     round: i32,
 ) -> Pending {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     for number in 0.. {
         assert!(Instant::now() < end, "the broker was not killed");
         let known: Vec<String> = model.keys().cloned().collect();

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::clients;
 use crate::support::batch::Batch;
 use crate::support::calls::{self, code};
-use crate::support::waiting::{PATIENCE, wait_equal, wait_until};
+use crate::support::waiting::{TIMEOUT, wait_equal, wait_until};
 use crate::support::{Broker, Ended, Settings, broker_binary, lacks_own_process, run_to_end, skip};
 
 const CONFIG: &str = "ringmain.shards = 1\nringmain.commit.log.bytes = 4194304\n";
@@ -131,7 +131,7 @@ fn leader_epoch(broker: &Broker) -> i32 {
 #[track_caller]
 fn assert_consumed(broker: &Broker, expected: &[&str]) {
     let (consumer, mut found) = (clients::consumer(&broker.bootstrap(), "t", 1), Vec::new());
-    clients::consume(&consumer, expected.len(), PATIENCE, |message| {
+    clients::consume(&consumer, expected.len(), TIMEOUT, |message| {
         let value = String::from_utf8_lossy(message.payload().unwrap());
         found.push(value.split(';').next().unwrap().to_owned());
     });

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::clients::{self, Deliveries};
 use crate::support::batch::{Batch, Received};
 use crate::support::log_dirs::{MOVE_RATE, move_to, places, wait_settled};
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::{
     Broker, Settings, broker_binary, calls, groups, lacks_own_process, skip, transactions,
     wait_until,
@@ -84,7 +84,7 @@ impl Load {
                 thread::sleep(Duration::from_millis(1));
                 producer.poll(Duration::ZERO);
             }
-            producer.flush(PATIENCE).unwrap();
+            producer.flush(TIMEOUT).unwrap();
             count
         });
         Self {
@@ -108,7 +108,7 @@ impl Load {
         assert_eq!(self.deliveries.acknowledged_count(), count);
         broker.kill_and_restart();
         let consumer = clients::consumer(&broker.bootstrap(), TOPIC, 1);
-        clients::consume(&consumer, count, PATIENCE, |it| {
+        clients::consume(&consumer, count, TIMEOUT, |it| {
             let number = format!("{} ", it.offset());
             assert!(it.payload().unwrap().starts_with(number.as_bytes()));
         });

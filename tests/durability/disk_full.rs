@@ -33,12 +33,12 @@ const CONFIG: &str = "ringmain.commit.log.bytes = 4194304\nlog.segment.bytes = 1
 const SMALL: (usize, usize) = (2, 300);
 const LARGE: (usize, usize) = (20, 10_000);
 /// Well above the broker's retry backoff.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// A little more than the broker's reserve, which is an eighth of the disk here.
 const NEARLY_FULL_BYTES: u64 = DISK_BYTES / 8 + (8 << 20);
 const DISK_BYTES: u64 = 96 << 20;
 /// An append gets a response within this time, even on a full disk.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// A file system of its own, and a broker on it.
 struct Full {
@@ -133,7 +133,10 @@ impl Log {
         let started = Instant::now();
         let answer = produce(wire, self.topic, self.partition, batch);
         let took = started.elapsed();
-        assert!(took < ANSWER_MAX, "an append was answered after {took:?}");
+        assert!(
+            took < RESPONSE_TIME_MAX,
+            "an append was answered after {took:?}"
+        );
         if answer.error_code == 0 {
             self.acknowledged.insert(answer.base_offset, number);
             return true;
@@ -183,8 +186,8 @@ impl Log {
 }
 
 /// Appends until all partitions have failed many times in a row, which means that the commit log is full too.
-fn append_until_refused(wire: &mut Wire, logs: &mut [Log], patience: Duration) {
-    let end = Instant::now() + patience;
+fn append_until_refused(wire: &mut Wire, logs: &mut [Log], time_limit: Duration) {
+    let end = Instant::now() + time_limit;
     let mut refused_in_a_row = 0;
     let mut turn = 0;
     while refused_in_a_row < 3 * logs.len() {
@@ -210,7 +213,7 @@ fn check_all(wire: &mut Wire, logs: &[Log]) {
 fn resume(wire: &mut Wire, logs: &mut [Log]) {
     for log in logs {
         for size in [SMALL, LARGE] {
-            eventually("writes resume by themselves", PATIENCE, || {
+            eventually("writes resume by themselves", TIMEOUT, || {
                 log.append(wire, size)
             });
         }
@@ -251,7 +254,7 @@ fn a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space() {
     for left_bytes in [0, NEARLY_FULL_BYTES] {
         resume(&mut wire, &mut kept);
         let ballast = full.fill_up(left_bytes);
-        append_until_refused(&mut wire, &mut kept, PATIENCE);
+        append_until_refused(&mut wire, &mut kept, TIMEOUT);
         println!("full, {} bytes left", full.mounted.free_bytes());
         check_all(&mut wire, &kept);
         remove(&ballast);
@@ -274,7 +277,7 @@ fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
     resume(&mut wire, &mut logs);
     // The broker notices a full disk within a second, and then refuses appends before it writes them.
     let mut round = 0;
-    eventually("a commit log without space", PATIENCE, || {
+    eventually("a commit log without space", TIMEOUT, || {
         round += 1;
         let mut copy = std::process::Command::new("cp");
         copy.args(["-a", "--reflink=always"])
@@ -329,13 +332,13 @@ fn a_full_disk_is_emptied_by_deletions() {
         assert!(shortened.append(&mut wire, LARGE));
     }
     full.fill_up(NEARLY_FULL_BYTES);
-    append_until_refused(&mut wire, &mut kept, PATIENCE);
+    append_until_refused(&mut wire, &mut kept, TIMEOUT);
     check_all(&mut wire, &passing);
     create_topic(&mut wire, "another", 1);
     delete_records(&mut wire, "shortened", 0, 600);
     shortened.check(&mut wire);
     resume(&mut wire, &mut kept[..1]);
-    append_until_refused(&mut wire, &mut kept, PATIENCE);
+    append_until_refused(&mut wire, &mut kept, TIMEOUT);
     delete_topic(&mut wire, "passing");
     resume(&mut wire, &mut kept);
     check_all(&mut wire, &kept);
@@ -402,7 +405,7 @@ fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
         next: 0,
         newest: BTreeMap::new(),
     };
-    let end = Instant::now() + 4 * PATIENCE;
+    let end = Instant::now() + 4 * TIMEOUT;
     // Write twice the disk's capacity.
     while passing.acknowledged.len() * LARGE.0 * LARGE.1 < 2 * DISK_BYTES as usize {
         assert!(Instant::now() < end, "the disk is full of old records");
@@ -415,7 +418,7 @@ fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
     passing.check(&mut wire);
     kept.check(&mut wire);
     assert_eq!(list_offsets(&mut wire, "kept", 0, EARLIEST).offset, 0);
-    eventually("old records of each key are gone", 2 * PATIENCE, || {
+    eventually("old records of each key are gone", 2 * TIMEOUT, || {
         keyed.append(&mut wire);
         keyed.is_compacted(&mut wire)
     });
@@ -433,7 +436,7 @@ fn a_kill_on_a_full_disk_loses_nothing() {
     let mut kept = Log::all("kept", 6);
     resume(&mut wire, &mut kept);
     let ballast = full.fill_up(NEARLY_FULL_BYTES);
-    append_until_refused(&mut wire, &mut kept, PATIENCE);
+    append_until_refused(&mut wire, &mut kept, TIMEOUT);
     full.broker.kill_and_restart();
     let mut wire = full.broker.wire();
     check_all(&mut wire, &kept);
@@ -469,16 +472,16 @@ fn a_full_disk_refuses_offsets_and_takes_them_again_when_there_is_space() {
         (acknowledged == next, acknowledged)
     };
     for left_bytes in [0, NEARLY_FULL_BYTES] {
-        eventually("offsets are taken", PATIENCE, || commit(&mut wire).0);
+        eventually("offsets are taken", TIMEOUT, || commit(&mut wire).0);
         let ballast = full.fill_up(left_bytes);
-        append_until_refused(&mut wire, &mut kept, PATIENCE);
-        eventually("offsets are refused", PATIENCE, || !commit(&mut wire).0);
+        append_until_refused(&mut wire, &mut kept, TIMEOUT);
+        eventually("offsets are refused", TIMEOUT, || !commit(&mut wire).0);
         remove(&ballast);
-        eventually("offsets are taken again", PATIENCE, || commit(&mut wire).0);
+        eventually("offsets are taken again", TIMEOUT, || commit(&mut wire).0);
         let (_, acknowledged) = commit(&mut wire);
         full.broker.kill_and_restart();
         wire = full.broker.wire();
-        eventually("the group is loaded", PATIENCE, || {
+        eventually("the group is loaded", TIMEOUT, || {
             let (error_code, offset) = groups::committed(&mut wire, "group", "kept", 0);
             error_code == 0 && offset >= acknowledged
         });
@@ -498,18 +501,18 @@ fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back() {
     groups::find_coordinator(&mut wire, "group");
     let commits =
         |wire: &mut Wire, topic| groups::commit(wire, "group", (-1, ""), topic, (0, 1_000)) == 0;
-    eventually("offsets are taken", PATIENCE, || {
+    eventually("offsets are taken", TIMEOUT, || {
         commits(&mut wire, "short-lived") && commits(&mut wire, "kept")
     });
     let ballast = full.fill_up(NEARLY_FULL_BYTES);
-    append_until_refused(&mut wire, &mut Log::all("kept", 6), PATIENCE);
-    eventually("offsets are refused", PATIENCE, || {
+    append_until_refused(&mut wire, &mut Log::all("kept", 6), TIMEOUT);
+    eventually("offsets are refused", TIMEOUT, || {
         !commits(&mut wire, "kept")
     });
     delete_topic(&mut wire, "short-lived");
     create_topic(&mut wire, "short-lived", 1);
     remove(&ballast);
-    eventually("offsets are taken again", PATIENCE, || {
+    eventually("offsets are taken again", TIMEOUT, || {
         commits(&mut wire, "kept")
     });
     let committed = |wire: &mut Wire, topic| groups::committed(wire, "group", topic, 0);
@@ -530,20 +533,20 @@ fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back_after_a_restart() 
     groups::find_coordinator(&mut wire, "group");
     let commit =
         |wire: &mut Wire, topic| groups::commit(wire, "group", (-1, ""), topic, (0, 1_000));
-    eventually("offsets are taken", PATIENCE, || {
+    eventually("offsets are taken", TIMEOUT, || {
         commit(&mut wire, "short-lived") == 0 && commit(&mut wire, "kept") == 0
     });
     // Leave less than the broker's reserve, but enough for its startup.
     let ballast = full.fill_up(DISK_BYTES / 8 - (2 << 20));
     let is_refused = |wire: &mut Wire| commit(wire, "kept") == 15;
-    eventually("offsets are refused", PATIENCE, || is_refused(&mut wire));
+    eventually("offsets are refused", TIMEOUT, || is_refused(&mut wire));
     delete_topic(&mut wire, "short-lived");
     full.broker.kill_and_restart();
     let mut wire = full.broker.wire();
-    eventually("the group is loaded", PATIENCE, || is_refused(&mut wire));
+    eventually("the group is loaded", TIMEOUT, || is_refused(&mut wire));
     create_topic(&mut wire, "short-lived", 1);
     remove(&ballast);
-    eventually("offsets are taken again", PATIENCE, || {
+    eventually("offsets are taken again", TIMEOUT, || {
         commit(&mut wire, "kept") == 0
     });
     let committed = groups::committed(&mut wire, "group", "short-lived", 0);
@@ -567,9 +570,9 @@ fn members_that_a_full_disk_refused_are_members_still() {
     let ballast = full.fill_up(NEARLY_FULL_BYTES);
     let joined = wire.call(1, &member.full_heartbeat("kept"));
     assert_eq!(joined.error_code, 0);
-    member.obey(&joined);
-    append_until_refused(&mut wire, &mut kept, PATIENCE);
-    eventually("heartbeats are refused", PATIENCE, || {
+    member.apply_response(&joined);
+    append_until_refused(&mut wire, &mut kept, TIMEOUT);
+    eventually("heartbeats are refused", TIMEOUT, || {
         wire.call(1, &member.heartbeat()).error_code != 0
     });
     // Together, the pauses exceed the session timeout.

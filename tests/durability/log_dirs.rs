@@ -10,7 +10,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 
 use crate::clients::{self, Deliveries};
 use crate::support::backlog::format;
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::{
     Broker, Settings, broker_binary, calls, lacks_own_process, pair_of_cores, skip, temp_dir,
     wait_until,
@@ -35,14 +35,14 @@ pub fn write(broker: &Broker, topic: &str, round: usize) {
             record.partition(partition).payload(value.as_bytes()),
         );
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(deliveries.acknowledged_count(), PARTITIONS as usize);
 }
 
 pub fn check(broker: &Broker, topic: &str, rounds: usize) {
     let consumer = clients::consumer(&broker.bootstrap(), topic, PARTITIONS);
     let mut counts = [0; PARTITIONS as usize];
-    clients::consume(&consumer, rounds * PARTITIONS as usize, PATIENCE, |it| {
+    clients::consume(&consumer, rounds * PARTITIONS as usize, TIMEOUT, |it| {
         let round = &mut counts[it.partition() as usize];
         assert_eq!(it.payload(), Some(round.to_string().as_bytes()));
         // If salvage cannot determine where a log ended, it skips `i32::MAX` offsets.
@@ -301,7 +301,7 @@ fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
 
 #[test]
 #[ignore = "gate"]
-fn a_moved_folder_is_refused_although_nothing_else_tells_of_its_records() {
+fn a_moved_folder_is_refused_even_without_other_evidence_of_its_records() {
     let disks = ["a", "b"];
     let Some(mut broker) = start(&disks, "log.flush.interval.messages = 1000") else {
         return;

@@ -12,7 +12,7 @@ use crate::clients::{consume, consumer};
 use crate::support::backlog::{Load, backlog_files, files};
 use crate::support::batch::Batch;
 use crate::support::calls::{self, LATEST, list_offsets};
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::{Broker, temp_dir};
 
 /// Appends records to `known-0`, the last of which are only in the commit log, and returns the log end.
@@ -26,7 +26,7 @@ fn append_last(broker: &Broker) -> i64 {
 
 fn assert_librdkafka_reads(broker: &Broker, end: i64) {
     let (reader, mut offsets) = (consumer(&broker.bootstrap(), "known", 1), 0..end);
-    consume(&reader, end as usize, PATIENCE, |message| {
+    consume(&reader, end as usize, TIMEOUT, |message| {
         assert_eq!(Some(message.offset()), offsets.next());
         assert!(message.payload().unwrap().starts_with(b"known/0/"));
     });

@@ -10,7 +10,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 
 use crate::backlog::start;
 use crate::clients::{self, Deliveries};
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::{Broker, calls, temp_dir};
 
 pub fn copy(from: &Path, to: &Path) {
@@ -23,7 +23,7 @@ fn write_with_a_new_producer(broker: &Broker, value: &str) {
     let producer = clients::producer(config.set("enable.idempotence", "true"), &deliveries);
     let record = BaseRecord::with_opaque_to("t", Box::new(0));
     clients::send(&producer, record.payload(value.as_bytes()));
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(deliveries.acknowledged_count(), 1);
 }
 
@@ -51,7 +51,7 @@ fn a_new_producers_records_are_stored_after_the_metadata_was_restored() {
         clients::consumer(&broker.bootstrap(), "t", 1),
         values.iter(),
     );
-    clients::consume(&reader, 4, PATIENCE, |message| {
+    clients::consume(&reader, 4, TIMEOUT, |message| {
         assert_eq!(message.payload(), values.next().map(|it| it.as_bytes()));
     });
 }

@@ -15,7 +15,7 @@ use crate::clients::{self, Deliveries};
 use crate::support::backlog::files;
 use crate::support::batch::Batch;
 use crate::support::calls::{self, create_topic_with};
-use crate::support::waiting::{PATIENCE, wait_equal};
+use crate::support::waiting::{TIMEOUT, wait_equal};
 use crate::support::{
     Broker, Settings, broker_binary, groups, lacks_own_process, run_to_end, share, skip, temp_dir,
     transactions,
@@ -58,13 +58,13 @@ fn assert_serves(broker: &Broker, expected: &[(i64, &str)], new_offset: i64) {
     let producer = clients::producer(config.set("enable.idempotence", "true"), &deliveries);
     let record = BaseRecord::with_opaque_to("t", Box::new(0)).payload(&b"new:"[..]);
     clients::send(&producer, record);
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     assert_eq!(
         deliveries.with(|it| it.acknowledged.clone()),
         [(0, 0, new_offset)]
     );
     let (consumer, mut found) = (clients::consumer(&broker.bootstrap(), "t", 1), Vec::new());
-    clients::consume(&consumer, expected.len() + 1, PATIENCE, |message| {
+    clients::consume(&consumer, expected.len() + 1, TIMEOUT, |message| {
         let value = String::from_utf8_lossy(message.payload().unwrap());
         found.push((
             message.offset(),
@@ -265,11 +265,11 @@ fn a_transactional_producer_goes_on_after_its_latest_epochs_are_lost() {
         let mut config = clients::config(&broker.bootstrap());
         let producer =
             clients::producer(config.set("transactional.id", "id"), &Deliveries::default());
-        producer.init_transactions(PATIENCE).unwrap();
+        producer.init_transactions(TIMEOUT).unwrap();
         producer.begin_transaction().unwrap();
         let record = BaseRecord::with_opaque_to("t", Box::new(0)).payload(&b"a:"[..]);
         clients::send(&producer, record);
-        producer.commit_transaction(PATIENCE).unwrap();
+        producer.commit_transaction(TIMEOUT).unwrap();
         transactions::await_state(&mut broker.wire(), "id", "CompleteCommit");
     };
     commit(&broker);
@@ -604,7 +604,7 @@ fn a_stored_gap_is_known_and_a_stored_salvage_is_finished() {
 
 #[test]
 #[ignore = "gate, release"]
-fn no_offset_is_used_again_that_a_damaged_batch_or_a_copy_tells_of() {
+fn offsets_known_from_a_damaged_batch_or_a_copy_are_not_reused() {
     let Some(mut broker) = start() else { return };
     let (data, home) = (&broker.data_dir().to_owned(), temp_dir());
     write(&broker, &["aa", "bb"], 10);
@@ -759,7 +759,7 @@ fn groups_read_the_records_that_follow_a_loss_which_only_their_offsets_show() {
             let mut stored = TopicPartitionList::new();
             stored.add_partition("t", 0);
             consumer.assign(&stored).unwrap();
-            clients::consume(&consumer, 5, PATIENCE, |it| found.push(it.offset()));
+            clients::consume(&consumer, 5, TIMEOUT, |it| found.push(it.offset()));
         }
         assert_eq!(found, expected);
     }

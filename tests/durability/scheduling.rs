@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::clients::{self, Deliveries};
 use crate::support::backlog::{Load, backlog_files, files};
 use crate::support::calls::{LATEST, create_topic, create_topic_with, delete_topic, list_offsets};
-use crate::support::waiting::{PATIENCE, wait_equal};
+use crate::support::waiting::{TIMEOUT, wait_equal};
 use crate::support::{
     Broker, Settings, broker_binary, lacks_own_process, run_to_end, sized, skip, wait_until,
 };
@@ -31,7 +31,7 @@ fn beside_small_appends(broker: &Broker, work: impl FnOnce()) {
     let append = move || {
         let record = BaseRecord::with_opaque_to("small", Box::new(0));
         clients::send(&producer, record.payload(&b"x"[..]));
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     };
     (0..3).for_each(|_| append());
     let (working, is_working) = mpsc::channel::<()>();

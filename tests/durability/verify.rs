@@ -15,7 +15,7 @@ use crate::support::calls::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, broker_binary, eventually, lacks_own_process, temp_dir};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Disables the backlog, which would divert records from the segments on a busy machine.
 const CONFIG: &str = "ringmain.commit.log.bytes = 4194304
 ringmain.backlog.bytes = 0
@@ -40,14 +40,14 @@ enum End {
 }
 
 /// The expected finding, with a substring of the file's path and a substring of the reason.
-enum Said {
+enum Expected {
     Damage(&'static str, &'static str),
     Note(&'static str, &'static str),
     Nothing,
 }
-use Said::{Damage, Note, Nothing};
+use Expected::{Damage, Note, Nothing};
 
-type Case = (&'static str, End, fn(&Path), Said);
+type Case = (&'static str, End, fn(&Path), Expected);
 
 const CASES: &[Case] = &[
     ("nothing", End::Stopped, |_| {}, Nothing),
@@ -585,7 +585,7 @@ fn fill(wire: &mut Wire) {
         };
         produce_ok(wire, "keyed", 0, Batch::with_records(vec![record]).build());
     }
-    eventually("a topic is compacted", PATIENCE, || {
+    eventually("a topic is compacted", TIMEOUT, || {
         fetch_all(wire, "keyed", 0, 0).len() < BATCHES / 2
     });
     create_topic(wire, "last", 1);

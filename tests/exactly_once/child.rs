@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::support::eventually;
 
 /// What a process is to do.
@@ -132,7 +132,7 @@ impl Child {
     pub fn finish(mut self) -> Vec<String> {
         drop(self.process.stdin.take());
         let process = &mut self.process;
-        eventually(&format!("the end of {}", self.role.id), PATIENCE, || {
+        eventually(&format!("the end of {}", self.role.id), TIMEOUT, || {
             process.try_wait().expect("a process").is_some()
         });
         let status = process.wait().expect("its end");

@@ -20,9 +20,9 @@ use ringmain_io::sim_disk::SimRandom;
 use super::PARTITIONS;
 use super::child::{Role, leaving};
 use super::clients::{self, Deliveries};
-use super::writer::{Transactional, begin, insist};
+use super::writer::{Transactional, begin, retry};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The member's current group metadata. It is valid only for records received since the last rebalance.
 #[derive(Default)]
@@ -91,12 +91,12 @@ fn live(role: &Role, is_over: &AtomicBool, random: &mut SimRandom) -> Result<(),
     while !is_over.load(Ordering::Relaxed) {
         let changes = consumer.context().changes.load(Ordering::SeqCst);
         let mut records = Vec::new();
-        let mut patience = Duration::from_millis(200);
-        while let Some(found) = consumer.poll(patience) {
+        let mut time_limit = Duration::from_millis(200);
+        while let Some(found) = consumer.poll(time_limit) {
             let Ok(found) = found else { continue };
             let value = String::from_utf8_lossy(found.payload().unwrap_or_default()).into_owned();
             records.push((found.partition(), found.offset(), value));
-            patience = Duration::ZERO;
+            time_limit = Duration::ZERO;
             if records.len() >= 50 {
                 break;
             }
@@ -136,17 +136,17 @@ fn copy(
                 None => offsets.add_partition_offset(&role.source, *partition, next)?,
             }
         }
-        insist(|| producer.send_offsets_to_transaction(&offsets, membership, PATIENCE))
+        retry(|| producer.send_offsets_to_transaction(&offsets, membership, TIMEOUT))
     };
     let ended = match send() {
-        Ok(()) if random.below(10) > 0 => insist(|| producer.commit_transaction(PATIENCE)),
-        Ok(()) => return insist(|| producer.abort_transaction(PATIENCE)).map(|()| false),
+        Ok(()) if random.below(10) > 0 => retry(|| producer.commit_transaction(TIMEOUT)),
+        Ok(()) => return retry(|| producer.abort_transaction(TIMEOUT)).map(|()| false),
         Err(error) => Err(error),
     };
     match ended {
         Ok(()) => Ok(true),
         Err(KafkaError::Transaction(error)) if error.txn_requires_abort() => {
-            insist(|| producer.abort_transaction(PATIENCE)).map(|()| false)
+            retry(|| producer.abort_transaction(TIMEOUT)).map(|()| false)
         }
         Err(error) => Err(error),
     }
@@ -158,7 +158,7 @@ fn rewind(consumer: &BaseConsumer<Membership>) -> Result<(), KafkaError> {
     locate(consumer, &places)?;
     for place in places.elements() {
         let (topic, partition) = (place.topic(), place.partition());
-        consumer.seek(topic, partition, place.offset(), PATIENCE)?;
+        consumer.seek(topic, partition, place.offset(), TIMEOUT)?;
     }
     Ok(())
 }
@@ -168,7 +168,7 @@ fn locate(
     consumer: &BaseConsumer<Membership>,
     places: &TopicPartitionList,
 ) -> Result<(), KafkaError> {
-    let committed = consumer.committed_offsets(places.clone(), PATIENCE)?;
+    let committed = consumer.committed_offsets(places.clone(), TIMEOUT)?;
     for found in committed.elements() {
         found.error()?;
         let (topic, partition, offset) = (found.topic(), found.partition(), found.offset());

@@ -33,7 +33,7 @@ use support::{Broker, Settings, eventually, foreign_bootstrap, unique_topic};
 
 pub const PARTITIONS: i32 = 4;
 const KILLS_PER_ROUND: usize = 9;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn from_environment(name: &str, otherwise: u64) -> u64 {
     let value = std::env::var(name).ok();
@@ -94,7 +94,7 @@ fn round(broker: &mut Broker, random: &mut SimRandom) -> String {
 
     let mut wire = broker.wire();
     let stable_end = list_offsets_request(&source, 0, LATEST).with_isolation_level(1);
-    eventually("a transaction has ended", PATIENCE, || {
+    eventually("a transaction has ended", TIMEOUT, || {
         wire.call(7, &stable_end).topics[0].partitions[0].offset > 0
     });
     let (mut kills, mut crashes) = (0, 0);
@@ -120,7 +120,7 @@ fn round(broker: &mut Broker, random: &mut SimRandom) -> String {
     let outcomes: Vec<String> = writers.into_iter().flat_map(Child::finish).collect();
     let written = reader::read_all(broker, &source);
     let committed = check_transactions(&outcomes, &written);
-    eventually(&format!("{} copies", written.len()), PATIENCE, || {
+    eventually(&format!("{} copies", written.len()), TIMEOUT, || {
         let copies = reader::read_all(broker, &copy);
         assert_unique(&copies);
         copies.len() >= written.len()

@@ -8,7 +8,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 
 use super::support::calls::{LATEST, list_offsets_request};
 use super::support::{Broker, eventually};
-use super::{PARTITIONS, PATIENCE, clients};
+use super::{PARTITIONS, TIMEOUT, clients};
 
 /// The values of all committed records of a topic, once no transaction is open there.
 pub fn read_all(broker: &Broker, topic: &str) -> Vec<String> {
@@ -19,7 +19,7 @@ pub fn read_all(broker: &Broker, topic: &str) -> Vec<String> {
         wire.call(7, &request).topics[0].partitions[0].offset
     };
     for partition in 0..PARTITIONS {
-        eventually("the end of all transactions", PATIENCE, || {
+        eventually("the end of all transactions", TIMEOUT, || {
             let (stable, all) = (end(partition, 1), end(partition, 0));
             stable == all && all >= 0
         });
@@ -39,7 +39,7 @@ pub fn read_all(broker: &Broker, topic: &str) -> Vec<String> {
     }
     consumer.assign(&places).expect("an assignment");
     let (mut values, mut ended) = (Vec::new(), 0);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while ended < PARTITIONS {
         assert!(
             Instant::now() < deadline,

@@ -15,7 +15,7 @@ use super::clients::{self, Deliveries};
 use super::support::calls::{LATEST, list_offsets_request};
 use super::support::wire::{Wire, decode_response, encode_request};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub type Transactional = ThreadedProducer<Deliveries>;
 
@@ -49,12 +49,12 @@ pub fn begin(role: &Role, deliveries: &Deliveries) -> Result<Transactional, Kafk
         .set("transaction.timeout.ms", "600000")
         .set("linger.ms", "1")
         .create_with_context(deliveries.clone())?;
-    insist(|| producer.init_transactions(PATIENCE))?;
+    retry(|| producer.init_transactions(TIMEOUT))?;
     Ok(producer)
 }
 
 /// Retries `act` while its error is retriable.
-pub fn insist(mut act: impl FnMut() -> Result<(), KafkaError>) -> Result<(), KafkaError> {
+pub fn retry(mut act: impl FnMut() -> Result<(), KafkaError>) -> Result<(), KafkaError> {
     loop {
         match act() {
             Err(KafkaError::Transaction(error)) if error.is_retriable() => {}
@@ -87,13 +87,13 @@ fn write(
     });
     let mut ended = sent;
     if ended.is_ok() && random.below(4) == 0 {
-        ended = producer.flush(PATIENCE);
+        ended = producer.flush(TIMEOUT);
         // If the broker is down, skip the check this time.
         let _ = check_stable_offsets(role, deliveries);
     }
     if ended.is_ok() && is_commit {
         say(&format!("committing {name}"));
-        ended = insist(|| producer.commit_transaction(PATIENCE));
+        ended = retry(|| producer.commit_transaction(TIMEOUT));
         if ended.is_ok() {
             say(&format!("committed {name}"));
             return Ok(());
@@ -105,7 +105,7 @@ fn write(
         }
         _ => {}
     }
-    insist(|| producer.abort_transaction(PATIENCE))?;
+    retry(|| producer.abort_transaction(TIMEOUT))?;
     say(&format!("aborted {name}"));
     Ok(())
 }

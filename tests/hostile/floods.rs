@@ -137,7 +137,7 @@ fn a_name_that_is_repeated_is_not_described_each_time() {
             wire.send(4, &request);
             wire.outcome()
         };
-        assert!(matches!(described(2), Outcome::Answered(_)));
+        assert!(matches!(described(2), Outcome::Responded(_)));
         if !broker.is_foreign() {
             assert_eq!(described(50_000), Outcome::Closed);
         }
@@ -180,7 +180,7 @@ fn members_that_went_away_while_they_joined_keep_no_connection() {
 }
 
 #[test]
-fn members_that_never_ask_for_their_assignment_are_put_out() {
+fn members_that_never_sync_are_removed() {
     let config = "group.initial.rebalance.delay.ms = 0\n";
     let broker = Settings::default().config(config).start();
     beside_a_good_group(broker, |broker| {

@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
 use crate::harness::security::{ADMIN, APP, Operation, PeerListener, Peers, Resource, password};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::http::Http;
 use crate::support::calls::{create_topic, describe_topic};
 use crate::support::certificates::Authority;
@@ -47,7 +47,7 @@ fn assert_mentions(text: &Value, words: &str) {
 
 fn connect(broker: &Broker) -> TcpStream {
     let socket = TcpStream::connect(&broker.ready().admin).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
@@ -131,7 +131,7 @@ fn connections_are_not_kept_alive_while_all_request_slots_are_taken() {
 
 #[test]
 #[ignore = "gate"]
-fn a_throttled_or_waiting_reader_holds_up_nobody() {
+fn a_throttled_or_waiting_reader_blocks_no_other_request() {
     let broker = Settings::default().start();
     create_topic(&mut broker.wire(), "orders", 1);
     let http = Http::of_broker(&broker);

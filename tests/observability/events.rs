@@ -18,7 +18,7 @@ use crate::support::batch::Batch;
 use crate::support::calls::{alter_brokers, create_topic, create_topic_with, produce_ok};
 use crate::support::{Broker, Settings, eventually, groups, transactions};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const CONFIG: &str = "ringmain.log.format = \"json\"
 offsets.topic.num.partitions = 1
@@ -44,7 +44,7 @@ fn events(log: &str, event: &str, fields: &[&str]) -> Vec<Value> {
 }
 
 fn wait_events(broker: &Broker, event: &str, count: usize) {
-    eventually(&format!("{count} lines of {event}"), PATIENCE, || {
+    eventually(&format!("{count} lines of {event}"), TIMEOUT, || {
         events(&broker.stderr(), event, &[]).len() >= count
     });
 }
@@ -148,7 +148,7 @@ fn rebalances_of_both_protocols_have_their_reasons() {
         .create()
         .unwrap();
     consumer.subscribe(&["t"]).unwrap();
-    eventually("an assignment", PATIENCE, || {
+    eventually("an assignment", TIMEOUT, || {
         let _ = consumer.poll(Duration::from_millis(10));
         consumer.assignment().unwrap().count() == 1
     });
@@ -159,11 +159,11 @@ fn rebalances_of_both_protocols_have_their_reasons() {
         groups::alter_configs_request("new", &[("consumer.assignment.interval.ms", Some("0"))]);
     assert_eq!(wire.call(1, &at_once).responses[0].error_code, 0);
     let mut consumer = groups::Consumer::new("m", "new");
-    consumer.obey(&wire.call(1, &consumer.full_heartbeat("t")));
-    consumer.obey(&wire.call(1, &consumer.full_heartbeat("later")));
+    consumer.apply_response(&wire.call(1, &consumer.full_heartbeat("t")));
+    consumer.apply_response(&wire.call(1, &consumer.full_heartbeat("later")));
     create_topic(&mut wire, "later", 1);
     for _ in 0..3 {
-        consumer.obey(&wire.call(1, &consumer.heartbeat()));
+        consumer.apply_response(&wire.call(1, &consumer.heartbeat()));
     }
 
     let log = broker.stop_and_read_log();
@@ -202,18 +202,18 @@ fn a_fenced_producer_has_one_line_and_a_commit_none() {
         .set("transactional.id", "id")
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     let write = || {
         producer.begin_transaction().unwrap();
         let record = BaseRecord::<str, str>::to("t").payload("a");
         producer.send(record).unwrap();
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     };
     write();
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.commit_transaction(TIMEOUT).unwrap();
     write();
     let idle = transactions::producer(&mut wire, "id");
-    assert!(producer.commit_transaction(PATIENCE).is_err());
+    assert!(producer.commit_transaction(TIMEOUT).is_err());
 
     let hasty = transactions::init(&mut wire, 4, &transactions::init_request("id", 1));
     let hasty = (hasty.producer_id.0, hasty.producer_epoch);

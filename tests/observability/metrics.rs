@@ -12,7 +12,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::clients::{self, Deliveries};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::http::Http;
 use crate::prometheus::server::promtool;
 use crate::support::batch::Batch;
@@ -73,7 +73,7 @@ fn produce(bootstrap: &str, topic: &str, partition: i32, count: usize, value: &[
         let record = BaseRecord::with_opaque_to(topic, Box::new(number));
         clients::send(&producer, record.partition(partition).payload(value));
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     deliveries.acknowledged_count()
 }
 
@@ -123,7 +123,7 @@ fn traffic_is_counted_once_and_survives_a_migration() {
         100
     );
     let consumer = clients::consumer(&broker.bootstrap(), "orders", 1);
-    clients::consume(&consumer, 100, PATIENCE, |_| {});
+    clients::consume(&consumer, 100, TIMEOUT, |_| {});
     wait_value(&http, r#"topic_sent_records_total{topic="orders"}"#, 100.0);
     wait_value(
         &http,

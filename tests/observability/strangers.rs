@@ -115,7 +115,7 @@ fn series(http: &Http, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_stranger_gets_totals_and_a_user_what_its_acls_allow() {
+fn an_unauthenticated_caller_gets_totals_and_a_user_what_its_acls_allow() {
     let secured = Secured::start("");
     secured.add_topic_and_group("own");
     secured.add_topic_and_group("foreign");

@@ -124,7 +124,7 @@ fn a_reader_behind_the_tail_sees_every_byte_of_a_growing_segment() {
 /// bounded.
 #[test]
 #[ignore = "gate, release"]
-fn a_peer_that_does_not_read_its_records_is_no_burden() {
+fn a_peer_that_does_not_read_its_records_does_not_affect_others() {
     let broker = Settings::default().start();
     let mut wire = broker.wire();
     let topic = unique_topic("deaf");

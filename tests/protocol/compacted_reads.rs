@@ -12,7 +12,7 @@ use crate::support::calls::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const TOPIC: &str = "compacted";
 
 fn start(topic_config: &[(&str, &str)]) -> (Broker, Wire) {
@@ -48,7 +48,7 @@ pub fn offsets(batches: &[Received]) -> Vec<i64> {
 }
 
 fn await_offsets(wire: &mut Wire, expected: &[i64]) {
-    eventually("compaction", PATIENCE, || {
+    eventually("compaction", TIMEOUT, || {
         offsets(&fetch_all(wire, TOPIC, 0, 0)) == expected
     });
 }
@@ -89,7 +89,7 @@ fn a_deleted_key_stays_deleted_however_far_its_batch_expands() {
     let huge = Batch::keyed("deleted", Some(vec![0; 128 << 20])).compression(ZSTD);
     produce_ok(&mut wire, TOPIC, 0, huge.build());
     let tombstone = produce_ok(&mut wire, TOPIC, 0, Batch::keyed("deleted", None).build());
-    eventually("the tombstone expires", PATIENCE, || {
+    eventually("the tombstone expires", TIMEOUT, || {
         put_large(&mut wire, "other");
         !offsets(&batches(&fetch(&mut wire, TOPIC, 0, tombstone))).contains(&tombstone)
     });
@@ -124,9 +124,7 @@ fn a_response_in_a_socket_outlives_its_segment() {
     await_offsets(&mut wire, &kept);
     let response = slow.receive::<FetchRequest>(FETCH_BY_NAME, sent);
     assert_eq!(offsets(&batches(&response.responses[0].partitions[0])), [0]);
-    eventually("the file is released", PATIENCE, || {
-        !holds(".log (deleted)")
-    });
+    eventually("the file is released", TIMEOUT, || !holds(".log (deleted)"));
     // Whether a truncation zeroes spliced pages depends on the size of the kernel's folios.
     assert_eq!(size_bytes(), size_before, "the segment was truncated");
 }

@@ -18,7 +18,7 @@ use crate::support::{
     Broker, Settings, eventually, foreign_bootstrap, lacks_own_process, unique_topic,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const SEGMENT_BYTES: usize = 1 << 20;
 const BATCHES: usize = 100;
 const BATCH_RECORDS: usize = 3;
@@ -116,7 +116,7 @@ fn the_newest_record_of_each_key_stays() {
     let stays = |row: &&Row| row.offset >= active_from as i64 || newest[&row.key] == row.offset;
     let wanted: Vec<Row> = all.iter().filter(stays).cloned().collect();
     assert!(wanted.len() < all.len() / 2);
-    eventually("older records are gone", PATIENCE, || {
+    eventually("older records are gone", TIMEOUT, || {
         rows(&mut wire, &topic).len() <= wanted.len()
     });
     assert!(
@@ -182,7 +182,7 @@ fn compaction_has_the_threads_and_the_share_of_the_disk_that_it_is_given() {
     set(&mut wire, "log.cleaner.threads", "2");
     stays(&mut wire);
     set(&mut wire, "log.cleaner.io.max.bytes.per.second", "1e9");
-    eventually("older records are gone", PATIENCE, || {
+    eventually("older records are gone", TIMEOUT, || {
         rows(&mut wire, &topic).len() < all / 2
     });
 }

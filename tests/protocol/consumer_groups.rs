@@ -18,20 +18,20 @@ use crate::support::groups::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ASSIGNMENT_INTERVAL: &str = "group.consumer.assignment.interval.ms";
 const UNSUPPORTED_VERSION: i16 = 35;
 
 /// Sends a heartbeat with the owned partitions, and applies the response.
 fn beat(wire: &mut Wire, member: &mut Consumer) -> ConsumerGroupHeartbeatResponse {
     let answer = wire.call(1, &member.heartbeat());
-    member.obey(&answer);
+    member.apply_response(&answer);
     answer
 }
 
 fn join(wire: &mut Wire, member: &mut Consumer, topic: &str) -> ConsumerGroupHeartbeatResponse {
     let answer = wire.call(1, &member.full_heartbeat(topic));
-    member.obey(&answer);
+    member.apply_response(&answer);
     answer
 }
 
@@ -146,7 +146,7 @@ fn a_topic_that_grows_is_shared_out_anew() {
         .with_topics(vec![grown])
         .with_timeout_ms(10_000);
     assert_eq!(wire.call(3, &request).results[0].error_code, 0);
-    eventually("all partitions", PATIENCE, || {
+    eventually("all partitions", TIMEOUT, || {
         beat(&mut wire, &mut one);
         one.partitions().count() == 3
     });
@@ -174,13 +174,13 @@ fn settings_say_how_long_members_may_be_silent_and_how_many_there_may_be() {
     let described = wire.call(1, &request).groups.swap_remove(0);
     assert_eq!(described.assignor_name.as_str(), "range");
     // The first one may have been silent for too long already.
-    eventually("a full group", PATIENCE, || {
+    eventually("a full group", TIMEOUT, || {
         let mut one = Consumer::new("one", &group);
         join(&mut wire, &mut one, &topic);
         let refused = join(&mut wire, &mut Consumer::new("two", &group), &topic);
         refused.error_code == code::GROUP_MAX_SIZE_REACHED
     });
-    eventually("an empty group", PATIENCE, || {
+    eventually("an empty group", TIMEOUT, || {
         state(&mut wire, &group) == "Empty"
     });
 }
@@ -255,7 +255,7 @@ fn a_rebalance_does_not_interrupt_partitions_that_stay() {
             }
         };
         let mut always = before.clone();
-        eventually("a settled group", PATIENCE, || {
+        eventually("a settled group", TIMEOUT, || {
             for (place, member) in members.iter_mut().enumerate() {
                 offset += 1;
                 let offsets: Vec<(i32, i64)> = member.partitions().map(|it| (it, offset)).collect();

@@ -21,7 +21,7 @@ pub const CONFIG: &str = r#"listeners = 'SASL_PLAINTEXT://127.0.0.1:0'
     delegation.token.secret.key = 'key-of-the-tokens'"#;
 pub const NOT_ALLOWED: i16 = 64;
 const LOGIN_FAILED: i16 = 58;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn start(more: &str) -> Broker {
     Settings::default()
@@ -99,7 +99,7 @@ fn an_expired_token_ends_its_sessions_and_is_removed() {
     let [kept, token] = [(); 2].map(|()| Token::create(&mut alice));
     let mut idle = token.session(broker.wire());
     assert_eq!(alice.call(2, &token.renewal(300)).error_code, 0);
-    assert!(idle.is_closed_within(PATIENCE));
+    assert!(idle.is_closed_within(TIMEOUT));
     assert_eq!(
         token.log_in(&mut broker.wire(), SHA_512).error_code,
         LOGIN_FAILED

@@ -192,7 +192,7 @@ fn owners_read_what_the_response_holds_and_partitions_take_turns() {
 }
 
 #[test]
-fn an_empty_first_partition_leaves_its_room_to_the_next_one() {
+fn an_empty_first_partition_leaves_its_byte_budget_to_the_next_one() {
     let broker = start(2, "");
     let mut producer = broker.wire();
     create_topic(&mut producer, TOPIC, 4);

@@ -18,7 +18,7 @@ use crate::support::calls::{
 };
 use crate::support::certificates::Authority;
 use crate::support::groups;
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, broker_binary, wait_until};
 
@@ -153,7 +153,7 @@ fn one_large_batch_reaches_a_thousand_waiting_consumers() {
 
 #[test]
 #[ignore = "gate, release"]
-fn stalled_consumers_of_large_batches_are_served_from_files_and_delay_nobody() {
+fn stalled_consumers_of_large_batches_are_served_from_files_and_delay_no_others() {
     const CONSUMERS: i32 = 60;
     let config = format!(
         "ringmain.tail.cache.bytes = {}\n{}",
@@ -213,7 +213,7 @@ fn beside_slow_readers<R: Request + Sync>(
     let slow_until = Instant::now() + slow_for;
     let read_slowly = |mut wire: Wire| {
         // The last reader waits for `slow_for`, and then for the responses to all others.
-        wire.read_timeout(PATIENCE);
+        wire.read_timeout(TIMEOUT);
         wire.send(version, request);
         let mut response = vec![0; 4 + response_bytes];
         for part in response.chunks_mut(4_000) {
@@ -250,7 +250,7 @@ fn produce_and_fetch(wire: &mut Wire, topic: &str) {
 
 #[test]
 #[ignore = "gate, release"]
-fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
+fn slow_readers_of_large_listings_are_queued_and_block_no_other_client() {
     let broker = Settings::default().config(&config(128 * MIB, 1)).start();
     let mut other = broker.wire();
     let small = large_listing(&mut other);

@@ -282,7 +282,7 @@ fn answered(response: &FetchResponse) -> Vec<(String, i32)> {
 }
 
 #[test]
-fn a_session_answers_only_what_changed() {
+fn a_fetch_session_returns_only_changed_partitions() {
     let broker = Broker::start();
     let mut wire = broker.wire();
     let topic = unique_topic("session");
@@ -401,7 +401,7 @@ fn wrong_session_ids_and_epochs_have_their_errors() {
 }
 
 #[test]
-fn an_error_stays_in_the_answers_of_a_session() {
+fn an_error_is_repeated_in_each_response_of_a_fetch_session() {
     let broker = Broker::start();
     let mut wire = broker.wire();
     let topic = three_batches(&mut wire, "session-range");

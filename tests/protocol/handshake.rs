@@ -118,7 +118,7 @@ fn an_api_versions_from_the_future_is_answered_at_once() {
         .unwrap();
     frame.extend_from_slice(b"\x06tests\x041.0\x00");
     wire.send_frame(&frame).unwrap();
-    assert!(matches!(wire.outcome(), Outcome::Answered(_)));
+    assert!(matches!(wire.outcome(), Outcome::Responded(_)));
 }
 
 /// H4: the compact array of a version 3 response, read by hand.
@@ -194,7 +194,7 @@ fn refused(wire: &mut Wire, what: &str) {
     wire.read_timeout(Duration::from_secs(5));
     match wire.outcome() {
         Outcome::Closed => {}
-        Outcome::Answered(frame) => {
+        Outcome::Responded(frame) => {
             let unsupported = code::UNSUPPORTED_VERSION.to_be_bytes();
             let found = frame[4..].windows(2).any(|pair| pair == unsupported);
             assert!(

@@ -225,7 +225,7 @@ fn ringmain(words: &[&str]) -> String {
 }
 
 #[test]
-fn a_waiting_consumer_hears_of_the_end_of_a_transaction() {
+fn the_end_of_a_transaction_wakes_a_waiting_consumer() {
     let broker = start();
     let mut wire = broker.wire();
     let topic = unique_topic("transactions");
@@ -245,7 +245,7 @@ fn a_waiting_consumer_hears_of_the_end_of_a_transaction() {
 }
 
 #[test]
-fn who_was_replaced_ends_nothing() {
+fn fenced_producers_and_coordinators_cannot_end_a_transaction() {
     let broker = start();
     let mut wire = broker.wire();
     let topic = &unique_topic("transactions");

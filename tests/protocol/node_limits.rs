@@ -13,7 +13,7 @@ use crate::support::groups::{commit, commit_request, committed, find_coordinator
 use crate::support::wire::{Outcome, Wire, encode_request};
 use crate::support::{Broker, Settings, eventually, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const NO_MEMBER: (i32, &str) = (-1, "");
 
 fn start(config: &str) -> Broker {
@@ -29,7 +29,7 @@ fn connect(broker: &Broker) -> Wire {
 }
 
 fn is_answered(wire: &mut Wire) -> bool {
-    wire.read_timeout(PATIENCE);
+    wire.read_timeout(TIMEOUT);
     let outcome = wire.outcome();
     assert_ne!(outcome, Outcome::Silent);
     outcome != Outcome::Closed
@@ -54,7 +54,7 @@ fn connections_above_the_per_ip_limit_are_closed() {
     let mut wires = assert_served(&broker, 60, 30);
     assert_eq!(broker.metric("connections_rejected_total"), 30);
     wires.truncate(20);
-    eventually("ten close", PATIENCE, || broker.metric("connections") == 20);
+    eventually("ten close", TIMEOUT, || broker.metric("connections") == 20);
     assert_served(&broker, 20, 10);
 }
 
@@ -169,7 +169,7 @@ fn unusable_limits_warn_in_a_file_and_are_rejected_at_runtime() {
             [INVALID_REQUEST]
         );
         let warning = format!("ignoring a value of `{key}`");
-        eventually(&warning, PATIENCE, || from_file.stderr().contains(&warning));
+        eventually(&warning, TIMEOUT, || from_file.stderr().contains(&warning));
     }
 }
 
@@ -256,7 +256,7 @@ fn requests_above_the_queue_limit_wait() {
     let (broker, mut wire, lingers_until) = with_slow_commits("queued.max.requests = 1");
     let received = broker.metric("received_bytes_total");
     let id = wire.send(8, &commit_request("g", NO_MEMBER, "t", &[(0, 2)]));
-    eventually("the commit starts", PATIENCE, || {
+    eventually("the commit starts", TIMEOUT, || {
         broker.metric("received_bytes_total") > received
     });
     std::thread::scope(|scope| {
@@ -279,7 +279,7 @@ fn a_slow_offset_commit_times_out_with_a_retriable_error() {
         commit(&mut wire, "g", NO_MEMBER, "t", (0, 2)),
         COORDINATOR_NOT_AVAILABLE
     );
-    eventually("it is written", PATIENCE, || {
+    eventually("it is written", TIMEOUT, || {
         committed(&mut wire, "g", "t", 0) == (0, 2)
     });
 }
@@ -310,7 +310,7 @@ fn the_smallest_limits_still_serve_clients() {
     broker.restart();
     let mut wire = broker.wire();
     assert_eq!(fetch_all(&mut wire, "t", 0, 0).len(), 3);
-    eventually("offsets load", PATIENCE, || {
+    eventually("offsets load", TIMEOUT, || {
         committed(&mut wire, "g", "t", 0) == (0, 3)
     });
     let log = std::fs::read(broker.data_dir().join("metadata/quorum.log")).unwrap();

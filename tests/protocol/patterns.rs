@@ -13,7 +13,7 @@ use crate::support::groups::{Consumer, find_coordinator};
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, transactions, two_cores, unique_topic};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const INVALID_REGULAR_EXPRESSION: i16 = 128;
 
 fn subscribe(member: &Consumer, pattern: &str) -> ConsumerGroupHeartbeatRequest {
@@ -24,10 +24,10 @@ fn subscribe(member: &Consumer, pattern: &str) -> ConsumerGroupHeartbeatRequest 
 }
 
 fn await_partitions(wire: &mut Wire, member: &mut Consumer, count: usize) {
-    eventually("the matching topics", PATIENCE, || {
+    eventually("the matching topics", TIMEOUT, || {
         let response = wire.call(1, &member.heartbeat());
         assert_eq!(response.error_code, 0);
-        member.obey(&response);
+        member.apply_response(&response);
         member.partitions().count() == count
     });
 }
@@ -43,7 +43,7 @@ fn a_subscription_follows_new_topics_across_a_restart() {
     let mut member = Consumer::new("one", &prefix);
     let response = wire.call(1, &subscribe(&member, &format!(r"\Q{prefix}.\E\w{{1,32}}")));
     assert_eq!(response.error_code, 0);
-    member.obey(&response);
+    member.apply_response(&response);
     await_partitions(&mut wire, &mut member, 1);
     let refused = wire.call(1, &subscribe(&member, "a{1001}"));
     assert_eq!(refused.error_code, INVALID_REGULAR_EXPRESSION);
@@ -69,7 +69,7 @@ where
     R::Response: Send,
 {
     let (mut slow, mut other) = (broker.wire(), broker.wire());
-    slow.read_timeout(PATIENCE);
+    slow.read_timeout(TIMEOUT);
     let start = broker.cpu_time();
     thread::scope(|scope| {
         let call = scope.spawn(|| slow.call(version, request));

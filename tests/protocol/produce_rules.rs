@@ -191,7 +191,7 @@ fn a_batch_with_malformed_framing_is_refused() {
         own.send(PRODUCE_BY_NAME, &produce_request(&topic, 0, -1, records));
         own.read_timeout(Duration::from_secs(10));
         match own.outcome() {
-            Outcome::Answered(frame) => {
+            Outcome::Responded(frame) => {
                 let answer =
                     support::wire::decode_response::<ProduceRequest>(PRODUCE_BY_NAME, 1, frame);
                 let answer = &answer.responses[0].partition_responses[0];
@@ -401,7 +401,7 @@ fn other_acks_than_0_1_and_all_are_invalid() {
 }
 
 #[test]
-fn acks_0_is_never_answered() {
+fn acks_0_gets_no_response() {
     let broker = Broker::start();
     let mut wire = broker.wire();
     let topic = unique_topic("acks0");

@@ -14,7 +14,7 @@ use crate::support::calls::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const TOPIC: &str = "producers";
 const KAFKA_STORAGE_ERROR: i16 = 56;
 /// The budget for 200 producers.
@@ -66,7 +66,7 @@ fn a_full_budget_refuses_only_new_producers_and_keeps_their_order() {
             .unwrap()
             .contains("ringmain.producer.state.bytes")
     );
-    eventually("the metric and the log line", PATIENCE, || {
+    eventually("the metric and the log line", TIMEOUT, || {
         broker.metric("producers_refused_total") == 1
             && broker.stderr().contains("producer state is at its limit")
     });
@@ -82,7 +82,7 @@ fn a_full_budget_refuses_only_new_producers_and_keeps_their_order() {
         alter_brokers(&mut wire, &[""], "ringmain.producer.state.bytes", "1000000"),
         [0]
     );
-    eventually("there is room for another producer", PATIENCE, || {
+    eventually("there is room for another producer", TIMEOUT, || {
         produce(&mut wire, TOPIC, 0, batch(201, 0)).error_code == code::NONE
     });
     let early = produce(&mut wire, TOPIC, 0, batch(200, 1));
@@ -95,10 +95,10 @@ fn a_full_budget_refuses_only_new_producers_and_keeps_their_order() {
 fn a_full_budget_evicts_idle_producers() {
     let config = format!("{SMALL_BUDGET}\nproducer.id.expiration.ms = 1000");
     let (broker, mut wire) = start(&config, 0..200);
-    eventually("there is room", PATIENCE, || {
+    eventually("there is room", TIMEOUT, || {
         produce(&mut wire, TOPIC, 0, batch(200, 0)).error_code == 0
     });
-    eventually("the metric", PATIENCE, || {
+    eventually("the metric", TIMEOUT, || {
         broker.metric("producers_evicted_total") > 0
     });
 }
@@ -112,7 +112,7 @@ fn silent_producers_are_removed_at_the_check_interval() {
         .with_name(name(TOPIC))
         .with_partition_indexes(vec![0]);
     let request = DescribeProducersRequest::default().with_topics(vec![topic]);
-    eventually("the producer is removed", PATIENCE, || {
+    eventually("the producer is removed", TIMEOUT, || {
         let partition = &wire.call(0, &request).topics[0].partitions[0];
         partition.error_code == 0 && partition.active_producers.is_empty()
     });

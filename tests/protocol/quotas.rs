@@ -51,7 +51,7 @@ fn produce(wire: &mut Wire, bytes: usize) -> i32 {
 }
 
 #[test]
-fn a_producer_is_told_to_pause_and_its_connection_is_muted() {
+fn a_producer_is_throttled_and_its_connection_is_muted() {
     let broker = start();
     set(&broker, "client-id", "producer_byte_rate", 100_000.0);
     let (mut wire, began) = (broker.wire(), Instant::now());
@@ -221,7 +221,7 @@ fn an_address_over_its_connection_rate_waits_or_is_closed() {
     let mut wires: Vec<_> = (0..30).map(|_| broker.wire()).collect();
     let request = encode_request(0, 1, &ApiVersionsRequest::default());
     let is_served = |wire: &mut Wire| {
-        wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Answered(_))
+        wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Responded(_))
     };
     let served = wires.iter_mut().map(is_served).filter(|it| *it).count();
     assert!((2..30).contains(&served), "{served}");

@@ -10,7 +10,7 @@ use crate::support::calls::{
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const BATCHES: i64 = 20;
 /// Two fit a segment.
 const BATCH_BYTES: usize = 400_000;
@@ -52,10 +52,10 @@ fn old_records_go_and_offsets_go_on() {
         }
     }
     let [(kept, ..), (smaller, ..), (older, ..)] = &topics;
-    eventually("old records are gone", PATIENCE, || {
+    eventually("old records are gone", TIMEOUT, || {
         first_offset(&mut wire, older) == BATCHES && first_offset(&mut wire, smaller) > 0
     });
-    eventually("so are their files", PATIENCE, || {
+    eventually("so are their files", TIMEOUT, || {
         log_bytes(&broker, older) == 0 && log_bytes(&broker, smaller) < 4_000_000
     });
     for _ in 0..2 {
@@ -92,7 +92,7 @@ fn files_of_old_segments_and_deleted_topics_stay_as_long_as_they_should() {
     for _ in 0..BATCHES {
         produce_ok(&mut wire, &slow, 0, batch.clone());
     }
-    eventually("old records are gone", PATIENCE, || {
+    eventually("old records are gone", TIMEOUT, || {
         first_offset(&mut wire, &slow) == BATCHES
     });
     // The topic with the shorter delay loses its files first, although its records are newer.
@@ -100,7 +100,7 @@ fn files_of_old_segments_and_deleted_topics_stay_as_long_as_they_should() {
         for _ in 0..BATCHES {
             produce_ok(&mut wire, &quick, 0, batch.clone());
         }
-        eventually("so are the files of one topic", PATIENCE, || {
+        eventually("so are the files of one topic", TIMEOUT, || {
             first_offset(&mut wire, &quick) == turn * BATCHES && log_bytes(&broker, &quick) == 0
         });
     }
@@ -114,7 +114,7 @@ fn files_of_old_segments_and_deleted_topics_stay_as_long_as_they_should() {
     };
     delete_topic(&mut wire, &slow);
     delete_topic(&mut wire, &quick);
-    eventually("one folder is gone", PATIENCE, || folders(&quick) == 0);
+    eventually("one folder is gone", TIMEOUT, || folders(&quick) == 0);
     assert_eq!(folders(&slow), 1);
 }
 
@@ -206,7 +206,7 @@ fn check_untimed_records(is_mixed: bool) {
             check_age(&mut wire, &written);
         }
         // No run lasts as long as the retention time.
-        eventually("the records expire", PATIENCE, || {
+        eventually("the records expire", TIMEOUT, || {
             restart(&mut broker);
             std::thread::sleep(Duration::from_millis(900));
             check_age(&mut broker.wire(), &written)

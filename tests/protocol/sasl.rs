@@ -43,7 +43,7 @@ pub fn log_in(wire: &mut Wire, user: &str, password: &str) -> SaslAuthenticateRe
 
 pub fn is_served(wire: &mut Wire) -> bool {
     let request = crate::support::wire::encode_request(9, 99, &MetadataRequest::default());
-    wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Answered(_))
+    wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Responded(_))
 }
 
 #[test]

@@ -473,7 +473,7 @@ fn without_memory_a_window_does_not_grow_to_the_end_of_a_batch() {
 }
 
 #[test]
-fn a_closed_connection_releases_its_records_and_its_place() {
+fn a_closed_connection_releases_its_records_and_its_session_slot() {
     let queue = Queue::start(
         "group.share.max.size = 1\ngroup.share.max.share.sessions = 1\n",
         &[],

@@ -29,7 +29,7 @@ pub fn settings(authority: &Authority, more: &str) -> Settings {
 
 fn is_served(mut wire: Wire) -> bool {
     let request = encode_request(0, 1, &ApiVersionsRequest::default());
-    wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Answered(_))
+    wire.send_frame(&request).is_ok() && matches!(wire.outcome(), Outcome::Responded(_))
 }
 
 #[test]
@@ -141,17 +141,17 @@ fn certificates_are_replaced_while_connections_stay_and_a_bad_one_changes_nothin
         wire.call(0, &ApiVersionsRequest::default());
         wire
     };
-    let patience = Duration::from_secs(20);
+    let time_limit = Duration::from_secs(20);
     let mut first = connect();
     fs::write(authority.directory().join("broker.pem"), "half written").unwrap();
-    eventually("a warning", patience, || {
+    eventually("a warning", time_limit, || {
         broker
             .stderr()
             .contains("keeping the previous certificates")
     });
     assert_eq!(connect().certificate(), first.certificate());
     authority.keystore("broker", &[]);
-    eventually("the file's new certificate", patience, || {
+    eventually("the file's new certificate", time_limit, || {
         connect().certificate() != first.certificate()
     });
 
@@ -165,7 +165,7 @@ fn certificates_are_replaced_while_connections_stay_and_a_bad_one_changes_nothin
         alter_brokers(&mut first, &["1"], key, path.to_str().unwrap()),
         [0]
     );
-    eventually("the altered certificate", patience, || {
+    eventually("the altered certificate", time_limit, || {
         connect().certificate() != second
     });
 }

@@ -217,7 +217,7 @@ fn one_bad_topic_does_not_spoil_the_others_of_a_creation() {
 }
 
 #[test]
-fn a_creation_tells_what_it_made() {
+fn create_topics_describes_the_created_topic() {
     let broker = Broker::start();
     let mut wire = broker.wire();
     let topic = unique_topic("made");
@@ -725,7 +725,7 @@ fn the_cluster_is_described() {
 
 #[test]
 #[ignore = "gate, release"]
-fn a_topic_that_clients_are_told_of_takes_their_records() {
+fn a_topic_accepts_records_once_metadata_lists_it() {
     const PARTITIONS: i32 = 8;
     let broker = Broker::start();
     // Enough connections that each core has some.

@@ -336,7 +336,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
     if lacks_own_process("committed_records_are_read_and_aborted_ones_are_not") {
         return;
     }
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
     let broker = Broker::start_without_join_delay();
     let topic = unique_topic("isolated");
     create_topic(&mut broker.wire(), &topic, 1);
@@ -344,7 +344,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
         .set("transactional.id", "writer")
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     for (value, is_commit) in [("one", true), ("two", false), ("three", true)] {
         producer.begin_transaction().unwrap();
         for number in 0..3 {
@@ -353,10 +353,10 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
             producer.send(record).map_err(|(error, _)| error).unwrap();
         }
         match is_commit {
-            true => producer.commit_transaction(PATIENCE).unwrap(),
+            true => producer.commit_transaction(TIMEOUT).unwrap(),
             false => {
-                producer.flush(PATIENCE).unwrap();
-                producer.abort_transaction(PATIENCE).unwrap();
+                producer.flush(TIMEOUT).unwrap();
+                producer.abort_transaction(TIMEOUT).unwrap();
             }
         }
     }

@@ -14,9 +14,9 @@ use serde_json::Value;
 
 /// By API, row and version.
 #[derive(Default)]
-pub struct Answers(pub BTreeMap<String, BTreeMap<String, BTreeMap<i16, Value>>>);
+pub struct Responses(pub BTreeMap<String, BTreeMap<String, BTreeMap<i16, Value>>>);
 
-impl Answers {
+impl Responses {
     pub fn add(&mut self, api: &str, row: &str, version: i16, answer: Value) {
         let rows = self.0.entry(api.to_owned()).or_default();
         let versions = rows.entry(row.to_owned()).or_default();

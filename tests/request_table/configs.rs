@@ -62,7 +62,7 @@ fn list(table: &mut Table) {
 }
 
 /// Settings that each broker gets from its command line or its own files.
-const TOLD: [&str; 14] = [
+const LOCAL_SETTINGS: [&str; 14] = [
     "advertised.listeners",
     "broker.id",
     "controller.listener.names",
@@ -121,9 +121,12 @@ fn describe(table: &mut Table, topic: &str) {
     table.ask("some of the broker", .., |_, _| {
         of(vec![resource(BROKER, "1", Some(keys))]).with_include_synonyms(true)
     });
-    table.ask_seen("all of the broker", 4.., without_configs(&TOLD), |_, _| {
-        of(vec![resource(BROKER, "1", None)])
-    });
+    table.ask_seen(
+        "all of the broker",
+        4..,
+        without_configs(&LOCAL_SETTINGS),
+        |_, _| of(vec![resource(BROKER, "1", None)]),
+    );
     table.ask("what is set for all brokers", .., |_, _| {
         of(vec![resource(BROKER, "", None)])
     });

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::answers::{Answers, group};
+use super::answers::{Responses, group};
 
 /// One row of the table of differences. In a known difference, `*` matches anything.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-pub fn between(kafka: &Answers, ours: &Answers) -> Vec<Difference> {
+pub fn between(kafka: &Responses, ours: &Responses) -> Vec<Difference> {
     const NOT_ASKED: &str = "not asked";
     let mut found = Vec::new();
     let mut apis: Vec<&String> = kafka.0.keys().chain(ours.0.keys()).collect();
@@ -168,8 +168,8 @@ mod tests {
 
     use super::*;
 
-    fn answers(versions: &[(i16, Value)]) -> Answers {
-        let mut answers = Answers::default();
+    fn answers(versions: &[(i16, Value)]) -> Responses {
+        let mut answers = Responses::default();
         for (version, answer) in versions {
             answers.add("Fetch", "a row", *version, answer.clone());
         }

@@ -24,7 +24,7 @@ pub fn ask(table: &mut Table) {
         let mut answered = Vec::new();
         let end = loop {
             match wire.outcome() {
-                Outcome::Answered(frame) => answered.push(frame[3]),
+                Outcome::Responded(frame) => answered.push(frame[3]),
                 end => break format!("{end:?}"),
             }
         };

@@ -48,7 +48,7 @@ mod unregister_controller;
 
 use std::path::PathBuf;
 
-use answers::Answers;
+use answers::Responses;
 use table::Table;
 
 fn file(name: &str) -> PathBuf {
@@ -120,7 +120,7 @@ fn compare(table: &Table, folder: &str) {
         table.answers.write(&recorded);
     }
     table.assert_complete(folder == "tokens/");
-    let found = differences::between(&Answers::read(&recorded), &table.answers);
+    let found = differences::between(&Responses::read(&recorded), &table.answers);
     let known = if table.is_foreign() {
         Vec::new() // the file was recorded from Kafka itself
     } else {

@@ -24,7 +24,7 @@ use super::support::calls::text;
 use super::support::eventually;
 use super::table::Table;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const ANY: i8 = 1;
 const UNKNOWN: i8 = 99;
@@ -118,7 +118,7 @@ fn store_acls(table: &mut Table, principal: &str) {
         acl(principal, "acl-group", LITERAL).with_resource_type(GROUP),
     ];
     table.ask("four ACLs", .., |_, _| create_acls(&acls));
-    eventually("the ACLs", PATIENCE, || {
+    eventually("the ACLs", TIMEOUT, || {
         let found = table.wire.call(3, &describe_acls(filter_of(principal)));
         found.error_code != 0 || found.resources.len() == acls.len()
     });
@@ -249,7 +249,7 @@ fn store_credentials(table: &mut Table) {
     let user = table.name("scram-user");
     let user = user.as_str();
     let await_iterations = |table: &mut Table, expected: &[i32]| {
-        eventually("the credentials", PATIENCE, || {
+        eventually("the credentials", TIMEOUT, || {
             let found = table.wire.call(0, &describe_users(&[user]));
             let infos = found.results.iter().flat_map(|it| &it.credential_infos);
             found.error_code != 0 || infos.map(|it| &it.iterations).eq(expected)
@@ -439,7 +439,7 @@ fn store_quotas(table: &mut Table) {
     ];
     for (row, entity, values) in rows {
         let await_values = |table: &mut Table, count: usize| {
-            eventually(row, PATIENCE, || {
+            eventually(row, TIMEOUT, || {
                 let found = table.wire.call(1, &describe_quotas(entity));
                 let stored = found.entries.iter().flatten().flat_map(|it| &it.values);
                 found.error_code != 0 || stored.count() == count

@@ -14,7 +14,7 @@ use ringmain_protocol::versions;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::answers::Answers;
+use super::answers::Responses;
 use super::support::calls::create_topic_with;
 use super::support::wire::{Outcome, Wire};
 use super::support::{Broker, Settings, foreign_bootstrap, reserve_port};
@@ -34,7 +34,7 @@ pub struct Table {
     names: Names,
     names_given: usize,
     topic_ids: HashMap<String, Uuid>,
-    pub answers: Answers,
+    pub answers: Responses,
     /// A well-formed request of each API and version.
     pub samples: BTreeMap<(i16, i16), Bytes>,
     /// The response decoder of each API.
@@ -91,7 +91,7 @@ impl Table {
             names,
             names_given: 0,
             topic_ids: HashMap::new(),
-            answers: Answers::default(),
+            answers: Responses::default(),
             samples: BTreeMap::new(),
             decoders: BTreeMap::new(),
         }
@@ -231,14 +231,14 @@ impl Table {
     pub fn outcome(&mut self, frame: &[u8], read: impl FnOnce(Bytes, &Names) -> Value) -> Value {
         let _ = self.wire.send_frame(frame);
         let outcome = self.wire.outcome();
-        if !matches!(outcome, Outcome::Answered(_)) {
+        if !matches!(outcome, Outcome::Responded(_)) {
             self.wire = match &self.user {
                 Some(user) => self.wire_of(user),
                 None => Wire::connect(self.controller.unwrap_or(self.broker.address())),
             };
         }
         match outcome {
-            Outcome::Answered(frame) => read(frame, &self.names),
+            Outcome::Responded(frame) => read(frame, &self.names),
             Outcome::Closed => "closed".into(),
             Outcome::Silent => "silent".into(),
         }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::ProduceRequest;
 
 use super::batch::Batch;
 use super::calls::{PRODUCE_BY_NAME, create_topic, produce_request};
-use super::waiting::PATIENCE;
+use super::waiting::TIMEOUT;
 use super::wire::{Wire, encode_request};
 use super::{Broker, wait_until};
 
@@ -53,7 +53,7 @@ impl Load {
     pub fn until(&mut self, what: &str, mut is_done: impl FnMut() -> bool) {
         let (started, mut in_flight) = (Instant::now(), 0);
         while !is_done() {
-            assert!(started.elapsed() < PATIENCE, "{what}: not under load");
+            assert!(started.elapsed() < TIMEOUT, "{what}: not under load");
             self.wire.send_frame(&self.request).expect("a request");
             in_flight += 1;
             if in_flight == Self::IN_FLIGHT {

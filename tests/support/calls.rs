@@ -265,7 +265,7 @@ pub fn fetch_all_unless_deleted(
         let got = batches(&answer);
         let Some(last) = got.last() else {
             // A fetch waits only half a second for the write-back of small runs. Clients then retry.
-            if offset < answer.high_watermark && progress_at.elapsed() < super::waiting::PATIENCE {
+            if offset < answer.high_watermark && progress_at.elapsed() < super::waiting::TIMEOUT {
                 continue;
             }
             assert_eq!(

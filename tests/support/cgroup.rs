@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::waiting::{PATIENCE, poll};
+use crate::support::waiting::{TIMEOUT, poll};
 use crate::support::{skip, unique_topic};
 
 /// Drop it after its processes.
@@ -99,7 +99,7 @@ impl Cgroup {
 impl Drop for Cgroup {
     fn drop(&mut self) {
         // The kernel's workers outlive a killed process for a moment.
-        if self.dir.exists() && poll(PATIENCE, || fs::remove_dir(&self.dir)).is_err() {
+        if self.dir.exists() && poll(TIMEOUT, || fs::remove_dir(&self.dir)).is_err() {
             eprintln!("{} stays", self.dir.display());
         }
     }

@@ -117,26 +117,26 @@ pub fn consumer_with(mut config: ClientConfig, topic: &str, partitions: i32) -> 
     consumer
 }
 
-/// Hands `count` messages to `take`; panics if they do not come within `patience`.
+/// Hands `count` messages to `take`; panics if they do not come within `time_limit`.
 pub fn consume(
     consumer: &BaseConsumer,
     count: usize,
-    patience: Duration,
+    time_limit: Duration,
     mut take: impl FnMut(&BorrowedMessage<'_>),
 ) {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + time_limit;
     let mut got = 0;
     while got < count {
         assert!(
             Instant::now() < end,
-            "{got} of {count} messages within {patience:?}"
+            "{got} of {count} messages within {time_limit:?}"
         );
         match consumer.poll(Duration::from_millis(200)) {
             Some(Ok(message)) => {
                 take(&message);
                 got += 1;
             }
-            Some(Err(error)) if is_passing(&error) => {}
+            Some(Err(error)) if is_transient(&error) => {}
             Some(Err(error)) => panic!("after {got} of {count} messages: {error}"),
             None => {}
         }
@@ -144,7 +144,7 @@ pub fn consume(
 }
 
 /// Whether the client recovers from the error by itself: a broken connection, or no available coordinator.
-fn is_passing(error: &KafkaError) -> bool {
+fn is_transient(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),
         Some(

@@ -293,7 +293,7 @@ impl Consumer {
     }
 
     /// Applies a heartbeat response.
-    pub fn obey(&mut self, answer: &ConsumerGroupHeartbeatResponse) {
+    pub fn apply_response(&mut self, answer: &ConsumerGroupHeartbeatResponse) {
         if answer.error_code != 0 {
             return;
         }

@@ -309,7 +309,7 @@ pub struct Ended {
     pub stderr: String,
 }
 
-/// Runs a command to its end, or kills it after [`waiting::PATIENCE`].
+/// Runs a command to its end, or kills it after [`waiting::TIMEOUT`].
 pub fn run_to_end(mut command: Command) -> Ended {
     let mut child = command
         .stdout(Stdio::piped())
@@ -318,7 +318,7 @@ pub fn run_to_end(mut command: Command) -> Ended {
         .expect("the command starts");
     let stdout = drain(child.stdout.take().expect("stdout is piped"));
     let stderr = drain(child.stderr.take().expect("stderr is piped"));
-    let status = wait(&mut child, waiting::PATIENCE);
+    let status = wait(&mut child, waiting::TIMEOUT);
     if status.is_none() {
         let _ = child.kill();
         let _ = child.wait();
@@ -338,14 +338,14 @@ fn drain(mut source: impl Read + Send + 'static) -> thread::JoinHandle<String> {
     })
 }
 
-pub fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
+pub fn wait(child: &mut Child, time_limit: Duration) -> Option<ExitStatus> {
     let status = || {
         child
             .try_wait()
             .expect("the child can be waited for")
             .ok_or(())
     };
-    waiting::poll(patience, status).ok()
+    waiting::poll(time_limit, status).ok()
 }
 
 /// A broker under test. Dropping it kills it.

@@ -4,38 +4,38 @@ use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 /// Longer than anything takes on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Repeats `attempt` until it succeeds, or returns its last error after `patience`.
-pub fn poll<T, E>(patience: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+/// Repeats `attempt` until it succeeds, or returns its last error after `time_limit`.
+pub fn poll<T, E>(time_limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let started = Instant::now();
     loop {
         let result = attempt();
         let waited = started.elapsed();
-        if result.is_ok() || waited >= patience {
+        if result.is_ok() || waited >= time_limit {
             return result;
         }
         std::thread::sleep((waited / 4).clamp(Duration::from_millis(5), Duration::from_millis(50)));
     }
 }
 
-/// Waits until `condition` holds; panics with `what` after `patience`.
+/// Waits until `condition` holds; panics with `what` after `time_limit`.
 #[track_caller]
-pub fn eventually(what: &str, patience: Duration, mut condition: impl FnMut() -> bool) {
-    let result = poll(patience, || condition().then_some(()).ok_or(()));
-    assert!(result.is_ok(), "{what}: not within {patience:?}");
+pub fn eventually(what: &str, time_limit: Duration, mut condition: impl FnMut() -> bool) {
+    let result = poll(time_limit, || condition().then_some(()).ok_or(()));
+    assert!(result.is_ok(), "{what}: not within {time_limit:?}");
 }
 
-/// [`eventually`] within [`PATIENCE`].
+/// [`eventually`] within [`TIMEOUT`].
 #[track_caller]
 pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
-    eventually(what, PATIENCE, condition);
+    eventually(what, TIMEOUT, condition);
 }
 
 /// Repeats `attempt` until it succeeds; a failure shows its last error.
 #[track_caller]
 pub fn wait_for<T, E: Debug>(what: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
-    match poll(PATIENCE, attempt) {
+    match poll(TIMEOUT, attempt) {
         Ok(value) => value,
         Err(last) => panic!("timed out waiting for {what}: {last:?}"),
     }

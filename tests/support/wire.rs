@@ -11,7 +11,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use rustls::{ClientConfig, ClientConnection};
 
 /// Every request in these tests gets a response well within this time.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Wire {
     stream: TcpStream,
@@ -29,10 +29,10 @@ impl Wire {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true).expect("TCP_NODELAY");
         stream
-            .set_read_timeout(Some(ANSWER_WAIT_MAX))
+            .set_read_timeout(Some(RESPONSE_TIMEOUT))
             .expect("a read timeout");
         stream
-            .set_write_timeout(Some(ANSWER_WAIT_MAX))
+            .set_write_timeout(Some(RESPONSE_TIMEOUT))
             .expect("a write timeout");
         Ok(Self {
             stream,
@@ -127,7 +127,7 @@ impl Wire {
     /// What becomes of the connection after something unusual was sent.
     pub fn outcome(&mut self) -> Outcome {
         match self.read_frame() {
-            Ok(frame) => Outcome::Answered(frame),
+            Ok(frame) => Outcome::Responded(frame),
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Outcome::Silent,
                 _ => Outcome::Closed,
@@ -135,11 +135,11 @@ impl Wire {
         }
     }
 
-    /// True once the peer has closed; false if nothing comes within `patience`.
-    pub fn is_closed_within(&mut self, patience: Duration) -> bool {
-        self.read_timeout(patience);
+    /// True once the peer has closed; false if nothing comes within `time_limit`.
+    pub fn is_closed_within(&mut self, time_limit: Duration) -> bool {
+        self.read_timeout(time_limit);
         let closed = matches!(self.outcome(), Outcome::Closed);
-        self.read_timeout(ANSWER_WAIT_MAX);
+        self.read_timeout(RESPONSE_TIMEOUT);
         closed
     }
 
@@ -147,7 +147,7 @@ impl Wire {
     pub fn is_silent(&mut self) -> bool {
         self.read_timeout(Duration::from_millis(200));
         let is_silent = self.outcome() == Outcome::Silent;
-        self.read_timeout(ANSWER_WAIT_MAX);
+        self.read_timeout(RESPONSE_TIMEOUT);
         is_silent
     }
 
@@ -168,7 +168,7 @@ impl Wire {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
-    Answered(Bytes),
+    Responded(Bytes),
     Closed,
     /// Neither a response nor a close within the read timeout.
     Silent,

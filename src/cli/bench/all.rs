@@ -39,7 +39,7 @@ use ringmain_tools::bench::report::Report;
 use ringmain_tools::bench::{TargetArgs, consume, end_to_end, produce};
 use ringmain_tools::command::options::parse_address;
 use ringmain_tools::command::{Failure, bad_command_line};
-use scratch_topic::{ROOM_BYTES_ASSUMED, ScratchTopic};
+use scratch_topic::{CAPACITY_BYTES_ASSUMED, ScratchTopic};
 use single_runs::SingleRuns;
 use survey::Survey;
 
@@ -154,7 +154,7 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     if !topic.is_space_known() {
         survey.warnings.push(format!(
             "A broker does not tell its free disk space, so the topic was emptied whenever it had {}.",
-            show_bytes(ROOM_BYTES_ASSUMED)
+            show_bytes(CAPACITY_BYTES_ASSUMED)
         ));
     }
 
@@ -179,7 +179,7 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
     if let Some(at) = results.iter().position(|it| it.name == Kind::Mixed.name()) {
         results[at..].rotate_left(1);
     }
-    if topic.is_kept {
+    if topic.is_reused {
         let warning = "This user may not create or may not delete topics, so the steps were kept short, and their records remain.";
         survey.warnings.push(warning.to_owned());
     }
@@ -257,10 +257,13 @@ fn measure(
         .bytes
         .unwrap_or(CATCH_UP_BYTES_AMPLE)
         .saturating_add(eviction_bytes);
-    let room = bench.topic.make_room(setup, wanted_bytes, &bar)?;
+    let available_bytes = bench.topic.ensure_capacity(setup, wanted_bytes, &bar)?;
     drop(bar);
-    let eviction_bytes = eviction_bytes.min(room / 4 * 3);
-    let bytes = args.bytes.unwrap_or(u64::MAX).min(room - eviction_bytes);
+    let eviction_bytes = eviction_bytes.min(available_bytes / 4 * 3);
+    let bytes = args
+        .bytes
+        .unwrap_or(u64::MAX)
+        .min(available_bytes - eviction_bytes);
     let time = args.bytes.is_none().then_some(step_time * 4);
     let (mut old, produced) = bench.fill(&args.target, bytes, time)?;
     // The fill may be short, because the disk was still freeing the previous topic's files. With too few records, a

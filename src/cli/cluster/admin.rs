@@ -14,11 +14,11 @@ use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 /// The default port of a Ringmain broker's admin HTTP server.
 const ADMIN_PORT: u16 = 9644;
 /// The timeout for a guessed admin address.
-const GUESS_PATIENCE: Duration = Duration::from_millis(500);
+const GUESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for a guessed address that needs a TLS handshake and authentication.
-const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
+const SECURED_GUESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a profile's admin address, whose node may be down.
-const SAVED_PATIENCE: Duration = Duration::from_secs(5);
+const SAVED_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a client for the given admin address. Without one, tries the profile's address, the broker's configured port
 /// and the default port, and takes the first that belongs to this cluster.
@@ -43,7 +43,7 @@ pub(crate) fn locate(
     let info = cluster.metadata(Some(&[]))?;
     if let Some(address) = connect.config.admin() {
         let admin = AdminClient::new(address, connect)?;
-        match get_status(&admin, "", connect.timeout.min(SAVED_PATIENCE)) {
+        match get_status(&admin, "", connect.timeout.min(SAVED_ADDRESS_TIMEOUT)) {
             Ok(status) if Some(&status.cluster_id) != info.cluster_id.as_ref() => tell(&format!(
                 "the saved admin address {address} belongs to another cluster, and is not used"
             )),
@@ -72,11 +72,11 @@ pub(crate) fn locate(
     let configured = configured.filter(|port| ![0, ADMIN_PORT].contains(port));
     for port in configured.into_iter().chain([ADMIN_PORT]) {
         let guess = AdminClient::guessed(&format!("{host}:{port}"), connect)?;
-        let patience = match guess.has_tls() {
-            true => SECURED_GUESS_PATIENCE,
-            false => GUESS_PATIENCE,
+        let guess_timeout = match guess.has_tls() {
+            true => SECURED_GUESS_TIMEOUT,
+            false => GUESS_TIMEOUT,
         };
-        if let Ok(status) = guess.status(patience)
+        if let Ok(status) = guess.status(guess_timeout)
             && Some(&status.cluster_id) == info.cluster_id.as_ref()
         {
             return Ok(Some((guess, status)));

@@ -67,8 +67,10 @@ impl Availability {
             (Some(replication), _) => Self::of(replication, &[]),
             // A standalone node.
             (None, Some(_)) => Self::default(),
-            (None, None) => connect_apart(cluster, home)
-                .map_or_else(|_| Self::default(), |mut it| Self::ask(&mut it, info)),
+            (None, None) => connect_separately(cluster, home).map_or_else(
+                |_| Self::default(),
+                |mut it| Self::query_broker(&mut it, info),
+            ),
         };
         for id in info.brokers.iter().map(|it| it.id) {
             if found.fenced.contains_key(&id) {
@@ -92,7 +94,7 @@ impl Availability {
         found
     }
 
-    fn ask(client: &mut Client, info: &ClusterInfo) -> Self {
+    fn query_broker(client: &mut Client, info: &ClusterInfo) -> Self {
         let partitions = info.topics.iter().flat_map(|it| &it.partitions);
         let replicas = partitions.flat_map(|it| &it.replicas);
         let absent = replicas.filter(|id| info.broker(**id).is_none());
@@ -107,7 +109,7 @@ impl Availability {
         // Last, because the connection is lost if it times out.
         let lacks_controller = match client.describe_quorum() {
             Ok(quorum) => quorum.controller < 0,
-            Err(ClientError::NoAnswer { .. }) => true,
+            Err(ClientError::Timeout { .. }) => true,
             Err(ClientError::Refused { code, .. }) => {
                 [RequestTimedOut, NotController, NotLeaderOrFollower]
                     .iter()
@@ -130,7 +132,7 @@ impl Availability {
 
 /// Opens a separate connection for requests that a broker forwards to the controller. Without a quorum, such a request
 /// blocks all later ones on its connection to Kafka.
-pub(super) fn connect_apart(cluster: &Cluster, home: &str) -> Result<Client, ClientError> {
+pub(super) fn connect_separately(cluster: &Cluster, home: &str) -> Result<Client, ClientError> {
     let timeout = TIMEOUT.min(cluster.options().timeout);
     cluster.connector().with_timeout(timeout).connect(home)
 }
@@ -141,7 +143,7 @@ fn reason(error: &ClientError) -> String {
         ClientError::Connect { source, .. } | ClientError::Lost { source, .. } => {
             source.to_string()
         }
-        ClientError::NoAnswer { after, .. } => format!("no response within {after:?}"),
+        ClientError::Timeout { after, .. } => format!("no response within {after:?}"),
         ClientError::Resolve { reason, .. } => reason.clone(),
         other => other.to_string(),
     }

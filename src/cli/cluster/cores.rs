@@ -135,7 +135,7 @@ struct AdminRegistry {
 }
 
 impl AdminStatus {
-    pub fn tell_of_hidden_text(&self) {
+    pub fn warn_of_hidden_text(&self) {
         if self.has_hidden_text {
             tell(&format!(
                 "node {} hides some names and reasons from this caller; give --admin, and log in as a user who may describe \
@@ -546,13 +546,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_in_two_units() {
+    fn durations_are_shown_in_two_units() {
         let shown = [0, 59, 61, 3_600, 90_061].map(show_duration);
         assert_eq!(shown, ["0 s", "59 s", "1 min 1 s", "1 h", "1 d 1 h"]);
     }
 
     #[test]
-    fn a_core_s_figures_are_of_the_time_between_two_answers() {
+    fn core_rates_cover_the_time_between_two_responses() {
         let before = AdminShard {
             busy_ns: 5_000,
             heartbeats: 10,

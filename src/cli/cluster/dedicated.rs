@@ -25,7 +25,7 @@ pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {
         )));
     }
     let status = admin.status_with_stop_checks(timeout).unwrap_or(first);
-    status.tell_of_hidden_text();
+    status.warn_of_hidden_text();
     let cluster = status.cluster.unwrap_or_default();
     let troubles = |partitions: &[String], reason: &str| -> Vec<Trouble> {
         let trouble = |partition: &String| Trouble {

@@ -70,12 +70,12 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topics = match &args.topic {
         Some(name) => {
-            let mut topic = cluster.patiently(|it| it.topic(name))?;
+            let mut topic = cluster.with_retries(|it| it.topic(name))?;
             let wanted = select_partitions(&topic, args.partition.as_ref())?;
             (topic.partitions).retain(|it| wanted.binary_search(&it.index).is_ok());
             vec![topic]
         }
-        None => cluster.patiently(Cluster::info)?.topics,
+        None => cluster.with_retries(Cluster::info)?.topics,
     };
     let election = match args.unclean {
         true => Election::Unclean,
@@ -161,7 +161,9 @@ fn elect(cluster: &mut Cluster, rows: &mut Rows, election: Election) -> Result<(
         let is_elected = |name| rows.get(&name).is_some_and(|it| it.is_elected);
         Ok(!partitions(&topics).any(|(name, it)| is_elected(name) && needs(it, election)))
     });
-    let topics = cluster.patiently(|it| it.metadata(Some(&topics)))?.topics;
+    let topics = cluster
+        .with_retries(|it| it.metadata(Some(&topics)))?
+        .topics;
     for (name, partition) in partitions(&topics) {
         if let Some(row) = rows.get_mut(&name) {
             row.leader = leader(partition);

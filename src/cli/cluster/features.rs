@@ -41,7 +41,7 @@ pub(super) struct FeaturesArgs {
 
 pub(super) fn run(args: &FeaturesArgs) -> Result<(), Failure> {
     let mut cluster = args.controllers.connect(&args.connect)?;
-    let mut features = cluster.patiently(|it| it.home().features())?;
+    let mut features = cluster.with_retries(|it| it.home().features())?;
     // If a name is repeated, its last level wins.
     let wanted = BTreeMap::from_iter(args.levels.iter().map(|(name, it)| (name.as_str(), *it)));
     let changes = changes(&features, &wanted)?;

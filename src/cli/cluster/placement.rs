@@ -24,7 +24,7 @@ use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 const TOPICS_SHOWN_MAX: usize = 8;
 
 /// `topic describe` omits the cores rather than wait for a hung node.
-const DESCRIBE_PATIENCE: Duration = Duration::from_secs(3);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct CoresPage {
@@ -131,11 +131,9 @@ impl TopicCores {
         topic: &str,
     ) -> Result<Self, Failure> {
         let page = match locate(admin, connect, cluster) {
-            Ok(Some((admin, _))) => {
-                admin.cores(Some(topic), connect.timeout.min(DESCRIBE_PATIENCE))
-            }
+            Ok(Some((admin, _))) => admin.cores(Some(topic), connect.timeout.min(DESCRIBE_TIMEOUT)),
             Ok(None) => Err("no admin HTTP server was found; give --admin HOST:PORT".to_owned()),
-            Err(Failure::Told { message, .. }) => Err(message),
+            Err(Failure::Message { message, .. }) => Err(message),
             Err(failure) => return Err(failure),
         };
         let mut found = Self::default();

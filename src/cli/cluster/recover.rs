@@ -93,7 +93,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         print_lines(&report.text())?;
     }
     if !args.dry_run {
-        ask(args, &report)?;
+        confirm_recovery(args, &report)?;
         let backup = survivor.backup_path();
         let registration = survivor.image().registration(report.node);
         let address = registration.and_then(|it| it.controller.as_ref());
@@ -161,7 +161,7 @@ fn lost_nodes(
     args.lost.iter().copied().map(NodeId).map(check).collect()
 }
 
-fn ask(args: &RecoverArgs, report: &Report) -> Result<(), Failure> {
+fn confirm_recovery(args: &RecoverArgs, report: &Report) -> Result<(), Failure> {
     if args.yes {
         return Ok(());
     }

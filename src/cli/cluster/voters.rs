@@ -38,7 +38,7 @@ pub(super) fn set_voter(args: &VoterArgs, is_voter: bool) -> Result<(), Failure>
     if !is_voter {
         args.connect.target(&mut cluster).announce();
     }
-    match cluster.patiently(|it| {
+    match cluster.with_retries(|it| {
         it.home()
             .set_voter(args.node, is_voter, args.connect.timeout_ms())
     }) {
@@ -46,7 +46,7 @@ pub(super) fn set_voter(args: &VoterArgs, is_voter: bool) -> Result<(), Failure>
         Err(ClientError::Refused { code, .. }) if is_change && code == unchanged.code() => {}
         result => result?,
     }
-    let quorum = cluster.patiently(|it| it.home().describe_quorum())?;
+    let quorum = cluster.with_retries(|it| it.home().describe_quorum())?;
     if args.json {
         return print_json(&quorum);
     }

@@ -55,7 +55,7 @@ struct Row {
 
 pub(super) fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    let mut names = cluster.patiently(|it| it.home().client_subscriptions())?;
+    let mut names = cluster.with_retries(|it| it.home().client_subscriptions())?;
     let is_first = names.is_empty();
     let changes = changes(args);
     if let Some(name) = &args.name {
@@ -80,7 +80,7 @@ pub(super) fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
     }
     let mut rows = Vec::new();
     for name in names {
-        rows.push(cluster.patiently(|it| describe(it.home(), &name))?);
+        rows.push(cluster.with_retries(|it| describe(it.home(), &name))?);
     }
     match &args.name {
         _ if args.json => print_json(&rows),

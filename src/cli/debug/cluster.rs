@@ -73,9 +73,9 @@ pub fn collect(
     let mut own = None;
     std::thread::scope(|scope| {
         scope.spawn(|| info = metadata(connect));
-        scope.spawn(|| own = local.map(|it| it.ask(connect, token)));
+        scope.spawn(|| own = local.map(|it| it.query(connect, token)));
         named_admins = in_parallel(named, |it| {
-            Admin::ask(it.with_token(token), true, connect.timeout)
+            Admin::query(it.with_token(token), true, connect.timeout)
         });
     });
     let mut parts = Vec::new();
@@ -119,9 +119,9 @@ pub fn collect(
     round.time = connect.timeout;
     round.usual_admin = nodes.values().find_map(Node::admin_settings);
     let (mut of_cluster, mut of_nodes) = (Vec::new(), Vec::new());
-    let spokesman = spokesman(&nodes).map(|it| it.client.clone());
+    let cluster_admin = cluster_admin(&nodes).map(|it| it.client.clone());
     std::thread::scope(|scope| {
-        scope.spawn(|| of_cluster = round.pages("cluster", &CLUSTER_PAGES, &spokesman));
+        scope.spawn(|| of_cluster = round.pages("cluster", &CLUSTER_PAGES, &cluster_admin));
         let topics = scope.spawn(|| round.topics(info.as_ref().map_err(String::clone)?));
         of_nodes = in_parallel(&mut nodes, |(id, node)| {
             round.reach(*id, node);
@@ -181,7 +181,7 @@ fn add_absent_nodes(nodes: &mut BTreeMap<i64, Node>, info: Option<&ClusterInfo>)
 
 /// Returns the broker to query for the cluster-wide pages. Prefers a ready one, then one named by `--admin`, which
 /// always gets the credentials.
-fn spokesman(nodes: &BTreeMap<i64, Node>) -> Result<&Admin, String> {
+fn cluster_admin(nodes: &BTreeMap<i64, Node>) -> Result<&Admin, String> {
     let admins = nodes.values().filter_map(Node::admin);
     admins
         .filter(|it| it.status["is_dedicated_controller"] != true)
@@ -219,7 +219,7 @@ pub struct LocalAdmin {
 }
 
 impl LocalAdmin {
-    fn ask(&self, connect: &ConnectArgs, token: Option<&AdminToken>) -> Result<Admin, String> {
+    fn query(&self, connect: &ConnectArgs, token: Option<&AdminToken>) -> Result<Admin, String> {
         let AdminSettings {
             listener,
             is_secured,
@@ -261,13 +261,13 @@ impl Admin {
         timeout: Duration,
     ) -> Result<Self, String> {
         let scheme = if is_secured { "" } else { "http://" };
-        let ask = |address: &str| {
+        let query = |address: &str| {
             let client = AdminClient::guessed(&format!("{scheme}{address}"), connect);
-            Self::ask(client.map_err(reason)?.with_token(token), false, timeout)
+            Self::query(client.map_err(reason)?.with_token(token), false, timeout)
         };
-        match ask(address) {
+        match query(address) {
             Err(error) if error.contains("not valid for name") => match by_name_of(node, address) {
-                Some(named) => ask(&named),
+                Some(named) => query(&named),
                 None => {
                     let (host, port) = address.rsplit_once(':').unwrap_or_default();
                     Err(format!(
@@ -280,7 +280,7 @@ impl Admin {
         }
     }
 
-    fn ask(client: AdminClient, is_named: bool, timeout: Duration) -> Result<Self, String> {
+    fn query(client: AdminClient, is_named: bool, timeout: Duration) -> Result<Self, String> {
         let body = client.get("/v1/status", timeout)?;
         let status: Value = serde_json::from_slice(&body).unwrap_or_default();
         if !status["node_id"].is_i64() || !status["cluster_id"].is_string() {

@@ -78,7 +78,7 @@ pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
         Some(address) => AdminClient::new(address, &args.connect)?,
         None => find_admin(&args.connect)?,
     };
-    let ask = |dry_run, timeout| {
+    let send_request = |dry_run, timeout| {
         let request = ForgetRequest {
             disk: args.disk.clone(),
             force: args.force,
@@ -87,7 +87,7 @@ pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
         let plan = admin.post::<ForgetPlan>("/v1/disks/forget", &request, timeout);
         plan.map_err(Failure::run)
     };
-    let mut plan = ask(true, args.connect.timeout)?;
+    let mut plan = send_request(true, args.connect.timeout)?;
     if args.dry_run && args.json {
         print_json(&Report {
             plan: &plan,
@@ -105,7 +105,7 @@ pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
         || question(&plan),
         "nothing was changed",
     )?;
-    plan = ask(false, args.connect.timeout.max(CHANGE_TIMEOUT_MIN))?;
+    plan = send_request(false, args.connect.timeout.max(CHANGE_TIMEOUT_MIN))?;
     if !args.json {
         print_lines(&format!("{}{}", text(&plan, "is"), advice(&plan)))?;
     }
@@ -187,25 +187,25 @@ fn advice(plan: &ForgetPlan) -> String {
 
 fn wait_in_sync(admin: &AdminClient, plan: &ForgetPlan, timeout: Duration) -> Result<(), Failure> {
     let rebuilt: BTreeSet<&String> = plan.rebuilt.iter().collect();
-    let mut told: Option<(usize, Instant)> = None;
+    let mut last_reported: Option<(usize, Instant)> = None;
     poll_until_done(|| {
         let cluster = admin.status(timeout)?.cluster.unwrap_or_default();
         let behind = cluster.own_replicas_out_of_sync.iter();
         // A replica whose name is hidden from this user could be one of the rebuilt replicas.
         let behind = behind.filter(|it| rebuilt.contains(it) || it.as_str() == HIDDEN);
         let behind = behind.count();
-        let is_due = told.is_none_or(|(count, at)| match count == behind {
+        let is_due = last_reported.is_none_or(|(count, at)| match count == behind {
             true => at.elapsed() >= PROGRESS_INTERVAL_MAX,
             false => at.elapsed() >= PROGRESS_INTERVAL_MIN || behind == 0,
         });
         if is_due {
             let (done, all) = (rebuilt.len().saturating_sub(behind), rebuilt.len());
-            let hint = match (told, behind) {
+            let hint = match (last_reported, behind) {
                 (None, 1..) => "; the rebuild goes on if this command is interrupted",
                 _ => "",
             };
             tell(&format!("{done} of {all} replicas in sync{hint}"));
-            told = Some((behind, Instant::now()));
+            last_reported = Some((behind, Instant::now()));
         }
         Ok(match behind {
             0 => ControlFlow::Break(()),

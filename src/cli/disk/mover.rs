@@ -199,14 +199,14 @@ fn mention(rate: Option<String>) {
 
 /// Updates the progress bar or, without one, prints a line periodically.
 pub(super) struct Progress {
-    told_at: Instant,
+    reported_at: Instant,
     polled_at: Instant,
 }
 
 impl Progress {
     pub fn new() -> Self {
         Self {
-            told_at: Instant::now(),
+            reported_at: Instant::now(),
             polled_at: Instant::now(),
         }
     }
@@ -225,8 +225,8 @@ impl Progress {
     ) -> Duration {
         let left = counted(replicas_left as u64, "replica");
         let done = total_bytes.saturating_sub(missing_bytes);
-        if bar.is_hidden() && self.told_at.elapsed() >= LINE_INTERVAL {
-            self.told_at = Instant::now();
+        if bar.is_hidden() && self.reported_at.elapsed() >= LINE_INTERVAL {
+            self.reported_at = Instant::now();
             let (done, total) = (show_bytes(done), show_bytes(total_bytes));
             tell(&format!("{done} of {total} copied, {left} left"));
         }

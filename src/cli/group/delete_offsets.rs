@@ -129,7 +129,7 @@ fn select<'a>(
 /// All `rows` must belong to one topic.
 fn delete(cluster: &mut Cluster, group: &str, rows: &mut [Row<'_>]) -> Result<(), ClientError> {
     let partitions: Vec<i32> = rows.iter().map(|it| it.partition).collect();
-    let results = cluster.ask_coordinator(group, |it| {
+    let results = cluster.call_coordinator(group, |it| {
         it.delete_offsets(group, rows[0].topic, &partitions)
     })?;
     for row in rows {
@@ -143,7 +143,7 @@ fn delete_of_share_group(
     group: &str,
     rows: &mut [Row<'_>],
 ) -> Result<(), ClientError> {
-    cluster.ask_coordinator(group, |it| it.delete_share_offsets(group, rows[0].topic))?;
+    cluster.call_coordinator(group, |it| it.delete_share_offsets(group, rows[0].topic))?;
     rows.iter_mut().for_each(|it| it.deleted = true);
     Ok(())
 }

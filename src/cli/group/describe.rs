@@ -82,7 +82,7 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let (group, positions) = find(&mut cluster, &args.group)?;
     let info = group.info;
-    let coordinator = cluster.ask_coordinator(&args.group, |it| Ok(it.address().to_owned()))?;
+    let coordinator = cluster.call_coordinator(&args.group, |it| Ok(it.address().to_owned()))?;
     let mut owners: BTreeMap<(String, i32), &MemberInfo> = BTreeMap::new();
     for member in &info.members {
         owners.extend(member.partitions.iter().map(|it| (it.clone(), member)));

@@ -103,7 +103,7 @@ fn add_lags(cluster: &mut Cluster, groups: &mut [ListedGroup]) {
                 group.unknown_lag_partitions = Some(lag::unknown_count(&partitions));
             }
             // Each further group could wait for the whole timeout.
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 return tell(&format!("no lag from group `{}` on: {error}", group.name));
             }
             Err(error) => tell(&format!("no lag for group `{}`: {error}", group.name)),
@@ -116,7 +116,7 @@ fn partitions_of(
     reader: &mut LagReader,
     group: &str,
 ) -> Result<Vec<PartitionLag>, ClientError> {
-    let (info, positions) = cluster.ask_coordinator(group, |it| {
+    let (info, positions) = cluster.call_coordinator(group, |it| {
         Ok((it.group(group)?, it.group_positions(group)?))
     })?;
     let partitions = reader.partitions(

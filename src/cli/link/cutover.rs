@@ -21,7 +21,7 @@ use ringmain_tools::output::{Consent, print_json, print_line, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum and maximum interval between lines about what the command is waiting for.
-const NEWS_INTERVAL: Duration = Duration::from_secs(2);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(2);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Wait until mirrors have all that the source has, and make them writable
@@ -190,7 +190,7 @@ fn carry_out(
         },
     )?;
     let (started, mut cluster) = (Instant::now(), Some(cluster));
-    let (mut answered_at, mut told) = (started, (started, String::new()));
+    let (mut responded_at, mut last_reported) = (started, (started, String::new()));
     let mut begun = BTreeSet::new();
     std::thread::sleep(POLL_INTERVAL);
     poll_until_done(|| {
@@ -202,7 +202,7 @@ fn carry_out(
             .and_then(|mut it| Ok((selection.status(&mut it)?, it)));
         let ((link, is_complete), mut connected) = match asked {
             Ok(asked) => asked,
-            Err(_) if answered_at.elapsed() < selection.connect.timeout => {
+            Err(_) if responded_at.elapsed() < selection.connect.timeout => {
                 return Ok(ControlFlow::Continue(POLL_INTERVAL));
             }
             Err(failure) => {
@@ -213,7 +213,7 @@ fn carry_out(
                 return Err(failure);
             }
         };
-        answered_at = Instant::now();
+        responded_at = Instant::now();
         if link.topics.iter().all(|it| it.state == Stage::Promoted) {
             return Ok(ControlFlow::Break(link));
         }
@@ -267,11 +267,11 @@ fn carry_out(
                 "the promotion is cancelled, and the link goes on copying: {reason}"
             )));
         }
-        if told.0.elapsed()
-            > if reason == told.1 {
+        if last_reported.0.elapsed()
+            > if reason == last_reported.1 {
                 REMINDER_INTERVAL
             } else {
-                NEWS_INTERVAL
+                UPDATE_INTERVAL
             }
         {
             let lag = link.lag.filter(|it| *it > 0 && !is_failover);
@@ -283,7 +283,7 @@ fn carry_out(
                 )
             });
             tell(&format!("waiting: {reason}{}", lag.unwrap_or_default()));
-            told = (Instant::now(), reason);
+            last_reported = (Instant::now(), reason);
         }
         cluster = is_complete.then_some(connected);
         Ok(ControlFlow::Continue(POLL_INTERVAL))

@@ -93,7 +93,7 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
 
 pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct CompatibilityResponse {
         is_compatible: bool,
         messages: Option<Vec<String>>,
     }
@@ -104,27 +104,29 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     } else {
         ""
     };
-    let ask = |version: &str| {
+    let check_version = |version: &str| {
         let path = subject_path(subject);
         let target = format!("/compatibility{path}/versions{version}?verbose=true{normalize}");
-        client.call::<Answer>("POST", &target, Some(&body))
+        client.call::<CompatibilityResponse>("POST", &target, Some(&body))
     };
     let is_new = if_found(client.version(subject, "latest"))?.is_none();
-    let answer = match &args.version {
-        Some(version) => ask(&format!("/{version}")),
-        None => match ask("") {
+    let response = match &args.version {
+        Some(version) => check_version(&format!("/{version}")),
+        None => match check_version("") {
             // Older registries compare with one version only.
-            Err(error) if matches!(error.status(), 404 | 405) && !is_new => ask("/latest"),
-            Err(error) if matches!(error.status(), 404 | 405) => Ok(Answer {
+            Err(error) if matches!(error.status(), 404 | 405) && !is_new => {
+                check_version("/latest")
+            }
+            Err(error) if matches!(error.status(), 404 | 405) => Ok(CompatibilityResponse {
                 is_compatible: true,
                 messages: None,
             }),
-            answer => answer,
+            response => response,
         },
     };
-    let answer = answer.map_err(failure)?;
-    let messages = answer.messages.unwrap_or_default();
-    match (answer.is_compatible, args.common.json) {
+    let response = response.map_err(failure)?;
+    let messages = response.messages.unwrap_or_default();
+    match (response.is_compatible, args.common.json) {
         (false, json) => Err(refuse(subject, &messages, json)),
         (true, true) => print_json(&Verdict {
             subject,

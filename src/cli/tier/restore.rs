@@ -101,7 +101,7 @@ fn commit_offsets(cluster: &mut Cluster, report: &mut RestoreReport) {
         offsets.insert((it.topic.clone(), it.partition), it.offset);
     }
     for (group, mut offsets) in groups {
-        let committed = cluster.ask_coordinator(group, |client| {
+        let committed = cluster.call_coordinator(group, |client| {
             let present = client.group_offsets(group)?;
             offsets.retain(|partition, _| !present.contains_key(partition));
             match offsets.is_empty() {

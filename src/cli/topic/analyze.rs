@@ -104,7 +104,7 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<(), Failure> {
             time_max: args.connect.timeout,
             shows_keys: args.show_keys,
         };
-        let report = cluster.patiently(|it| analyze(it, topic, &options))?;
+        let report = cluster.with_retries(|it| analyze(it, topic, &options))?;
         // A topic that exceeds its budget with one large batch must not starve the others.
         left_bytes -= report.sample.fetched_bytes.min(options.bytes_max);
         if !args.json {

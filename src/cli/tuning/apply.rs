@@ -62,7 +62,7 @@ fn changes(
     Ok(changes)
 }
 
-/// Saves the current values, then makes each change and passes it to `told`. A value that was saved earlier is not
+/// Saves the current values, then makes each change and passes it to `on_change`. A value that was saved earlier is not
 /// overwritten.
 ///
 /// # Errors
@@ -70,36 +70,36 @@ fn changes(
 pub fn apply(
     machine: &Machine,
     changes: &[Change],
-    told: impl FnMut(&Change),
+    on_change: impl FnMut(&Change),
 ) -> Result<(), Failure> {
     if changes.is_empty() {
         return Ok(());
     }
-    let mut kept = read_former(machine)?;
+    let mut saved = read_former(machine)?;
     for Change { setting, former } in changes {
-        if !kept.iter().any(|it| it.path == setting.path) {
-            kept.push(Setting {
+        if !saved.iter().any(|it| it.path == setting.path) {
+            saved.push(Setting {
                 path: setting.path.clone(),
                 value: former.clone(),
             });
         }
     }
-    let text = serde_json::to_string(&kept).map_err(Failure::run)?;
+    let text = serde_json::to_string(&saved).map_err(Failure::run)?;
     let written = machine.create(FORMER, &text);
     written.map_err(|error| refusal(FORMER, &error))?;
-    write(machine, changes, told)
+    write(machine, changes, on_change)
 }
 
-/// Makes each change and passes it to `told`, then deletes the saved values.
+/// Makes each change and passes it to `on_change`, then deletes the saved values.
 ///
 /// # Errors
 /// As [`apply`]; the saved values are then kept.
 pub fn undo(
     machine: &Machine,
     changes: &[Change],
-    told: impl FnMut(&Change),
+    on_change: impl FnMut(&Change),
 ) -> Result<(), Failure> {
-    write(machine, changes, told)?;
+    write(machine, changes, on_change)?;
     match machine.remove(FORMER) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(refusal(FORMER, &error)),
         _ => Ok(()),
@@ -109,13 +109,13 @@ pub fn undo(
 fn write(
     machine: &Machine,
     changes: &[Change],
-    mut told: impl FnMut(&Change),
+    mut on_change: impl FnMut(&Change),
 ) -> Result<(), Failure> {
     for change in changes {
         let Setting { path, value } = &change.setting;
         let written = machine.write(path, value);
         written.map_err(|error| refusal(path, &error))?;
-        told(change);
+        on_change(change);
     }
     Ok(())
 }

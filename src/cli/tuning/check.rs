@@ -39,9 +39,9 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub fn look(path: PathBuf) -> Self {
+    pub fn inspect(path: PathBuf) -> Self {
         Self {
-            seen: DataDir::look(&path),
+            seen: DataDir::inspect(&path),
             path,
         }
     }
@@ -49,7 +49,7 @@ impl Directory {
 
 /// Checks the system, then each data directory, then the network.
 pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
-    let seen = Seen { machine, plan };
+    let seen = Checker { machine, plan };
     let disks: Vec<_> = plan.directories.iter().map(|it| seen.disks(it)).collect();
     let interfaces = seen.interfaces();
     let disk_devices: Vec<&Device> = disks
@@ -81,12 +81,12 @@ fn findings<const N: usize>(rows: [(points::Point, Result<Verdict, Unseen>); N])
     rows.map(|(point, seen)| Finding::new(point, seen)).into()
 }
 
-struct Seen<'a> {
+struct Checker<'a> {
     machine: &'a Machine,
     plan: &'a Plan,
 }
 
-impl Seen<'_> {
+impl Checker<'_> {
     fn of_system(&self, placement: Result<&Placement<'_>, Unseen>) -> Vec<Finding> {
         let release = self.machine.read("/proc/sys/kernel/osrelease");
         let open_files = self.limits().map(|it| it.max_open_files);

@@ -104,7 +104,7 @@ pub fn free_space(dir: &DataDir, core_count: usize, log_bytes: u64, other_bytes:
 }
 
 pub fn schedulers(disks: &[DiskQueue]) -> Verdict {
-    let is_well = |disk: &DiskQueue| disk.is_rotational || chosen(&disk.scheduler) == "none";
+    let is_good = |disk: &DiskQueue| disk.is_rotational || chosen(&disk.scheduler) == "none";
     let found = disks.iter().map(|disk| {
         let kind = if disk.is_rotational {
             " (rotating)"
@@ -117,9 +117,9 @@ pub fn schedulers(disks: &[DiskQueue]) -> Verdict {
             chosen(&disk.scheduler)
         )
     });
-    let others = disks.iter().filter(|disk| !is_well(disk));
+    let others = disks.iter().filter(|disk| !is_good(disk));
     Verdict::new(joined(found), "none, except on rotating disks")
-        .unless(disks.iter().all(is_well), Level::Advice)
+        .unless(disks.iter().all(is_good), Level::Advice)
         .set_all(
             others
                 .map(|disk| disk.setting("scheduler", "none"))

@@ -80,8 +80,8 @@ impl Verdict {
         }
     }
 
-    pub fn unless(mut self, is_well: bool, level: Level) -> Self {
-        if !is_well {
+    pub fn unless(mut self, is_good: bool, level: Level) -> Self {
+        if !is_good {
             self.level = self.level.max(level);
         }
         self

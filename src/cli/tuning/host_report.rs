@@ -42,7 +42,7 @@ pub fn offer(config: &BrokerConfig, host: &Host, shards: &[usize], obstacle: Opt
     ringmain_node::admin::set_host_report(move || {
         let mut plan = plan.lock().unwrap_or_else(PoisonError::into_inner);
         let paths = plan.config.log_dirs();
-        plan.directories = paths.into_iter().map(Directory::look).collect();
+        plan.directories = paths.into_iter().map(Directory::inspect).collect();
         of(&plan)
     });
 }

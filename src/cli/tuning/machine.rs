@@ -25,13 +25,13 @@ impl Machine {
         Self { root: root.into() }
     }
 
-    fn place(&self, path: &str) -> PathBuf {
+    fn rooted_path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 
     /// Returns a file's text, trimmed.
     pub fn read(&self, path: &str) -> Result<String, Unseen> {
-        let text = std::fs::read_to_string(self.place(path));
+        let text = std::fs::read_to_string(self.rooted_path(path));
         text.map(|text| text.trim().to_owned())
             .map_err(|error| unseen(path, &error))
     }
@@ -44,7 +44,8 @@ impl Machine {
 
     /// The names in a folder, sorted.
     pub fn list(&self, path: &str) -> Result<Vec<String>, Unseen> {
-        let entries = std::fs::read_dir(self.place(path)).map_err(|error| unseen(path, &error))?;
+        let entries =
+            std::fs::read_dir(self.rooted_path(path)).map_err(|error| unseen(path, &error))?;
         let mut names: Vec<String> = entries
             .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok())
@@ -55,52 +56,58 @@ impl Machine {
 
     /// Returns a symbolic link's target, unresolved.
     pub fn link(&self, path: &str) -> Result<String, Unseen> {
-        let target = std::fs::read_link(self.place(path)).map_err(|error| unseen(path, &error))?;
+        let target =
+            std::fs::read_link(self.rooted_path(path)).map_err(|error| unseen(path, &error))?;
         Ok(target.to_string_lossy().into_owned())
     }
 
     /// Returns the resolved path and its ancestors, nearest first.
     pub fn ancestors(&self, path: &str) -> Vec<String> {
-        let (Ok(root), Ok(place)) = (self.root.canonicalize(), self.place(path).canonicalize())
-        else {
+        let (Ok(root), Ok(rooted_path)) = (
+            self.root.canonicalize(),
+            self.rooted_path(path).canonicalize(),
+        ) else {
             return Vec::new();
         };
-        let inside = place
+        let inside = rooted_path
             .ancestors()
             .filter_map(|it| it.strip_prefix(&root).ok());
         inside.map(|it| format!("/{}", it.display())).collect()
     }
 
     pub fn cores(&self) -> Result<Cores, Unseen> {
-        let cores = Topology(&self.place("/sys")).online_cores();
+        let cores = Topology(&self.rooted_path("/sys")).online_cores();
         cores.map_err(|(path, error)| unseen(&format!("/sys/{path}"), &error))
     }
 
     pub fn exists(&self, path: &str) -> bool {
-        self.place(path).exists()
+        self.rooted_path(path).exists()
     }
 
     /// Writes a value to a kernel file. Does not create a missing file.
     pub fn write(&self, path: &str, value: &str) -> io::Result<()> {
-        let place = self.place(path);
-        let mut file = OpenOptions::new().write(true).truncate(true).open(place)?;
+        let rooted_path = self.rooted_path(path);
+        let mut file = OpenOptions::new()
+            .write(true)
+            .truncate(true)
+            .open(rooted_path)?;
         // Without the newline, an empty value would cause no write at all.
         file.write_all(format!("{value}\n").as_bytes())
     }
 
     /// Creates or atomically replaces a file, and creates its folder if necessary.
     pub fn create(&self, path: &str, text: &str) -> io::Result<()> {
-        let place = self.place(path);
-        if let Some(folder) = place.parent() {
+        let rooted_path = self.rooted_path(path);
+        if let Some(folder) = rooted_path.parent() {
             std::fs::create_dir_all(folder)?;
         }
-        let next = place.with_extension("next");
+        let next = rooted_path.with_extension("next");
         std::fs::write(&next, text)?;
-        std::fs::rename(next, place)
+        std::fs::rename(next, rooted_path)
     }
 
     pub fn remove(&self, path: &str) -> io::Result<()> {
-        std::fs::remove_file(self.place(path))
+        std::fs::remove_file(self.rooted_path(path))
     }
 }
 
@@ -125,7 +132,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// Inspects the directory or, if it does not exist, the one that it will be created in.
-    pub fn look(path: &Path) -> Result<Self, Unseen> {
+    pub fn inspect(path: &Path) -> Result<Self, Unseen> {
         let path = std::path::absolute(path).map_err(|error| Unseen(error.to_string()))?;
         let existing = path.ancestors().find(|it| it.is_dir()).unwrap_or(&path);
         let failed = |error: io::Error| Unseen(format!("{}: {error}", existing.display()));

@@ -74,7 +74,7 @@ pub(crate) fn plan_of(
         false => data_dirs,
     };
     let directories = directories(paths, warn)?;
-    let host = Host::look(&config)?;
+    let host = Host::inspect(&config)?;
     let fitted = host.fit(&config)?;
     Ok(Plan {
         host,
@@ -101,5 +101,5 @@ fn directories(paths: Vec<PathBuf>, warn: fn(&str)) -> Result<Vec<Directory>, Fa
             ));
         }
     }
-    Ok(paths.into_iter().map(Directory::look).collect())
+    Ok(paths.into_iter().map(Directory::inspect).collect())
 }

@@ -17,11 +17,11 @@ pub struct Interface {
 }
 
 pub fn connection_queue(length: &str) -> Verdict {
-    let is_well = length
+    let is_good = length
         .parse::<i64>()
         .is_ok_and(|it| it >= LISTEN_BACKLOG.into());
     Verdict::new(length, format!("{LISTEN_BACKLOG} or more"))
-        .unless(is_well, Level::Advice)
+        .unless(is_good, Level::Advice)
         .set("/proc/sys/net/core/somaxconn", LISTEN_BACKLOG.to_string())
 }
 
@@ -85,7 +85,7 @@ pub fn pipes(size_bytes: &str, pages: &str) -> Verdict {
 /// An interface with one queue interrupts one core, which then does the network processing for all cores.
 pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     let is_steered = |mask: &str| mask.chars().any(|it| !matches!(it, '0' | ','));
-    let is_well = |interface: &Interface| {
+    let is_good = |interface: &Interface| {
         cores.len() < 2 || interface.steering.len() != 1 || is_steered(&interface.steering[0])
     };
     let found = interfaces.iter().map(|interface| {
@@ -100,7 +100,7 @@ pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     let found: Vec<String> = found.collect();
     let others = interfaces
         .iter()
-        .filter(|it| !is_well(it))
+        .filter(|it| !is_good(it))
         .map(|it| Setting {
             path: format!("/sys/class/net/{}/queues/rx-0/rps_cpus", it.device.name),
             value: mask(cores),
@@ -109,7 +109,7 @@ pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
         found.join(", "),
         "several receive queues, or packet steering (RPS) to the broker's cores",
     )
-    .unless(interfaces.iter().all(is_well), Level::Advice)
+    .unless(interfaces.iter().all(is_good), Level::Advice)
     .set_all(others.collect())
 }
 

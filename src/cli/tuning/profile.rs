@@ -93,7 +93,7 @@ pub(crate) fn run(
     bar.finish_and_clear();
     let outcome = outcome?;
 
-    let told = warnings.len();
+    let printed_count = warnings.len();
     warnings.extend(bench.disturbance.warning());
     let overridden = outcome
         .recommended
@@ -105,7 +105,7 @@ pub(crate) fn run(
             it.key
         )
     }));
-    warnings[told..].iter().for_each(|it| warn(it));
+    warnings[printed_count..].iter().for_each(|it| warn(it));
     let profile = Profile {
         goal,
         directory: plan.directories[0].path.display().to_string(),

@@ -50,7 +50,7 @@ struct DiskFacts {
 
 impl DiskFacts {
     /// The directory may not exist yet.
-    fn look(dir: &Path) -> Self {
+    fn inspect(dir: &Path) -> Self {
         let space = dir.ancestors().find_map(|it| Space::of(it).ok());
         let mount = dir.ancestors().find_map(|it| mounts::mount_id(it).ok());
         let log_bytes = |shard| {
@@ -90,7 +90,7 @@ pub struct Fitted {
 }
 
 impl Host {
-    pub fn look(config: &BrokerConfig) -> Result<Self, Failure> {
+    pub fn inspect(config: &BrokerConfig) -> Result<Self, Failure> {
         let limits = CgroupLimits::read(Path::new("/"));
         let installed = Meminfo::from_file("/proc/meminfo")
             .ok()
@@ -99,11 +99,11 @@ impl Host {
         let dirs = config.log_dirs();
         for dir in &dirs {
             let dir = std::path::absolute(dir).map_err(Failure::run)?;
-            let look = move || DiskFacts::look(&dir);
+            let inspect = move || DiskFacts::inspect(&dir);
             disks.push(match dirs.len() {
-                1 => look(),
+                1 => inspect(),
                 // On a timeout, leave it to the node to detect whether the disk has failed.
-                _ => within(DISK_WAIT_MAX, look).unwrap_or_default(),
+                _ => within(DISK_WAIT_MAX, inspect).unwrap_or_default(),
             });
         }
         let spaces = disks

@@ -9,7 +9,7 @@ const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const CLOCK: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
 /// Clock sources that a process reads without a system call.
-const CLOCKS_OF_PROCESSES: [&str; 5] = [
+const VDSO_CLOCKS: [&str; 5] = [
     "tsc",
     "kvm-clock",
     "hyperv_clocksource_tsc_page",
@@ -31,9 +31,9 @@ pub fn memory(usable_bytes: u64, needed_bytes: u64) -> Verdict {
 pub fn huge_pages(policy: &str, release: &str) -> Verdict {
     let chosen = chosen(policy);
     let is_new = parse_release(release).is_some_and(|it| it >= HUGE_PAGES_WHERE_ADVISED);
-    let is_well = chosen == "madvise" || (chosen == "always" && is_new);
+    let is_good = chosen == "madvise" || (chosen == "always" && is_new);
     Verdict::new(chosen, "madvise")
-        .unless(is_well, Level::Advice)
+        .unless(is_good, Level::Advice)
         .set(HUGE_PAGES, "madvise")
 }
 
@@ -42,9 +42,9 @@ pub fn swap(swap_bytes: u64, swappiness: &str) -> Verdict {
         0 => "none".to_owned(),
         bytes => format!("{} with vm.swappiness={swappiness}", show_bytes(bytes)),
     };
-    let is_well = swap_bytes == 0 || matches!(swappiness, "0" | "1");
+    let is_good = swap_bytes == 0 || matches!(swappiness, "0" | "1");
     Verdict::new(found, "no swap, or vm.swappiness=1")
-        .unless(is_well, Level::Advice)
+        .unless(is_good, Level::Advice)
         .set("/proc/sys/vm/swappiness", "1")
 }
 
@@ -79,7 +79,7 @@ pub fn governor(governors: &[Setting]) -> Verdict {
 
 /// `available` has the names of all clocks that the kernel trusts.
 pub fn clock(current: &str, available: &str) -> Verdict {
-    let is_fast = |name: &&str| CLOCKS_OF_PROCESSES.contains(name);
+    let is_fast = |name: &&str| VDSO_CLOCKS.contains(name);
     let verdict = Verdict::new(current, "tsc, or another that needs no system call")
         .unless(is_fast(&current), Level::Advice);
     match available.split_whitespace().find(is_fast) {

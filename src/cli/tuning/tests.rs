@@ -57,7 +57,7 @@ Unseen disk interrupts: the kernel lists none for this disk"
 }
 
 #[test]
-fn a_container_is_told_what_cannot_be_seen() {
+fn unreadable_checks_are_reported_in_a_container() {
     let container = FakeMachine::container();
     let mut plan = plan();
     plan.config = plan.config.with_io_backend(IoBackend::IoUring);
@@ -83,7 +83,7 @@ fn a_container_is_told_what_cannot_be_seen() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_read_leaves_its_points_open() {
+fn an_unreadable_directory_leaves_its_checks_unevaluated() {
     let server = FakeMachine::server();
     let mut plan = plan();
     plan.directories[0].seen = Err(Unseen("/srv: Permission denied".to_owned()));
@@ -119,7 +119,7 @@ fn assert_rows(rows: impl IntoIterator<Item = Row>) {
 }
 
 #[test]
-fn kernels_and_their_rings_are_judged() {
+fn kernel_and_io_uring_support_are_judged() {
     let disabled = || {
         Err(ProbeError::IoUringDisabled {
             value: "2".to_owned(),
@@ -199,7 +199,7 @@ fn lockable_memory_is_judged_by_the_number_of_shards() {
 }
 
 #[test]
-fn the_system_s_habits_are_judged() {
+fn kernel_settings_are_judged() {
     assert_rows([
         (
             system::huge_pages("always [madvise] never", "6.1.0"),

@@ -11,8 +11,8 @@ use ringmain_protocol::link::{LINK_API_KEY, LINK_API_VERSION};
 use ringmain_protocol::wire::Writer;
 
 impl Client {
-    /// Returns the response body. The timeout is `patience`, or the connection's timeout if that is longer.
-    pub fn call_links(&mut self, body: &[u8], patience: Duration) -> Result<Bytes, ClientError> {
+    /// Returns the response body. The timeout is `timeout`, or the connection's timeout if that is longer.
+    pub fn call_links(&mut self, body: &[u8], timeout: Duration) -> Result<Bytes, ClientError> {
         if self.must_reauthenticate() {
             self.reauthenticate()?;
         }
@@ -28,7 +28,7 @@ impl Client {
         self.in_flight += 1;
         self.write_frame(&frame)?;
         let usual = self.connector.options.timeout;
-        self.set_read_timeout(usual.max(patience))?;
+        self.set_read_timeout(usual.max(timeout))?;
         let response = self.read_frame();
         self.set_read_timeout(usual)?;
         match response? {

@@ -123,21 +123,21 @@ impl Client {
         read_handshake(&body).map_err(|source| self.unreadable(api, source))
     }
 
-    /// Sends a request and reads its response, buffering responses to earlier requests for [`Self::answer`].
+    /// Sends a request and reads its response, buffering responses to earlier requests for [`Self::response`].
     fn call_ahead(
         &mut self,
         api: ApiKey,
         version: i16,
         request: &impl Encodable,
     ) -> Result<Bytes, ClientError> {
-        let asked = self.send(api, version, body_writer(api, version, request))?;
+        let in_flight_request = self.send(api, version, body_writer(api, version, request))?;
         loop {
             self.wait_while_throttled();
             let frame = self.read_frame()?;
-            if frame.starts_with(&asked.correlation_id.to_be_bytes()) {
-                return self.body_of(&frame, &asked);
+            if frame.starts_with(&in_flight_request.correlation_id.to_be_bytes()) {
+                return self.body_of(&frame, &in_flight_request);
             }
-            self.keep_early(frame)?;
+            self.buffer_response(frame)?;
         }
     }
 }

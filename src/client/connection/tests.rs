@@ -67,7 +67,7 @@ fn the_highest_common_version_is_used() {
 }
 
 #[test]
-fn a_broker_that_does_not_know_our_api_versions_is_asked_in_version_0() {
+fn api_versions_falls_back_to_version_0_if_unsupported() {
     let client = connect(vec![|mut stream| {
         assert_eq!(read_request(&mut stream), 3);
         answer(&mut stream, 0, &[0, 35, 0, 0, 0, 0]);
@@ -79,7 +79,7 @@ fn a_broker_that_does_not_know_our_api_versions_is_asked_in_version_0() {
 }
 
 #[test]
-fn a_broker_that_hangs_up_at_our_api_versions_is_asked_again_in_version_0() {
+fn api_versions_falls_back_to_version_0_after_a_disconnect() {
     let client = connect(vec![
         |mut stream| {
             read_request(&mut stream);
@@ -94,7 +94,7 @@ fn a_broker_that_hangs_up_at_our_api_versions_is_asked_again_in_version_0() {
 }
 
 #[test]
-fn what_is_no_kafka_broker_is_told_in_one_line() {
+fn a_server_that_is_not_kafka_gives_a_one_line_error() {
     let cases: [(&str, Script); 4] = [
         ("announced a response of 1213486160 bytes", |mut stream| {
             read_request(&mut stream);
@@ -121,7 +121,7 @@ fn what_is_no_kafka_broker_is_told_in_one_line() {
 }
 
 #[test]
-fn a_missing_broker_is_told_with_how_to_start_one() {
+fn a_connect_error_says_how_to_start_a_broker() {
     let free = TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -138,7 +138,7 @@ fn a_missing_broker_is_told_with_how_to_start_one() {
 }
 
 #[test]
-fn a_silent_broker_is_given_up() {
+fn an_unresponsive_broker_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let options = ConnectOptions {
         timeout: Duration::from_millis(50),
@@ -146,7 +146,7 @@ fn a_silent_broker_is_given_up() {
     };
     let address = listener.local_addr().unwrap().to_string();
     let error = Client::connect(&address, &options).unwrap_err();
-    assert!(matches!(error, ClientError::NoAnswer { .. }), "{error}");
+    assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
 }
 
 proptest! {

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
-use super::{Asked, Client};
+use super::{Client, InFlightRequest};
 use crate::error::ClientError;
-use crate::produced::read_produce_answer_with_throttle;
+use crate::produced::parse_produce_response_with_throttle;
 use ringmain_protocol::wire::Reader;
 
 /// Exceeds the number of requests that any caller has in flight.
@@ -32,10 +32,10 @@ impl Client {
     }
 
     /// Handles only Produce and Fetch, because only byte-rate quotas cause throttle times that approach a timeout.
-    pub(super) fn note_throttle(&mut self, asked: &Asked, body: &[u8]) {
-        let throttle_ms = match asked.api {
+    pub(super) fn note_throttle(&mut self, in_flight_request: &InFlightRequest, body: &[u8]) {
+        let throttle_ms = match in_flight_request.api {
             ApiKey::Produce => {
-                read_produce_answer_with_throttle(body, asked.version).map(|it| it.1)
+                parse_produce_response_with_throttle(body, in_flight_request.version).map(|it| it.1)
             }
             ApiKey::Fetch => Reader::new(body).read_i32(),
             _ => return,
@@ -43,25 +43,25 @@ impl Client {
         self.set_throttle(throttle_ms.unwrap_or(0));
     }
 
-    /// Buffers a response until [`Self::answer`] reads it.
-    pub(super) fn keep_early(&mut self, frame: Bytes) -> Result<(), ClientError> {
+    /// Buffers a response until [`Self::response`] reads it.
+    pub(super) fn buffer_response(&mut self, frame: Bytes) -> Result<(), ClientError> {
         let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
         let (Some(correlation_id), Some((api, version)), true) = (
             correlation_id,
-            self.last_asked,
+            self.last_request,
             self.early.len() < EARLY_RESPONSES_MAX,
         ) else {
             let address = self.address.clone();
             return Err(ClientError::Correlation { address });
         };
         // All in-flight requests have the same API and version.
-        let asked = Asked {
+        let in_flight_request = InFlightRequest {
             api,
             version,
             correlation_id,
         };
-        let body = self.body_of(&frame, &asked)?;
-        self.note_throttle(&asked, &body);
+        let body = self.body_of(&frame, &in_flight_request)?;
+        self.note_throttle(&in_flight_request, &body);
         self.early.push_back(frame);
         Ok(())
     }

@@ -6,7 +6,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
-use super::{PARTITION_BYTES_MAX, Reader, Stretch};
+use super::{PARTITION_BYTES_MAX, PartitionRange, Reader};
 use crate::connection::Client;
 use crate::error::ClientError;
 use crate::fetched::{LEADER_FETCH_VERSION, TOPIC_IDS_FROM};
@@ -27,7 +27,7 @@ impl Target {
         client: &mut Client,
         reader: &Reader,
         leader_id: i32,
-        stretches: &[Stretch],
+        ranges: &[PartitionRange],
     ) -> Result<Self, ClientError> {
         let (name, id) = (reader.topic.as_str(), reader.topic_id);
         let mut epochs = BTreeMap::new();
@@ -47,13 +47,13 @@ impl Target {
         let is_forbidden = info.topics.iter().any(|it| it.error_code == forbidden);
         let partitions = info.topics.iter().flat_map(|it| &it.partitions);
         let leaders = BTreeMap::from_iter(partitions.map(|it| (it.index, it.leader_id)));
-        for stretch in stretches.iter().filter(|_| !is_forbidden) {
-            let error = match leaders.get(&stretch.partition) {
+        for range in ranges.iter().filter(|_| !is_forbidden) {
+            let error = match leaders.get(&range.partition) {
                 Some(id) if *id == leader_id => continue,
                 Some(_) => ResponseError::NotLeaderOrFollower,
                 None => ResponseError::UnknownTopicOrPartition,
             };
-            let what = format!("cannot read partition {} of `{name}`", stretch.partition);
+            let what = format!("cannot read partition {} of `{name}`", range.partition);
             return Err(ClientError::refused(what, error.code(), None));
         }
         Ok(Self {
@@ -63,13 +63,13 @@ impl Target {
         })
     }
 
-    pub fn fetch_topic(&self, stretches: &[Stretch]) -> FetchTopic {
-        let partitions = stretches.iter().map(|stretch| {
-            let epoch = self.epochs.get(&stretch.partition);
+    pub fn fetch_topic(&self, ranges: &[PartitionRange]) -> FetchTopic {
+        let partitions = ranges.iter().map(|range| {
+            let epoch = self.epochs.get(&range.partition);
             FetchPartition::default()
-                .with_partition(stretch.partition)
+                .with_partition(range.partition)
                 .with_current_leader_epoch(epoch.map_or(-1, |it| *it))
-                .with_fetch_offset(stretch.next)
+                .with_fetch_offset(range.next)
                 .with_partition_max_bytes(PARTITION_BYTES_MAX)
         });
         self.topic.clone().with_partitions(partitions.collect())

@@ -40,7 +40,7 @@ fn records_of_aborted_transactions_are_left_out_up_to_their_marker() {
 }
 
 #[test]
-fn only_the_records_of_the_stretch_are_given() {
+fn only_records_within_the_range_are_returned() {
     let mut builder = BatchBuilder::new(TimestampMs(0));
     for _ in 0..5 {
         builder.push(TimestampMs(0), None, None, &[]);

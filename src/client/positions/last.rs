@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Ranges;
-use crate::consumer::{Consumer, ConsumerOptions, Event, Next, Stretch};
+use crate::consumer::{Consumer, ConsumerOptions, Event, Next, PartitionRange};
 use crate::topics::{LATEST, all_of};
 use crate::{ClientError, Cluster, TopicInfo};
 use ringmain_base::compact::CollectCompact;
@@ -121,7 +121,7 @@ fn read_windows(
 ) -> Result<(), ClientError> {
     let stretches = searches.iter().map(|(partition, search)| {
         let window = search.window(slack);
-        Stretch {
+        PartitionRange {
             partition: *partition,
             next: window.start,
             end: Some(window.end),
@@ -129,7 +129,7 @@ fn read_windows(
     });
     let options = ConsumerOptions {
         read_committed,
-        patience: Some(cluster.options().timeout),
+        timeout: Some(cluster.options().timeout),
     };
     let mut consumer = Consumer::start_topics(cluster, &[(topic, stretches.collect())], options)?;
     loop {

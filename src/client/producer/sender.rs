@@ -14,14 +14,14 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ApiKey, ProduceRequest};
 
 use super::{
-    Failure, Filled, GATHER_TIME, GATHERED_BYTES_ENOUGH, ProducerOptions, Queue, Shared, State,
+    Failure, Filled, LINGER_BYTES_MAX, LINGER_TIME, ProducerOptions, Queue, Shared, State,
 };
 use crate::cluster::Cluster;
-use crate::connection::{Asked, Client};
+use crate::connection::{Client, InFlightRequest};
 use crate::connector::Connector;
 use crate::error::ClientError;
 use crate::metadata::TopicInfo;
-use crate::produced::{ProducedPartition, read_produce_answer};
+use crate::produced::{ProducedPartition, parse_produce_response};
 use crate::retry::{BACKOFF, Retry};
 use crate::topics::topic_name;
 use ringmain_base::compact::CollectCompact;
@@ -50,9 +50,9 @@ pub(super) struct Sender {
     /// By `HOST:PORT`.
     connections: BTreeMap<String, Client>,
     /// Oldest first.
-    under_way: VecDeque<Request>,
+    in_flight: VecDeque<Request>,
     /// Batches to resend before any new batch, by partition and batch number.
-    again: BTreeMap<(i32, u64), Batch>,
+    retries: BTreeMap<(i32, u64), Batch>,
     /// Whether a batch has failed since the last backoff.
     has_failed: bool,
     /// The leader of the last batch that failed; its metadata may be stale.
@@ -70,15 +70,15 @@ struct Request {
 
 #[derive(Debug)]
 struct Sent {
-    asked: Asked,
+    in_flight_request: InFlightRequest,
     version: i16,
 }
 
 /// The sender's next action.
 enum Step {
     Send(Vec<(i32, Filled)>),
-    TakeAnswer,
-    SendAgain,
+    ReadResponse,
+    Resend,
 }
 
 /// An encoded batch.
@@ -88,7 +88,7 @@ struct Batch {
     /// Increases with each batch.
     number: u64,
     bytes: Bytes,
-    places: Vec<u64>,
+    input_positions: Vec<u64>,
     /// The batch's contribution to `unsent_bytes`.
     filled_bytes: usize,
     retry: Retry,
@@ -105,15 +105,15 @@ impl Sender {
             shared,
             topic: topic.name.clone(),
             options: ProducerOptions {
-                patience: cluster.retry_time(topic, options.patience),
+                timeout: cluster.retry_time(topic, options.timeout),
                 ..options
             },
             addresses: cluster.addresses()?,
             connect: cluster.connector().clone(),
             leaders: leaders(topic),
             connections: BTreeMap::new(),
-            under_way: VecDeque::new(),
-            again: BTreeMap::new(),
+            in_flight: VecDeque::new(),
+            retries: BTreeMap::new(),
             has_failed: false,
             suspect: String::new(),
             next_number: 0,
@@ -129,14 +129,17 @@ impl Sender {
                     let batches = batches.collect();
                     self.send(batches);
                 }
-                Step::TakeAnswer => self.take_answer(),
-                Step::SendAgain => self.send_again(),
+                Step::ReadResponse => self.handle_next_response(),
+                Step::Resend => self.resend(),
             }
             self.shared.progress.notify_all();
         }
         let mut state = self.shared.lock();
-        let places = self.again.into_values().flat_map(|batch| batch.places);
-        state.unacknowledged.extend(places);
+        let input_positions = self
+            .retries
+            .into_values()
+            .flat_map(|batch| batch.input_positions);
+        state.unacknowledged.extend(input_positions);
         state.has_ended = true;
         drop(state);
         self.shared.progress.notify_all();
@@ -147,24 +150,24 @@ impl Sender {
         let mut state = self.shared.lock();
         loop {
             let is_over = state.failure.is_some();
-            if (is_over || !self.again.is_empty()) && !self.under_way.is_empty() {
-                return Some(Step::TakeAnswer);
+            if (is_over || !self.retries.is_empty()) && !self.in_flight.is_empty() {
+                return Some(Step::ReadResponse);
             }
             if is_over {
                 return None;
             }
-            if !self.again.is_empty() {
-                return Some(Step::SendAgain);
+            if !self.retries.is_empty() {
+                return Some(Step::Resend);
             }
-            let pause = state.time_to_gather();
-            if pause == Some(Duration::ZERO) && self.under_way.len() < self.requests_max() {
+            let pause = state.remaining_linger();
+            if pause == Some(Duration::ZERO) && self.in_flight.len() < self.requests_max() {
                 let taken = state.take_batches(|queue| self.may_send(queue));
                 if !taken.is_empty() {
                     return Some(Step::Send(taken));
                 }
             }
-            if !self.under_way.is_empty() {
-                return Some(Step::TakeAnswer);
+            if !self.in_flight.is_empty() {
+                return Some(Step::ReadResponse);
             }
             if state.is_closing && pause.is_none() {
                 return None;
@@ -193,8 +196,8 @@ impl Sender {
     /// Whether a partition's next batch may be sent. The broker accepts any sequence number from an unknown producer,
     /// so the first batch must be acknowledged before the second is sent.
     fn may_send(&self, queue: &Queue) -> bool {
-        let mut under_way = self.under_way.iter().flat_map(|request| &request.batches);
-        queue.acknowledged > 0 || !under_way.any(|batch| batch.partition == queue.partition)
+        let mut in_flight = self.in_flight.iter().flat_map(|request| &request.batches);
+        queue.acknowledged > 0 || !in_flight.any(|batch| batch.partition == queue.partition)
     }
 
     fn pack(&mut self, partition: i32, filled: Filled) -> Batch {
@@ -204,8 +207,8 @@ impl Sender {
             number: self.next_number,
             bytes: filled.builder.build(self.options.compression),
             filled_bytes: filled.records_bytes(),
-            places: filled.places,
-            retry: Retry::new(self.options.patience),
+            input_positions: filled.input_positions,
+            retry: Retry::new(self.options.timeout),
         }
     }
 
@@ -224,40 +227,42 @@ impl Sender {
             }
         }
         for (leader, batches) in by_leader {
-            match self.ask(&leader, &batches) {
-                Ok(Some(sent)) => self.under_way.push_back(Request {
+            match self.send_request(&leader, &batches) {
+                Ok(Some(sent)) => self.in_flight.push_back(Request {
                     leader,
                     batches,
                     sent,
                 }),
                 // With acks=0 there is no response.
                 Ok(None) => batches.iter().for_each(|batch| self.acknowledge(batch, -1)),
-                Err(error) => self.lose(&leader, batches, error),
+                Err(error) => self.drop_connection(&leader, batches, error),
             }
         }
     }
 
-    fn take_answer(&mut self) {
-        let Some(request) = self.under_way.pop_front() else {
+    fn handle_next_response(&mut self) {
+        let Some(request) = self.in_flight.pop_front() else {
             return;
         };
-        match self.answers(&request.leader, &request.sent) {
-            Ok(answers) => self.settle(request.batches, &answers),
-            Err(error) => self.lose(&request.leader, request.batches, error),
+        match self.responses(&request.leader, &request.sent) {
+            Ok(responses) => self.complete_batches(request.batches, &responses),
+            Err(error) => self.drop_connection(&request.leader, request.batches, error),
         }
     }
 
     /// Resends the oldest failed batch of each partition.
-    fn send_again(&mut self) {
+    fn resend(&mut self) {
         if std::mem::take(&mut self.has_failed) {
             std::thread::sleep(BACKOFF);
             self.find_leaders();
         }
         let mut first: BTreeMap<i32, u64> = BTreeMap::new();
-        for (partition, number) in self.again.keys() {
+        for (partition, number) in self.retries.keys() {
             first.entry(*partition).or_insert(*number);
         }
-        let first = first.into_iter().filter_map(|key| self.again.remove(&key));
+        let first = first
+            .into_iter()
+            .filter_map(|key| self.retries.remove(&key));
         let batches = first.collect();
         self.send(batches);
     }
@@ -273,7 +278,11 @@ impl Sender {
     }
 
     /// Sends a request. Returns a handle for reading the response, or `None` with acks=0.
-    fn ask(&mut self, leader: &str, batches: &[Batch]) -> Result<Option<Sent>, ClientError> {
+    fn send_request(
+        &mut self,
+        leader: &str,
+        batches: &[Batch],
+    ) -> Result<Option<Sent>, ClientError> {
         let acks = self.options.acks;
         let partitions = batches.iter().map(|batch| {
             PartitionProduceData::default()
@@ -297,51 +306,54 @@ impl Sender {
         };
         let client = self.connection(leader)?;
         let version = client.version(ApiKey::Produce, oldest, PRODUCE_VERSIONS.1)?;
-        let asked = client.ask(ApiKey::Produce, version, &request)?;
-        Ok((acks != 0).then_some(Sent { asked, version }))
+        let in_flight_request = client.send_request(ApiKey::Produce, version, &request)?;
+        Ok((acks != 0).then_some(Sent {
+            in_flight_request,
+            version,
+        }))
     }
 
-    fn answers(
+    fn responses(
         &mut self,
         leader: &str,
         sent: &Sent,
     ) -> Result<Vec<ProducedPartition>, ClientError> {
         let client = self.connection(leader)?;
-        let body = client.answer(&sent.asked)?;
-        read_produce_answer(&body, sent.version)
+        let body = client.response(&sent.in_flight_request)?;
+        parse_produce_response(&body, sent.version)
             .map_err(|source| client.unreadable(ApiKey::Produce, source))
     }
 
-    fn settle(&mut self, batches: Vec<Batch>, answers: &[ProducedPartition]) {
+    fn complete_batches(&mut self, batches: Vec<Batch>, responses: &[ProducedPartition]) {
         for batch in batches {
-            let answer = answers.iter().find(|it| it.partition == batch.partition);
+            let response = responses.iter().find(|it| it.partition == batch.partition);
             let what = format!("partition {} of `{}`", batch.partition, self.topic);
-            let Some(answer) = answer else {
+            let Some(response) = response else {
                 let error = ClientError::refused(what, UNKNOWN_SERVER_ERROR, Some("no answer"));
                 self.fail(vec![batch], error, None);
                 continue;
             };
-            if [0, DUPLICATE_SEQUENCE_NUMBER].contains(&answer.error_code) {
-                self.acknowledge(&batch, answer.base_offset);
+            if [0, DUPLICATE_SEQUENCE_NUMBER].contains(&response.error_code) {
+                self.acknowledge(&batch, response.base_offset);
                 continue;
             }
             let before = (batch.partition, 0)..(batch.partition, batch.number);
-            let is_early = self.again.range(before).next().is_some();
-            if is_early && answer.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER {
-                self.again.insert((batch.partition, batch.number), batch);
+            let is_early = self.retries.range(before).next().is_some();
+            if is_early && response.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER {
+                self.retries.insert((batch.partition, batch.number), batch);
                 continue;
             }
-            let (place, message) = match &answer.wrong_record {
+            let (place, message) = match &response.wrong_record {
                 Some((place, message)) => (usize::try_from(*place).ok(), message.as_deref()),
                 None => (None, None),
             };
-            let place = place.and_then(|place| batch.places.get(place).copied());
-            let message = message.or(answer.message.as_deref());
-            let what = match answer.error_code {
+            let place = place.and_then(|place| batch.input_positions.get(place).copied());
+            let message = message.or(response.message.as_deref());
+            let what = match response.error_code {
                 TOPIC_AUTHORIZATION_FAILED => format!("cannot write to {what}"),
                 _ => what,
             };
-            let error = ClientError::refused(what, answer.error_code, message);
+            let error = ClientError::refused(what, response.error_code, message);
             self.fail(vec![batch], error, place);
         }
     }
@@ -353,7 +365,7 @@ impl Sender {
         let Some(queue) = queues.find(|queue| queue.partition == batch.partition) else {
             return;
         };
-        let count = batch.places.len() as u64;
+        let count = batch.input_positions.len() as u64;
         queue.acknowledged += count;
         if first >= 0 {
             let last = first.saturating_add_unsigned(count).saturating_sub(1);
@@ -364,11 +376,11 @@ impl Sender {
     }
 
     /// Drops a failed connection, and fails all batches that are in flight on it.
-    fn lose(&mut self, leader: &str, mut batches: Vec<Batch>, error: ClientError) {
+    fn drop_connection(&mut self, leader: &str, mut batches: Vec<Batch>, error: ClientError) {
         self.connections.remove(leader);
-        let requests = std::mem::take(&mut self.under_way).into_iter();
+        let requests = std::mem::take(&mut self.in_flight).into_iter();
         let (lost, kept) = requests.partition(|request| request.leader == leader);
-        self.under_way = kept;
+        self.in_flight = kept;
         let lost: VecDeque<Request> = lost;
         batches.extend(lost.into_iter().flat_map(|request| request.batches));
         self.fail(batches, error, None);
@@ -385,10 +397,10 @@ impl Sender {
         }
         let mut given_up = Vec::new();
         for batch in batches {
-            if error.is_passing() && !batch.retry.is_expired() {
-                self.again.insert((batch.partition, batch.number), batch);
+            if error.is_transient() && !batch.retry.is_expired() {
+                self.retries.insert((batch.partition, batch.number), batch);
             } else {
-                given_up.extend(batch.places);
+                given_up.extend(batch.input_positions);
             }
         }
         if !given_up.is_empty() {
@@ -410,12 +422,12 @@ impl Sender {
 
 impl State {
     /// Returns the remaining linger time, or `None` if no records are waiting.
-    fn time_to_gather(&self) -> Option<Duration> {
-        let since = self.gathered_since?;
-        let is_enough = self.gathered_bytes >= GATHERED_BYTES_ENOUGH || self.is_closing;
+    fn remaining_linger(&self) -> Option<Duration> {
+        let since = self.accumulated_since?;
+        let is_enough = self.accumulated_bytes >= LINGER_BYTES_MAX || self.is_closing;
         Some(match is_enough {
             true => Duration::ZERO,
-            false => GATHER_TIME.saturating_sub(since.elapsed()),
+            false => LINGER_TIME.saturating_sub(since.elapsed()),
         })
     }
 
@@ -437,13 +449,13 @@ impl State {
             });
             if let Some(batch) = batch {
                 taken_bytes += batch.builder.size_bytes();
-                self.gathered_bytes -= batch.records_bytes();
+                self.accumulated_bytes -= batch.records_bytes();
                 taken.push((queue.partition, batch));
             }
         }
         self.keyless %= self.queues.len().max(1);
-        if self.gathered_bytes == 0 {
-            self.gathered_since = None;
+        if self.accumulated_bytes == 0 {
+            self.accumulated_since = None;
         }
         taken
     }

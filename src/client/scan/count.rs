@@ -87,10 +87,10 @@ impl Scan<'_> {
         offsets: &BTreeMap<i32, Range<i64>>,
     ) -> Result<BTreeMap<i32, (u64, i64)>, ClientError> {
         let mut pending = Vec::new();
-        for (place, stable) in self.ranges().into_iter().enumerate() {
-            let wanted = offsets.get(&self.topic.partitions[place].index);
+        for (partition_index, stable) in self.ranges().into_iter().enumerate() {
+            let wanted = offsets.get(&self.topic.partitions[partition_index].index);
             if let Some((wanted, (_, stable_end))) = wanted.zip(stable) {
-                let span = self.span(place, wanted.start, wanted.end.min(stable_end));
+                let span = self.span(partition_index, wanted.start, wanted.end.min(stable_end));
                 pending.push(Counter { span, records: 0 });
             }
         }

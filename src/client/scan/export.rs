@@ -120,13 +120,13 @@ impl Scan<'_> {
         let mut exports: BTreeMap<i32, Export> = BTreeMap::new();
         for &(partition, offset) in records {
             let partitions = &self.topic.partitions;
-            let place = partitions.binary_search_by_key(&partition, |it| it.index);
-            let has_offset = |place: &usize| matches!(ranges.get(*place), Some(Some((start, end))) if (*start..*end).contains(&offset));
-            let Some(place) = place.ok().filter(has_offset) else {
+            let partition_index = partitions.binary_search_by_key(&partition, |it| it.index);
+            let has_offset = |partition_index: &usize| matches!(ranges.get(*partition_index), Some(Some((start, end))) if (*start..*end).contains(&offset));
+            let Some(partition_index) = partition_index.ok().filter(has_offset) else {
                 return Err(self.why_missing(partition, offset));
             };
             let export = exports.entry(partition).or_insert_with(|| Export {
-                span: self.span(place, offset, offset),
+                span: self.span(partition_index, offset, offset),
                 wanted: BTreeSet::new(),
                 lines: Vec::new(),
                 failure: None,
@@ -149,7 +149,7 @@ impl Scan<'_> {
             return Err(self.why_missing(partition, next));
         }
         if next > span.position.offset {
-            *span = self.span(span.place, next, span.end);
+            *span = self.span(span.partition_index, next, span.end);
         }
         Ok(())
     }

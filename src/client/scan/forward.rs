@@ -105,7 +105,7 @@ impl Scan<'_> {
     fn read_to_end(&mut self, cursor: &mut Cursor) -> Result<(bool, bool), ClientError> {
         let mut queue = self.resolve(cursor);
         cursor.pin_end();
-        let first = queue.partition_point(|it| it.span.place < cursor.first);
+        let first = queue.partition_point(|it| it.span.partition_index < cursor.first);
         queue.rotate_left(first);
         let mut finished = Vec::new();
         while !queue.is_empty() && !self.must_stop() {
@@ -128,14 +128,14 @@ impl Scan<'_> {
             }
         }
         if let Some(next) = queue.front() {
-            cursor.first = next.span.place;
+            cursor.first = next.span.partition_index;
         }
         let mut at_end = true;
         for Forward { span, .. } in finished.iter().chain(&queue) {
             let partition = span.position.partition;
             let dropped = self.page.first_dropped(partition);
             let next = dropped.unwrap_or(span.position.offset);
-            cursor.offsets[span.place] = Some(next);
+            cursor.offsets[span.partition_index] = Some(next);
             // A failed partition counts as finished: it has not advanced, and would not in another scan.
             let has_failed = span.is_closed && span.bytes == 0;
             at_end &= next >= span.end || has_failed;
@@ -156,7 +156,9 @@ impl Scan<'_> {
             at_time = self.note_gaps(found);
         }
         let mut queue = VecDeque::new();
-        for (place, (range, offset)) in ranges.into_iter().zip(&mut cursor.offsets).enumerate() {
+        for (partition_index, (range, offset)) in
+            ranges.into_iter().zip(&mut cursor.offsets).enumerate()
+        {
             let Some((start, end)) = range else {
                 continue;
             };
@@ -165,14 +167,14 @@ impl Scan<'_> {
                 Origin::End => Some(end),
                 Origin::Offset(offset) => Some(offset.min(end)),
                 Origin::Time(_) => {
-                    let (_, found) = (*at_time.get(place)?)?;
+                    let (_, found) = (*at_time.get(partition_index)?)?;
                     Some(if found < 0 { end } else { found.min(end) })
                 }
             });
             // Records before the start were deleted.
             *offset = wanted.map(|it| it.max(start));
             if let Some(next) = offset.filter(|next| *next < end) {
-                let span = self.span(place, next, end);
+                let span = self.span(partition_index, next, end);
                 queue.push_back(Forward {
                     span,
                     timestamp_ms: i64::MIN,

@@ -154,7 +154,9 @@ impl Scan<'_> {
         let filled: Vec<(usize, (i64, i64))> = ranges
             .iter()
             .enumerate()
-            .filter_map(|(place, range)| Some((place, range.filter(|(start, end)| start < end)?)))
+            .filter_map(|(partition_index, range)| {
+                Some((partition_index, range.filter(|(start, end)| start < end)?))
+            })
             .collect();
         let mut newest = Vec::new();
         if filled.len() > UNRANKED_PARTITIONS_MAX {
@@ -168,20 +170,22 @@ impl Scan<'_> {
             newest.extend(timestamps);
         }
         let share = (self.page.limit() / GUARANTEED_PART / filled.len().max(1)).max(1);
-        let windows = filled.iter().map(|&(place, (start, end))| Backward {
-            span: self.span(place, end - 1, end),
-            window_start: end - 1,
-            log_start: start,
-            newest_ms: newest
-                .get(place)
-                .copied()
-                .filter(|it| *it >= 0)
-                .unwrap_or(i64::MAX),
-            window_ms: None,
-            share,
-            guaranteed: VecDeque::new(),
-            matches: 0,
-        });
+        let windows = filled
+            .iter()
+            .map(|&(partition_index, (start, end))| Backward {
+                span: self.span(partition_index, end - 1, end),
+                window_start: end - 1,
+                log_start: start,
+                newest_ms: newest
+                    .get(partition_index)
+                    .copied()
+                    .filter(|it| *it >= 0)
+                    .unwrap_or(i64::MAX),
+                window_ms: None,
+                share,
+                guaranteed: VecDeque::new(),
+                matches: 0,
+            });
         windows.collect()
     }
 }

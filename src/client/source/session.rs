@@ -18,13 +18,13 @@ pub struct FetchSession {
     id: i32,
     /// The next request's epoch. 0 makes it a full fetch, which replaces the session `id`.
     epoch: i32,
-    topics: BTreeMap<String, BTreeMap<(TopicId, i32), Remembered>>,
+    topics: BTreeMap<String, BTreeMap<(TopicId, i32), CachedPartition>>,
 }
 
 #[derive(Debug, Default)]
-struct Remembered {
+struct CachedPartition {
     /// The offset, the leader epoch and the limit in bytes.
-    asked: Option<(i64, i32, i32)>,
+    last_sent: Option<(i64, i32, i32)>,
     /// The log start and the high watermark. `None` after an error.
     range: Option<(i64, i64)>,
     /// Set only while a request is being built.
@@ -51,9 +51,9 @@ impl FetchSession {
             let known = partitions
                 .entry((fetch.topic_id, fetch.partition))
                 .or_default();
-            let asked = (fetch.offset, fetch.leader_epoch, limits.partition_bytes);
+            let last_sent = (fetch.offset, fetch.leader_epoch, limits.partition_bytes);
             known.is_wanted = true;
-            if known.asked.replace(asked) != Some(asked) {
+            if known.last_sent.replace(last_sent) != Some(last_sent) {
                 changed.push(*fetch);
             }
         }

@@ -50,7 +50,7 @@ impl Survey<'_> {
             .map(|it| (*it, ListGroupsRequest::default()))
             .collect_compact();
         let responses =
-            self.ask_nodes(ApiKey::ListGroups, 5, requests, |body| read_groups(body, 5));
+            self.query_nodes(ApiKey::ListGroups, 5, requests, |body| read_groups(body, 5));
         let (mut groups, mut gaps) = (Vec::new(), BTreeMap::new());
         for (coordinator, response) in responses {
             match response.and_then(|(code, listed)| Gap::check(code, listed)) {
@@ -83,7 +83,7 @@ impl Survey<'_> {
 
     fn add_members(&mut self, groups: &mut [SurveyedGroup]) {
         let is_consumer = |it: &SurveyedGroup| it.is_of_type("consumer");
-        let mut described = self.ask_coordinators(
+        let mut described = self.query_coordinators(
             (ApiKey::DescribeGroups, 6),
             groups
                 .iter()
@@ -92,7 +92,7 @@ impl Survey<'_> {
             |body| read_classic_groups(body, 6),
         );
         described.extend(
-            self.ask_coordinators(
+            self.query_coordinators(
                 (ApiKey::ConsumerGroupDescribe, 1),
                 groups
                     .iter()
@@ -102,7 +102,7 @@ impl Survey<'_> {
             ),
         );
         described.extend(
-            self.ask_coordinators(
+            self.query_coordinators(
                 (ApiKey::ShareGroupDescribe, 1),
                 groups
                     .iter()
@@ -128,7 +128,7 @@ impl Survey<'_> {
             OffsetFetchRequest::default().with_groups(ids.into_iter().map(group).collect())
         };
         let api = (ApiKey::OffsetFetch, 8);
-        let results = self.ask_coordinators(
+        let results = self.query_coordinators(
             api,
             groups.iter().filter(|it| !it.is_of_type("share")),
             request,
@@ -143,7 +143,7 @@ impl Survey<'_> {
             (ApiKey::DescribeShareGroupOffsets, 1),
             groups.iter().filter(|it| it.is_of_type("share")),
         );
-        let results = self.ask_coordinators(api, shares, offsets_request, |body| {
+        let results = self.query_coordinators(api, shares, offsets_request, |body| {
             read_share_offsets(body, 1)
         });
         for (id, status, positions) in results {
@@ -154,7 +154,7 @@ impl Survey<'_> {
     }
 
     /// A node that fails adds no results.
-    fn ask_coordinators<'g, R: Encodable, T>(
+    fn query_coordinators<'g, R: Encodable, T>(
         &mut self,
         (api, version): (ApiKey, i16),
         groups: impl Iterator<Item = &'g SurveyedGroup>,
@@ -173,7 +173,7 @@ impl Survey<'_> {
                 (*node, request(ids.split_off(rest)))
             });
             let requests: BTreeMap<_, _> = requests.collect_compact();
-            let responses = self.ask_nodes(api, version, requests, &read);
+            let responses = self.query_nodes(api, version, requests, &read);
             results.extend(responses.into_values().flatten().flatten());
             pending.retain(|_, ids| !ids.is_empty());
         }
@@ -182,8 +182,8 @@ impl Survey<'_> {
 }
 
 fn find<'a>(sorted: &'a mut [SurveyedGroup], id: &str) -> Option<&'a mut SurveyedGroup> {
-    let place = sorted.binary_search_by(|it| it.listing.name.as_str().cmp(id));
-    sorted.get_mut(place.ok()?)
+    let index = sorted.binary_search_by(|it| it.listing.name.as_str().cmp(id));
+    sorted.get_mut(index.ok()?)
 }
 
 /// OffsetFetch 8: each group's id, and its offsets unless it has an error.

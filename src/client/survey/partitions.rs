@@ -15,10 +15,10 @@ use kafka_protocol::protocol::Encodable;
 
 use super::{Found, Gap, Survey};
 use crate::TopicInfo;
-use crate::fetched::{LEADER_FETCH_VERSION, read_fetch_answer};
+use crate::fetched::{LEADER_FETCH_VERSION, parse_fetch_response};
 use crate::responses::{read_structs, skip_throttle_time};
 use crate::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name};
-use crate::transactions::{OpenWriter, read_producers};
+use crate::transactions::{OpenTransaction, read_producers};
 use ringmain_base::compact::CollectCompact;
 use ringmain_protocol::wire::WireError;
 
@@ -98,7 +98,7 @@ impl Survey<'_> {
         } else {
             7
         };
-        self.ask_leaders(ApiKey::ListOffsets, version, topics, request, |body| {
+        self.query_leaders(ApiKey::ListOffsets, version, topics, request, |body| {
             read_offsets(body)
         })
     }
@@ -113,7 +113,7 @@ impl Survey<'_> {
             });
             DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
         };
-        self.ask_leaders(
+        self.query_leaders(
             ApiKey::DescribeLogDirs,
             LOG_DIRS_VERSION,
             topics,
@@ -135,7 +135,7 @@ impl Survey<'_> {
             .keys()
             .map(|it| (*it, request.clone()))
             .collect_compact();
-        let responses = self.ask_nodes(
+        let responses = self.query_nodes(
             ApiKey::DescribeLogDirs,
             LOG_DIRS_VERSION,
             requests,
@@ -147,7 +147,7 @@ impl Survey<'_> {
             .collect_compact()
     }
 
-    pub fn open_writers(&mut self, topics: &[TopicInfo]) -> PerTopic<Vec<OpenWriter>> {
+    pub fn open_writers(&mut self, topics: &[TopicInfo]) -> PerTopic<Vec<OpenTransaction>> {
         let request = |led: Led<'_>| {
             let topics = led.into_iter().map(|(name, partitions)| {
                 TopicRequest::default()
@@ -156,7 +156,7 @@ impl Survey<'_> {
             });
             DescribeProducersRequest::default().with_topics(topics.collect())
         };
-        self.ask_leaders(ApiKey::DescribeProducers, 0, topics, request, |body| {
+        self.query_leaders(ApiKey::DescribeProducers, 0, topics, request, |body| {
             let results = read_producers(body)?.into_iter().map(|it| {
                 (
                     it.topic,
@@ -191,7 +191,7 @@ impl Survey<'_> {
         });
         let requests: BTreeMap<_, _> = requests.collect_compact();
         let mut responses =
-            self.ask_nodes(ApiKey::Fetch, LEADER_FETCH_VERSION, requests, read_fetched);
+            self.query_nodes(ApiKey::Fetch, LEADER_FETCH_VERSION, requests, read_fetched);
         let results = positions
             .iter()
             .map(|it| match responses.get_mut(&it.leader) {
@@ -204,7 +204,7 @@ impl Survey<'_> {
     }
 
     /// The result has exactly the partitions that `topics` lists.
-    fn ask_leaders<R: Encodable, T>(
+    fn query_leaders<R: Encodable, T>(
         &mut self,
         api: ApiKey,
         version: i16,
@@ -229,7 +229,7 @@ impl Survey<'_> {
             .into_iter()
             .map(|(node, led)| (node, request(led)))
             .collect_compact();
-        let responses = self.ask_nodes(api, version, requests, read);
+        let responses = self.query_nodes(api, version, requests, read);
         let mut all = PerTopic::new();
         for topic in topics {
             let gaps = topic.partitions.iter().map(|it| {
@@ -269,7 +269,7 @@ fn read_offsets(body: &[u8]) -> Result<Results<Listed>, WireError> {
 }
 
 fn read_fetched(body: &Bytes) -> Result<BTreeMap<i32, Found<Fetched>>, WireError> {
-    let partitions = read_fetch_answer(body, LEADER_FETCH_VERSION)?.partitions;
+    let partitions = parse_fetch_response(body, LEADER_FETCH_VERSION)?.partitions;
     let response_bytes = partitions.iter().map(|it| it.records.len()).sum();
     let results = partitions.into_iter().map(|it| {
         let fetched = Fetched {

@@ -79,7 +79,7 @@ fn offsets_are_read() {
 }
 
 #[test]
-fn folders_and_sizes_are_read_without_those_of_moves() {
+fn log_dirs_and_sizes_are_read_without_future_replicas() {
     let partition = |index, size, is_future| {
         DescribeLogDirsPartition::default()
             .with_partition_index(index)

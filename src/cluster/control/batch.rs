@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Answer;
+use super::ControlResult;
 use crate::controller::delegation_tokens::{self, TokenCommand, TokenResult};
 use crate::controller::draft::Drafts;
 use crate::controller::elect_leaders::{self, ElectionResults, ElectionType};
@@ -35,33 +35,36 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 
 /// Each channel has capacity for its single response.
 pub enum Request {
-    Command(Command, flume::Sender<Answer>),
-    Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
-    Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
-    Unregister(NodeId, flume::Sender<Answer<()>>),
-    UnregisterController(NodeId, flume::Sender<Answer<()>>),
-    GiveUpSoleReplicas(Vec<PartitionKey>, flume::Sender<Answer<()>>),
-    StopPermit(PermitRequest, flume::Sender<Answer<()>>),
+    Command(Command, flume::Sender<ControlResult>),
+    Link(String, LinkCommand, flume::Sender<ControlResult<LinkReply>>),
+    Reassign(Reassignments, flume::Sender<ControlResult<ReassignErrors>>),
+    Unregister(NodeId, flume::Sender<ControlResult<()>>),
+    UnregisterController(NodeId, flume::Sender<ControlResult<()>>),
+    GiveUpSoleReplicas(Vec<PartitionKey>, flume::Sender<ControlResult<()>>),
+    StopPermit(PermitRequest, flume::Sender<ControlResult<()>>),
     /// The control plane passes it to the quorum's leader.
-    Quorum(QuorumRequest, flume::Sender<Answer<QuorumDescription>>),
+    Quorum(
+        QuorumRequest,
+        flume::Sender<ControlResult<QuorumDescription>>,
+    ),
     AlterNamedConfigs {
         kind: Named,
         edits: NamedEdits,
         validate_only: bool,
-        reply: flume::Sender<Answer<NamedRefusals>>,
+        reply: flume::Sender<ControlResult<NamedRefusals>>,
     },
     AlterSecurity {
         changes: Vec<SecurityChange>,
         validate_only: bool,
-        reply: flume::Sender<Answer<SecurityRefusals>>,
+        reply: flume::Sender<ControlResult<SecurityRefusals>>,
     },
-    Tiers(TierRequest, flume::Sender<Answer<()>>),
-    Tokens(TokenCommand, flume::Sender<Answer<TokenResult>>),
-    StoreInitialUsers(Vec<UserCredential>, flume::Sender<Answer<()>>),
+    Tiers(TierRequest, flume::Sender<ControlResult<()>>),
+    Tokens(TokenCommand, flume::Sender<ControlResult<TokenResult>>),
+    StoreInitialUsers(Vec<UserCredential>, flume::Sender<ControlResult<()>>),
     ElectLeaders {
         kind: ElectionType,
         partitions: Option<BTreeSet<PartitionKey>>,
-        reply: flume::Sender<Answer<ElectionResults>>,
+        reply: flume::Sender<ControlResult<ElectionResults>>,
     },
 }
 
@@ -89,7 +92,10 @@ impl Request {
 /// Sends a request's response or, if the append failed, the append's error.
 type Respond = Box<dyn FnOnce(Option<&ControllerError>) + Send>;
 
-fn respond<T: Send + 'static>(reply: &flume::Sender<Answer<T>>, answer: Answer<T>) -> Respond {
+fn respond<T: Send + 'static>(
+    reply: &flume::Sender<ControlResult<T>>,
+    answer: ControlResult<T>,
+) -> Respond {
     let reply = reply.clone();
     Box::new(move |error| {
         // The caller may have stopped waiting.
@@ -110,7 +116,7 @@ pub struct Batch {
     bytes: usize,
     /// Counted apart from the bytes, because a change that has no effect still takes time to decide.
     security_changes: usize,
-    answers: Vec<Respond>,
+    responders: Vec<Respond>,
     events: Events,
 }
 
@@ -124,18 +130,18 @@ impl Batch {
             must_skip_producer_ids: false,
             bytes: 0,
             security_changes: 0,
-            answers: Vec::new(),
+            responders: Vec::new(),
             events: Events::default(),
         }
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         // Ends the batch after a deletion, so that a re-created topic finds its former partitions gone.
         let ends = matches!(
             self.entries.last(),
             Some(MetadataEntry::Record(MetadataRecord::TopicDeleted { .. }))
         );
-        self.answers.len() < GROUP_COMMANDS_MAX
+        self.responders.len() < GROUP_COMMANDS_MAX
             && self.bytes < GROUP_BYTES_MAX
             && self.security_changes < SECURITY_CHANGES_PER_REQUEST_MAX
             && !ends
@@ -232,10 +238,14 @@ impl Batch {
                 respond(reply, entries.and_then(|it| self.add(it)))
             }
         };
-        self.answers.push(answer);
+        self.responders.push(answer);
     }
 
-    fn decide_command(&mut self, command: &Command, context: &mut ControllerContext) -> Answer {
+    fn decide_command(
+        &mut self,
+        command: &Command,
+        context: &mut ControllerContext,
+    ) -> ControlResult {
         if self.must_skip_producer_ids && matches!(command, Command::AllocateProducerIds) {
             let skip = producer_ids::skip(&self.image, context);
             self.add(vec![MetadataEntry::Record(skip)])?;
@@ -248,7 +258,7 @@ impl Batch {
         Ok(reply)
     }
 
-    fn add_drafts(&mut self, drafts: Drafts) -> Answer<()> {
+    fn add_drafts(&mut self, drafts: Drafts) -> ControlResult<()> {
         let before = self.image.clone();
         self.add(drafts.entries())?;
         self.events.add_partitions(&before, drafts);
@@ -256,7 +266,7 @@ impl Batch {
     }
 
     /// Raises the metadata level first if an entry needs that.
-    fn add(&mut self, mut entries: Vec<MetadataEntry>) -> Answer<()> {
+    fn add(&mut self, mut entries: Vec<MetadataEntry>) -> ControlResult<()> {
         let Some(level) = entries.iter().map(MetadataEntry::level).max() else {
             return Ok(());
         };
@@ -295,14 +305,14 @@ impl Batch {
 
     /// To be called when the entries are durable and all shards have them.
     pub fn answer(self) {
-        for respond in self.answers {
+        for respond in self.responders {
             respond(None);
         }
     }
 
     /// Fails all requests with the error, because a request without records may have seen those of the others.
     pub fn refuse(self, error: &ControllerError) {
-        for respond in self.answers {
+        for respond in self.responders {
             respond(Some(error));
         }
     }

@@ -75,8 +75,8 @@ pub struct Controller {
 struct PendingRegistration {
     request: RegistrationRequest,
     is_broker: bool,
-    first_heard_at: Duration,
-    last_heard_at: Duration,
+    first_received_at: Duration,
+    last_received_at: Duration,
 }
 
 /// What to log once a decision is applied.
@@ -121,7 +121,7 @@ impl Controller {
             }
         }
         self.pending
-            .retain(|it| self.clock <= it.last_heard_at + timeout);
+            .retain(|it| self.clock <= it.last_received_at + timeout);
     }
 
     /// Seeds a new controller with the known damaged replicas, because its first elections may precede the brokers'
@@ -212,8 +212,8 @@ impl Controller {
             .pending
             .iter()
             .position(|it| (it.request.node, it.request.incarnation) == (node, incarnation));
-        let first_heard_at = earlier.map_or(self.clock, |index| {
-            self.pending.remove(index).first_heard_at
+        let first_received_at = earlier.map_or(self.clock, |index| {
+            self.pending.remove(index).first_received_at
         });
         let mut reply = None;
         if let Some(session) = self.sessions.get_mut(&node).filter(|it| it.is_alive()) {
@@ -222,7 +222,7 @@ impl Controller {
                 .zip(self.settings.session_timeout)
             {
                 Some((holder, timeout)) if request.probed != Some(session.epoch) => {
-                    if session.is_heard() && session.renewed_at > first_heard_at + timeout {
+                    if session.has_heartbeat() && session.renewed_at > first_received_at + timeout {
                         return Some((
                             request.controller?,
                             RegistrationReply::Duplicate { holder },
@@ -240,8 +240,8 @@ impl Controller {
             self.pending.push(PendingRegistration {
                 request,
                 is_broker,
-                first_heard_at,
-                last_heard_at: self.clock,
+                first_received_at,
+                last_received_at: self.clock,
             });
         }
         reply
@@ -372,8 +372,8 @@ impl Controller {
             if let Some(request) = requests.find(is_accepted) {
                 return request.file.clone();
             }
-            let heard = self.sessions.get(&node).and_then(|it| it.file.clone());
-            heard.or_else(|| node_files::stored_file(stored, node))
+            let reported = self.sessions.get(&node).and_then(|it| it.file.clone());
+            reported.or_else(|| node_files::stored_file(stored, node))
         };
         let mut settings = node_files::merge(image, stored, file_of);
         for name in CONTROLLER_SETTINGS {
@@ -439,7 +439,7 @@ impl Controller {
         // After a crash of all nodes, removing replicas from an ISR one by one could leave a node that never returns as
         // its last member. So a new controller first learns which nodes are running, and all become eligible together.
         let is_unknown = |(node, it): (&NodeId, &Session)| {
-            it.is_alive() && !it.is_heard() && image.is_active(*node)
+            it.is_alive() && !it.has_heartbeat() && image.is_active(*node)
         };
         if !accepted.is_empty() && !self.is_single_node() && self.sessions.iter().any(is_unknown) {
             return restarts;
@@ -581,7 +581,7 @@ impl Controller {
                 ..registration.clone()
             };
             replace(registration, "broker is in controlled shutdown")
-        } else if session.is_heard() && session.is_disk_full != registration.is_disk_full {
+        } else if session.has_heartbeat() && session.is_disk_full != registration.is_disk_full {
             let registration = Registration {
                 is_disk_full: session.is_disk_full,
                 ..registration.clone()

@@ -254,7 +254,7 @@ pub(super) fn check_uncordoned(
 
 /// Builds a partition whose replicas the client chose. `replication_factor` is that of the preceding partitions or of
 /// the topic; `None` accepts any.
-pub(super) fn place_as_told(
+pub(super) fn place_manually(
     image: &MetadataImage,
     partition: i64,
     replicas: &[NodeId],

@@ -71,12 +71,12 @@ pub(super) fn alter_configs(
             .into_iter()
             .cloned()
             .collect_compact();
-    let mut answered = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
     for change in changes {
         let result = if repeated.contains(&change.resource) {
-            if !answered.insert(change.resource.clone()) {
+            if !seen.insert(change.resource.clone()) {
                 continue;
             }
             Err(ControllerErrorKind::InvalidRequest.with("Each resource must appear at most once."))

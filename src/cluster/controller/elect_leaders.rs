@@ -97,12 +97,12 @@ fn candidate(
         ElectionType::Unclean => {
             let states = image.replica_states(key).cloned().unwrap_or_default();
             let contender = |&node: &NodeId| {
-                let (can_lead, heard) = (image.is_active(node), reports.log_ends.get(&node));
-                let is_starting = heard.is_some()
+                let (can_lead, reported) = (image.is_active(node), reports.log_ends.get(&node));
+                let is_starting = reported.is_some()
                     && (image.registration(node)).is_some_and(|it| !it.is_shutting_down);
                 ((can_lead || is_starting) && !states.offline.contains(&node)).then(|| Contender {
                     node,
-                    log_end: heard.and_then(|it| it.get(key, partition.leader_epoch)),
+                    log_end: reported.and_then(|it| it.get(key, partition.leader_epoch)),
                     can_lead,
                 })
             };

@@ -211,7 +211,7 @@ impl Failover<'_> {
     /// Whether the node is known to run, and reports nothing wrong with this replica.
     fn is_intact(&self, key: PartitionKey, node: NodeId) -> bool {
         self.sessions.get(&node).is_some_and(|it| {
-            it.is_heard()
+            it.has_heartbeat()
                 && !it.damaged.contains(&key)
                 && it.offline().is_some_and(|offline| !offline.contains(&key))
         })
@@ -322,7 +322,7 @@ impl Failover<'_> {
         let can_lead = |node: &NodeId| {
             self.image.is_active(*node)
                 && (self.restarts.contains_key(node)
-                    || self.sessions.get(node).is_some_and(Session::is_heard))
+                    || self.sessions.get(node).is_some_and(Session::has_heartbeat))
         };
         let is_online = |node: &NodeId| !state.offline.contains(node);
         let is_available =

@@ -8,7 +8,7 @@ use ringmain_base::limits::FILE_NAME_BYTES_MAX;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::super::records::MetadataRecord;
-use super::assign::{Placer, place_as_told};
+use super::assign::{Placer, place_manually};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::topics::cluster_full;
 use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas};
@@ -49,12 +49,12 @@ pub(super) fn create_partitions(
             .saturating_sub(image.partition_count()),
     };
     let mut placer = Placer::new(image);
-    let mut answered = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
     for growth in topics {
         let result = if repeated.contains(&growth.name) {
-            if !answered.insert(growth.name.clone()) {
+            if !seen.insert(growth.name.clone()) {
                 continue;
             }
             Err(ControllerErrorKind::duplicate_topic_name())
@@ -146,7 +146,7 @@ fn grow(
             .iter()
             .zip(i64::from(growth.count) - additional as i64..)
             .map(|(replicas, partition)| {
-                place_as_told(image, partition, replicas, Some(replication_factor))
+                place_manually(image, partition, replicas, Some(replication_factor))
             })
             .collect::<Result<_, _>>()?,
     };

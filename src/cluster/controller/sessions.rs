@@ -84,7 +84,7 @@ impl Session {
         let unwritable = heartbeat.report.unwritable.into_iter().collect_compact();
         let damaged = heartbeat.report.damaged.into_iter().collect_compact();
         let log_ends = LogEnds::new(&heartbeat.report.log_ends);
-        let is_news = !self.is_heard()
+        let affects_elections = !self.has_heartbeat()
             || self.offline != offline
             || self.damaged != damaged
             || self.unwritable != unwritable
@@ -105,7 +105,7 @@ impl Session {
             log_ends,
             ..Self::new(self.epoch, now)
         };
-        is_news
+        affects_elections
     }
 
     /// Returns true if the session had not expired before.
@@ -121,7 +121,7 @@ impl Session {
     }
 
     /// Whether the session is alive because of a heartbeat, and not only because it is new.
-    pub fn is_heard(&self) -> bool {
+    pub fn has_heartbeat(&self) -> bool {
         self.is_alive() && self.sequence.is_some()
     }
 

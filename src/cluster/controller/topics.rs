@@ -10,7 +10,7 @@ use ringmain_protocol::METADATA_TOPIC;
 
 use super::super::image::{MetadataImage, Overrides, PartitionImage};
 use super::super::records::MetadataRecord;
-use super::assign::{Placer, place_as_told};
+use super::assign::{Placer, place_manually};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{
     ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas,
@@ -113,7 +113,7 @@ pub(super) fn create_topics(
         .into_iter()
         .map(str::to_owned)
         .collect_compact();
-    let too_many = partitions_asked(&topics, context.defaults) > PARTITIONS_PER_REQUEST_MAX;
+    let too_many = partitions_requested(&topics, context.defaults) > PARTITIONS_PER_REQUEST_MAX;
     let mut partition_count = image.partition_count();
     let mut placer = Placer::new(image);
     let mut answered = BTreeSet::new();
@@ -303,7 +303,7 @@ fn assigned_partitions(
                 "Found multiple manual partition assignments for partition {partition}"
             )));
         }
-        let placed = place_as_told(image, i64::from(*partition), replicas, replication_factor)?;
+        let placed = place_manually(image, i64::from(*partition), replicas, replication_factor)?;
         replication_factor = Some(replicas.len());
         partitions.insert(*partition, placed);
     }
@@ -315,7 +315,7 @@ fn assigned_partitions(
 }
 
 /// An upper bound of the partitions that the request would create.
-fn partitions_asked(topics: &[NewTopic], defaults: Defaults) -> usize {
+fn partitions_requested(topics: &[NewTopic], defaults: Defaults) -> usize {
     topics.iter().fold(0, |sum: usize, topic| {
         let asked = match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => usize::try_from(defaults.num_partitions).unwrap_or(0),
@@ -358,23 +358,23 @@ pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> 
             // Already rejected under its name.
             continue;
         }
-        let mut answer = DeleteTopicResult {
+        let mut outcome = DeleteTopicResult {
             name: selector.name.clone(),
             id: selector.id,
             result: Ok(()),
         };
         let invalid = |message: &str| Err(ControllerErrorKind::InvalidRequest.with(message));
-        answer.result = match (&selector.name, selector.id) {
+        outcome.result = match (&selector.name, selector.id) {
             (None, TopicId::ZERO) => invalid("Neither topic name nor id were specified."),
             (Some(name), TopicId::ZERO) => match image.topic(name) {
                 _ if repeated => Err(ControllerErrorKind::duplicate_topic_name()),
                 None => Err(ControllerErrorKind::unknown_topic()),
                 Some(topic) if given_ids.contains(&topic.id) => {
-                    answer.id = topic.id;
+                    outcome.id = topic.id;
                     invalid("The provided topic name maps to an ID that was already supplied.")
                 }
                 Some(topic) => {
-                    answer.id = topic.id;
+                    outcome.id = topic.id;
                     Ok(())
                 }
             },
@@ -382,19 +382,19 @@ pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> 
                 _ if repeated => invalid("Duplicate topic id."),
                 None => Err(ControllerErrorKind::unknown_topic_id()),
                 Some(topic) => {
-                    answer.name = Some(topic.name.to_string());
+                    outcome.name = Some(topic.name.to_string());
                     Ok(())
                 }
             },
             (Some(_), _) => invalid("You may not specify both topic name and topic id."),
         };
-        if let (Ok(()), Some(name)) = (&answer.result, &answer.name) {
-            answer.result = schemas::check_deletion(image, name);
+        if let (Ok(()), Some(name)) = (&outcome.result, &outcome.name) {
+            outcome.result = schemas::check_deletion(image, name);
         }
-        if answer.result.is_ok() {
-            records.push(MetadataRecord::TopicDeleted { id: answer.id });
+        if outcome.result.is_ok() {
+            records.push(MetadataRecord::TopicDeleted { id: outcome.id });
         }
-        results.push(answer);
+        results.push(outcome);
     }
     Decision {
         records,

@@ -33,9 +33,10 @@ fn share_out(many: &[MemoryNode], few: &[MemoryNode]) -> Vec<usize> {
         for wanted in [share, share + 1] {
             for (owner, node) in few.iter().enumerate() {
                 for (item, item_node) in many.iter().enumerate() {
-                    let has_room = counts[owner] < wanted && (counts[owner] < share || extra > 0);
+                    let has_capacity =
+                        counts[owner] < wanted && (counts[owner] < share || extra > 0);
                     let is_local = node.is_some() && node == item_node;
-                    if has_room && owners[item].is_none() && (is_local || !is_local_only) {
+                    if has_capacity && owners[item].is_none() && (is_local || !is_local_only) {
                         owners[item] = Some(owner);
                         counts[owner] += 1;
                         extra -= usize::from(counts[owner] > share);

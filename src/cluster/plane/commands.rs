@@ -35,7 +35,7 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.queue.len() + self.postponed.len() < QUEUED_COMMANDS_MAX
     }
 
@@ -90,7 +90,7 @@ impl Commands {
         let (batch, requests) = self.in_flight.insert((Batch::new(image), 0));
         (batch.voters, batch.reports) = (voters, reports);
         batch.must_skip_producer_ids = !self.has_skipped_producer_ids;
-        while batch.has_room()
+        while batch.has_capacity()
             && let Some(request) = self.queue.get(*requests)
         {
             batch.decide(request, context);

@@ -25,16 +25,16 @@ pub(super) struct Lifecycle {
     heartbeat_interval: Option<Duration>,
     /// `None` until the image has this process's registration.
     epoch: Option<BrokerEpoch>,
-    has_asked: bool,
+    has_sent_request: bool,
     alive_at: Duration,
     sequence: u64,
     /// When and in which state the last message was sent. If `None`, the next message is sent at once.
-    sent: Option<(Duration, Situation)>,
+    sent: Option<(Duration, ReportedState)>,
 }
 
 /// When any of these fields changes, a message is sent to the controller at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Situation {
+struct ReportedState {
     controller: NodeId,
     registered: Option<BrokerEpoch>,
     wants_shutdown: bool,
@@ -82,7 +82,7 @@ impl Lifecycle {
             has_broker_role: cluster.has_broker_role,
             heartbeat_interval: cluster.is_clustered().then_some(cluster.heartbeat_interval),
             epoch: None,
-            has_asked: false,
+            has_sent_request: false,
             alive_at: now,
             sequence: 0,
             sent: None,
@@ -171,7 +171,7 @@ impl Lifecycle {
     /// like a restored copy.
     pub fn clean_stop_epoch(&self) -> Option<BrokerEpoch> {
         let previous = self.request.identity.previous_epoch;
-        self.epoch.or(previous.filter(|_| !self.has_asked))
+        self.epoch.or(previous.filter(|_| !self.has_sent_request))
     }
 
     /// Returns the message to send to the controller now, if any.
@@ -182,7 +182,7 @@ impl Lifecycle {
         wants_shutdown: bool,
         now: Duration,
     ) -> Option<BrokerMessage> {
-        let situation = Situation {
+        let situation = ReportedState {
             controller,
             registered: self.epoch.or(self.request.replaces),
             wants_shutdown,
@@ -199,13 +199,13 @@ impl Lifecycle {
         };
         if self
             .sent
-            .is_some_and(|(at, told)| told == situation && now < at + interval)
+            .is_some_and(|(at, last_sent)| last_sent == situation && now < at + interval)
         {
             return None;
         }
         self.sent = Some((now, situation));
         let Some(epoch) = self.epoch else {
-            self.has_asked |= !wants_shutdown;
+            self.has_sent_request |= !wants_shutdown;
             let register = match self.has_broker_role {
                 true => BrokerMessage::Register,
                 false => BrokerMessage::RegisterController,

@@ -237,7 +237,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
     }
 
     pub fn accepts_requests(&self) -> bool {
-        self.commands.has_room() && self.quorum_calls.has_room()
+        self.commands.has_capacity() && self.quorum_calls.has_capacity()
     }
 
     pub fn status(&self) -> PlaneStatus {
@@ -318,7 +318,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 }
             }
             Event::IsrChanges(changes) => {
-                self.tell_controller(BrokerMessage::IsrChanges(changes))?
+                self.send_to_controller(BrokerMessage::IsrChanges(changes))?
             }
             Event::Published => {
                 if let Some(broker) = &mut self.broker {
@@ -400,7 +400,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         Ok(())
     }
 
-    fn tell_controller(&mut self, message: BrokerMessage) -> Result<(), String> {
+    fn send_to_controller(&mut self, message: BrokerMessage) -> Result<(), String> {
         if self.controller.is_some() {
             return self.handle_broker_message(message);
         }
@@ -556,12 +556,12 @@ impl<F: MetadataFiles> ControlPlane<F> {
             && leader.is_some_and(|it| self.image().dedicated_controller(it).is_some())
             && !self.quorum.has_leader_before_protocol_3()
         {
-            self.tell_controller(BrokerMessage::Defaults(BrokerDefaults {
+            self.send_to_controller(BrokerMessage::Defaults(BrokerDefaults {
                 elections: self.election_defaults(),
                 internal_topics: self.settings.cluster.internal_topics,
             }))?;
         }
-        self.tell_controller(message).map(|()| true)
+        self.send_to_controller(message).map(|()| true)
     }
 
     /// The quorum takes one proposal of this node at a time: the controller's, or a batch of commands.

@@ -29,7 +29,7 @@ struct Waiting {
 }
 
 impl QuorumCalls {
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.waiting.len() < QUEUED_COMMANDS_MAX
     }
 }

@@ -26,7 +26,7 @@ const LOG_ENDS_HEARTBEATS: u32 = 4;
 pub(super) struct NodeReport {
     damaged: Vec<PartitionKey>,
     log_ends: Arc<LogEnds>,
-    heard_at: Duration,
+    last_seen_at: Duration,
 }
 
 fn is_shared(report: &ReplicaReport) -> bool {
@@ -38,7 +38,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
     pub(super) fn shared_reports(&self) -> SharedReports {
         let cluster = &self.settings.cluster;
         let within = |age: Duration| {
-            (self.reports.iter()).filter(move |(_, it)| self.now <= it.heard_at + age)
+            (self.reports.iter()).filter(move |(_, it)| self.now <= it.last_seen_at + age)
         };
         SharedReports {
             damaged: within(cluster.session_timeout)
@@ -63,7 +63,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         let report = NodeReport {
             damaged: report.damaged.clone(),
             log_ends: Arc::new(LogEnds::new(&report.log_ends)),
-            heard_at: self.now,
+            last_seen_at: self.now,
         };
         self.reports.insert(*node, report);
     }

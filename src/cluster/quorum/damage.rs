@@ -65,7 +65,7 @@ pub(super) fn identity_to_rejoin(
 }
 
 /// Copies the file that is about to be replaced.
-pub(super) fn keep_copy(files: &impl MetadataFiles, data_dir: &Path) {
+pub(super) fn save_damaged_copy(files: &impl MetadataFiles, data_dir: &Path) {
     let path = path_in(data_dir);
     let copy = path.with_added_extension("damaged");
     match files

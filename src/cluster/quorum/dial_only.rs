@@ -26,7 +26,7 @@ impl<F: MetadataFiles> Quorum<F> {
             addresses.extend(known.map(|(node, address)| (address, Some(node))));
         } else {
             // The nodes may have taken each other's addresses.
-            let nodes = known.chain(self.nodes_to_ask()).map(|(_, address)| address);
+            let nodes = known.chain(self.join_targets()).map(|(_, address)| address);
             let servers = self.settings.cluster.bootstrap_servers.iter().cloned();
             addresses.extend(nodes.chain(servers).map(|address| (address, None)));
         }

@@ -40,9 +40,9 @@ const LIST_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Joining {
     next_request: Duration,
     warnings: RateLimit<1, 10>,
-    pub hears_itself: bool,
+    pub has_received_echo: bool,
     /// `None` while this node has a leader.
-    asking_since: Option<Duration>,
+    joining_since: Option<Duration>,
     /// Why connections fail. The transport clears each entry when its failure ends.
     dial_failures: BTreeMap<Destination, String>,
     pub moves: Moves,
@@ -58,7 +58,7 @@ struct Reply {
     at: Duration,
     is_empty: bool,
     /// Whether the reply came from another node than the intended one, or from another cluster.
-    is_from_stranger: bool,
+    is_from_unexpected_node: bool,
     refusal: Option<Refusal>,
 }
 
@@ -85,10 +85,10 @@ impl<F: MetadataFiles> Quorum<F> {
             return Some(problem);
         }
         if let Some(own) = &self.settings.cluster.controller_listener
-            && !self.joining.hears_itself
+            && !self.joining.has_received_echo
             && self.joining.replies.is_empty()
             && self.peers.is_empty()
-            && self.has_asked_for(ECHO_WAIT)
+            && self.has_been_joining_for(ECHO_WAIT)
             && self.failure_at_own_address().is_none()
         {
             return Some(format!(
@@ -175,7 +175,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .advertised;
         let to = Destination::of(self.settings.node, own.clone());
         let cause = self.joining.dial_failures.get(&to)?;
-        (!self.joining.hears_itself)
+        (!self.joining.has_received_echo)
             .then(|| format!("this node cannot reach itself at {own} ({cause})"))
     }
 
@@ -227,16 +227,16 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter_map(|it| self.reply_of(*it));
         let has_moved = self.registered_address(self.settings.node) != own.map(|it| &it.advertised);
         (has_moved || self.is_dial_only())
-            && self.has_asked_for(LIST_WAIT)
-            && !replies.any(|it| it.is_from_stranger)
+            && self.has_been_joining_for(LIST_WAIT)
+            && !replies.any(|it| it.is_from_unexpected_node)
     }
 
-    fn has_asked_for(&self, time: Duration) -> bool {
-        let since = self.joining.asking_since;
+    fn has_been_joining_for(&self, time: Duration) -> bool {
+        let since = self.joining.joining_since;
         since.is_some_and(|since| self.now > since + time)
     }
 
-    pub(super) fn nodes_to_ask(&self) -> BTreeSet<(NodeId, Endpoint)> {
+    pub(super) fn join_targets(&self) -> BTreeSet<(NodeId, Endpoint)> {
         let voters = self.voters();
         let registered: Vec<_> = voters
             .iter()
@@ -271,24 +271,24 @@ impl<F: MetadataFiles> Quorum<F> {
         voters
     }
 
-    pub(super) fn ask_to_join(&mut self) {
+    pub(super) fn send_join_requests(&mut self) {
         if self.is_settled() {
-            (self.joining.leader, self.joining.asking_since) = (None, None);
+            (self.joining.leader, self.joining.joining_since) = (None, None);
             return;
         }
-        self.joining.asking_since.get_or_insert(self.now);
+        self.joining.joining_since.get_or_insert(self.now);
         if self.now < self.joining.next_request {
             return;
         }
         self.joining.next_request = self.now + JOIN_INTERVAL;
         if let Some(own) = &self.settings.cluster.controller_listener
-            && !self.joining.hears_itself
+            && !self.joining.has_received_echo
         {
             let to = Destination::of(self.settings.node, own.advertised.clone());
             self.send_to(to, Body::Echo);
         }
         self.discover();
-        for (to, address) in self.nodes_to_ask() {
+        for (to, address) in self.join_targets() {
             self.send_to(
                 Destination::of(to, address),
                 Body::Join {
@@ -301,7 +301,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Returns the reason if all messages from this sender must be ignored.
-    pub(super) fn objection_to(&mut self, from: &Sender) -> Option<Refusal> {
+    pub(super) fn refusal_for(&mut self, from: &Sender) -> Option<Refusal> {
         let node = from.node;
         let reason = match (&from.cluster_id, self.known_identity()) {
             (Some(theirs), Some(ours)) if *theirs != ours.cluster_id => format!(
@@ -310,10 +310,10 @@ impl<F: MetadataFiles> Quorum<F> {
                 ours.cluster_id,
                 self.settings.cluster.quorum_setting()
             ),
-            _ if self.is_member(from) => return self.objection_to_move(from),
+            _ if self.is_member(from) => return self.refusal_for_move(from),
             // This node may be behind the leader that has admitted the sender.
             (Some(_), _) => return None,
-            (None, _) => self.objection_to_empty_node(node, &from.address)?,
+            (None, _) => self.refusal_for_empty_node(node, &from.address)?,
         };
         Some(Refusal {
             reason,
@@ -326,7 +326,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// An empty node can prove that a node id is its own only by its address.
-    fn objection_to_empty_node(&self, node: NodeId, address: &Endpoint) -> Option<String> {
+    fn refusal_for_empty_node(&self, node: NodeId, address: &Endpoint) -> Option<String> {
         let membership = &self.state().membership;
         // A mistake in this node's list must not cut off a broker.
         if self.is_registered_at(node, address) {
@@ -380,7 +380,7 @@ impl<F: MetadataFiles> Quorum<F> {
         levels: VersionRange,
     ) -> Result<(), QuorumError> {
         let node = self.settings.node;
-        let mut reason = match self.objection_to(from) {
+        let mut reason = match self.refusal_for(from) {
             // A temporary refusal is not a misconfiguration, so nothing is logged.
             Some(refusal) if !refusal.is_final => {
                 self.reply_to_join(from, asked, Some(refusal.reason), false);
@@ -472,22 +472,25 @@ impl<F: MetadataFiles> Quorum<F> {
         refusal: Option<Refusal>,
         leader: Option<(NodeId, Endpoint)>,
     ) -> Result<(), QuorumError> {
-        let nodes = self.nodes_to_ask();
-        let is_asked = |node: NodeId| nodes.iter().any(|(it, _)| *it == node);
-        if self.is_settled() || !is_asked(asked) {
+        let nodes = self.join_targets();
+        let is_join_target = |node: NodeId| nodes.iter().any(|(it, _)| *it == node);
+        if self.is_settled() || !is_join_target(asked) {
             return Ok(());
         }
-        self.joining.replies.retain(|node, _| is_asked(*node));
+        self.joining.replies.retain(|node, _| is_join_target(*node));
         let is_ours = self
             .known_identity()
             .is_none_or(|own| from.cluster_id.as_ref() == Some(&own.cluster_id));
-        let is_from_stranger = from.node != asked || (!is_ours && from.cluster_id.is_some());
-        if is_from_stranger && self.reply_of(asked).is_some_and(|it| !it.is_from_stranger) {
+        let is_from_unexpected_node = from.node != asked || (!is_ours && from.cluster_id.is_some());
+        if is_from_unexpected_node
+            && self
+                .reply_of(asked)
+                .is_some_and(|it| !it.is_from_unexpected_node)
+        {
             return Ok(());
         }
         // If both nodes have moved, this reply may be the only source of the sender's address.
-        if is_ours && self.is_formed() && self.is_member(from) && self.objection_to(from).is_none()
-        {
+        if is_ours && self.is_formed() && self.is_member(from) && self.refusal_for(from).is_none() {
             self.heard(from);
         }
         // A node that has inherited an old address, or is reached through a stale DNS name, must not stop this node.
@@ -510,7 +513,7 @@ impl<F: MetadataFiles> Quorum<F> {
             Reply {
                 at: self.now,
                 is_empty: from.cluster_id.is_none(),
-                is_from_stranger,
+                is_from_unexpected_node,
                 refusal,
             },
         );

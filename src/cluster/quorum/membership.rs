@@ -56,7 +56,7 @@ impl<F: MetadataFiles> Quorum<F> {
             // A wiped node that restarts quickly is not a duplicate, because its former Raft id sends no more messages.
             let is_duplicate = holder == self.raft.raft.id
                 || self.peers.get(&holder).is_some_and(|it| {
-                    it.heard_at > claim.1 + self.settings.cluster.session_timeout + timeout
+                    it.last_seen_at > claim.1 + self.settings.cluster.session_timeout + timeout
                 });
             return is_duplicate.then(|| format!("duplicate node id: node.id {node} is in use by a running node with another data directory; give each node its own node.id"));
         }
@@ -170,11 +170,11 @@ impl<F: MetadataFiles> Quorum<F> {
     /// Only a leader receives regular messages from the others, so silence is counted from the election.
     fn is_silent_for(&self, id: RaftId, election_timeouts: u32) -> bool {
         let elected_at = self.announced.2;
-        let heard_at = self
+        let last_seen_at = self
             .peers
             .get(&id)
-            .map_or(elected_at, |peer| peer.heard_at.max(elected_at));
+            .map_or(elected_at, |peer| peer.last_seen_at.max(elected_at));
         id != self.id()
-            && self.now > heard_at + election_timeouts * self.settings.cluster.election_timeout
+            && self.now > last_seen_at + election_timeouts * self.settings.cluster.election_timeout
     }
 }

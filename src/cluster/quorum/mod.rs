@@ -297,7 +297,7 @@ impl<F: MetadataFiles> Quorum<F> {
             self.raft.report_snapshot(id, SnapshotStatus::Failure);
         }
         self.campaign_early();
-        self.ask_to_join();
+        self.send_join_requests();
         self.remove_departed_learner();
     }
 
@@ -332,8 +332,8 @@ impl<F: MetadataFiles> Quorum<F> {
                 is_formed,
             } if to == self.id() => self.handle_discover_reply(from, address, is_formed),
             Body::DiscoverReply { .. } | Body::Diverged { .. } => {}
-            Body::Echo => self.joining.hears_itself |= from.id == self.id(),
-            _ if self.objection_to(&from).is_some() => {}
+            Body::Echo => self.joining.has_received_echo |= from.id == self.id(),
+            _ if self.refusal_for(&from).is_some() => {}
             Body::Raft(message) => self.step(&from, *message)?,
             Body::Call(call) => self.handle_call(from.id, call),
             Body::Response { call, response } => self.responses.push((call, response)),

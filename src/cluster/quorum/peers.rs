@@ -21,7 +21,7 @@ use ringmain_config::Endpoint;
 pub(super) struct Peer {
     pub node: NodeId,
     pub address: Endpoint,
-    pub heard_at: Duration,
+    pub last_seen_at: Duration,
     /// When its port last refused a connection, if that was after its last message.
     pub refused_at: Option<Duration>,
 }
@@ -97,18 +97,18 @@ impl<F: MetadataFiles> Quorum<F> {
     /// Two processes with one Raft id could vote twice. So an unexpected address is accepted only after the former
     /// address has been silent for two election timeouts. If the former address still sends after that time, the sender
     /// is a copy.
-    pub(super) fn objection_to_move(&mut self, from: &Sender) -> Option<Refusal> {
+    pub(super) fn refusal_for_move(&mut self, from: &Sender) -> Option<Refusal> {
         let (node, address, now) = (from.node, &from.address, self.now);
         let own = self.settings.cluster.controller_listener.as_ref();
         let former = match own.filter(|_| from.id == self.id()) {
             Some(own) => Some((own.advertised.clone(), now)),
-            None => (self.peers.get(&from.id)).map(|it| (it.address.clone(), it.heard_at)),
+            None => (self.peers.get(&from.id)).map(|it| (it.address.clone(), it.last_seen_at)),
         };
         if former.as_ref().is_some_and(|(at, _)| at == address) {
             return None;
         }
-        let patience = 2 * self.settings.cluster.election_timeout;
-        let live = former.filter(|(_, heard_at)| now <= *heard_at + patience);
+        let silence_timeout = 2 * self.settings.cluster.election_timeout;
+        let live = former.filter(|(_, last_seen_at)| now <= *last_seen_at + silence_timeout);
         let is_contested = live
             .as_ref()
             .is_some_and(|(at, _)| from.id == self.id() || self.is_expected_at(node, at));
@@ -116,7 +116,7 @@ impl<F: MetadataFiles> Quorum<F> {
             return None;
         }
         let moves = &mut self.joining.moves;
-        moves.retain(|_, (_, last)| now <= *last + patience.max(REPLY_AGE_MAX));
+        moves.retain(|_, (_, last)| now <= *last + silence_timeout.max(REPLY_AGE_MAX));
         if moves.len() >= 2 * MEMBERS_MAX {
             moves.pop_first();
         }
@@ -124,10 +124,10 @@ impl<F: MetadataFiles> Quorum<F> {
             .entry((from.id, address.clone()))
             .or_insert((now, now));
         heard.1 = now;
-        let decided_at = heard.0 + patience;
+        let decided_at = heard.0 + silence_timeout;
         match live {
             None if now > decided_at => None,
-            Some((other, heard_at)) if heard_at > decided_at => Some(Refusal {
+            Some((other, last_seen_at)) if last_seen_at > decided_at => Some(Refusal {
                 reason: format!(
                     "duplicate node id: the processes at {address} and {other} run on copies of the data directory of node {node}; give each node its own node.id and an empty directory"
                 ),
@@ -135,7 +135,7 @@ impl<F: MetadataFiles> Quorum<F> {
             }),
             _ => Some(Refusal {
                 reason: format!(
-                    "node {node} has moved to {address}, which counts once its former address has been silent for {patience:?}"
+                    "node {node} has moved to {address}, which counts once its former address has been silent for {silence_timeout:?}"
                 ),
                 is_final: false,
             }),
@@ -155,7 +155,7 @@ impl<F: MetadataFiles> Quorum<F> {
             Peer {
                 node: from.node,
                 address: from.address.clone(),
-                heard_at: self.now,
+                last_seen_at: self.now,
                 refused_at: None,
             },
         );

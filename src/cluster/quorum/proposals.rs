@@ -17,7 +17,7 @@ use crate::store::MetadataFiles;
 
 /// How long the leader holds the queue position of a proposer that has to decide again. Without this, a node far from
 /// the leader would lose every race.
-const TURN_TIME_MAX: Duration = Duration::from_millis(100);
+const RETRY_WAIT_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
@@ -36,7 +36,7 @@ pub(super) struct Proposals {
     outcome: Option<Outcome>,
     /// On the leader: the newest proposal of each proposer.
     queue: VecDeque<(RaftId, Proposal)>,
-    turn_ends_at: Option<Duration>,
+    retry_deadline: Option<Duration>,
     last_appended: Option<(u64, u64)>,
 }
 
@@ -160,7 +160,7 @@ impl<F: MetadataFiles> Quorum<F> {
     pub(super) fn append_next_proposal(&mut self) -> Result<(), QuorumError> {
         if !self.is_leader() {
             self.proposals.queue.clear();
-            self.proposals.turn_ends_at = None;
+            self.proposals.retry_deadline = None;
         }
         while self.may_append()
             && let Some((from, proposal)) = self.proposals.queue.pop_front()
@@ -170,13 +170,13 @@ impl<F: MetadataFiles> Quorum<F> {
             } else if self.now
                 < *self
                     .proposals
-                    .turn_ends_at
-                    .get_or_insert(self.now + TURN_TIME_MAX)
+                    .retry_deadline
+                    .get_or_insert(self.now + RETRY_WAIT_MAX)
             {
                 self.proposals.queue.push_front((from, proposal));
                 break;
             }
-            self.proposals.turn_ends_at = None;
+            self.proposals.retry_deadline = None;
         }
         Ok(())
     }

@@ -103,7 +103,7 @@ impl<F: MetadataFiles> Quorum<F> {
             let known = self
                 .rejoining
                 .take()
-                .inspect(|_| damage::keep_copy(&self.files, &self.settings.data_dir));
+                .inspect(|_| damage::save_damaged_copy(&self.files, &self.settings.data_dir));
             let identity = known.unwrap_or_else(|| Identity {
                 node_id: self.settings.node,
                 cluster_id: self.image().cluster_id().to_string(),

@@ -277,7 +277,7 @@ fn applied_proposals_survive_lost_messages_power_cuts_and_wipes() {
 }
 
 #[test]
-fn every_proposer_gets_its_turn() {
+fn no_proposer_is_starved() {
     let mut network = Network::formed(1, 3);
     network.is_busy = true;
     network.run(400);
@@ -285,7 +285,7 @@ fn every_proposer_gets_its_turn() {
 }
 
 #[test]
-fn nothing_is_founded_until_all_voters_answer() {
+fn no_cluster_is_founded_until_all_voters_respond() {
     let mut network = Network::new(1);
     for node in 1..=2 {
         network.add(settings(node.into(), node, 3), empty_files(1));
@@ -484,7 +484,7 @@ fn no_altered_message_causes_a_panic() {
 }
 
 #[test]
-fn a_twin_that_does_not_get_its_own_messages_says_so() {
+fn a_duplicate_node_reports_that_it_misses_its_own_messages() {
     let mut network = Network::formed(1, 3);
     let mut twin = settings(3, 3, 3);
     twin.cluster.controller_listener.as_mut().unwrap().bind = address(9);

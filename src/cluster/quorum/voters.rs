@@ -142,7 +142,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .membership
             .learners()
             .filter(|(_, it)| *it == node)
-            .max_by_key(|(id, _)| self.peers.get(id).map(|it| it.heard_at))
+            .max_by_key(|(id, _)| self.peers.get(id).map(|it| it.last_seen_at))
         else {
             return Err(format!(
                 "node {node} has not joined the cluster; start it with this cluster's controller.quorum.voters or controller.quorum.bootstrap.servers"

@@ -221,7 +221,7 @@ fn path_of(kind: FileKind, offset: i64) -> PathBuf {
 }
 
 #[test]
-fn a_torn_append_is_cut_and_the_log_goes_on_behind_it() {
+fn a_torn_append_is_truncated_and_appends_continue() {
     let log = path_of(FileKind::Log, 2);
     type Tear = fn(&mut Vec<u8>, usize);
     let tears: [(&str, Tear); 6] = [
@@ -453,7 +453,7 @@ fn a_full_disk_refuses_the_change_and_the_store_goes_on() {
 }
 
 #[test]
-fn a_full_disk_puts_a_snapshot_off_and_nothing_is_lost() {
+fn a_full_disk_postpones_a_snapshot_and_nothing_is_lost() {
     let files = SimFiles::new(0);
     let (mut store, image) = open(&files).unwrap();
     let batch = [created(1, 1)];

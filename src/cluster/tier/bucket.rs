@@ -545,7 +545,7 @@ impl Rate {
     async fn admit(&self, bytes: u64) {
         /// A new limit takes effect within this time.
         const PAUSE_MAX: Duration = Duration::from_millis(200);
-        let _turn = self.queue.lock().await;
+        let _guard = self.queue.lock().await;
         while let Some(seconds) = self.try_admit(bytes, monotonic_now()) {
             let pause = Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()));
             tokio::time::sleep(pause).await;

@@ -19,7 +19,7 @@ use futures_lite::future::or;
 use super::keys::{Place, Stamp};
 use super::manifest::{BatchRange, Batches, Manifest, Meta, Object};
 use super::store::{Store, StoreError};
-use pool::{Claim, FAILURE_KEPT, Id, Item, Pool, QUEUE_POLL, State, Value};
+use pool::{Claim, FAILURE_TTL, Id, Item, Pool, QUEUE_POLL, State, Value};
 use readers::Readers;
 pub use reading::{Found, RemoteRead};
 use ringmain_io::local::Notify;
@@ -244,7 +244,7 @@ impl<H: Host> Cache<H> {
                         wake();
                     }
                 };
-                if !or(pool.admit_in_turn::<H::Runtime>(id, bytes), poll_readers).await {
+                if !or(pool.admit_in_order::<H::Runtime>(id, bytes), poll_readers).await {
                     return wake();
                 }
             }
@@ -256,7 +256,7 @@ impl<H: Host> Cache<H> {
             wake();
             drop((host, pool));
             if has_failed {
-                H::Runtime::sleep(FAILURE_KEPT).await;
+                H::Runtime::sleep(FAILURE_TTL).await;
                 changed.notify_all();
             }
         })

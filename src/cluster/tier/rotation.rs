@@ -280,8 +280,8 @@ impl Rotation {
             self.load::<IgnoredAny>(store).await?;
         }
         let Position { serial, writes } = self.position.unwrap_or_default();
-        let has_room = writes < WRITES_PER_KEY_MAX;
-        if has_room && self.put(store, serial, contents, now_ms).await.is_ok() {
+        let has_capacity = writes < WRITES_PER_KEY_MAX;
+        if has_capacity && self.put(store, serial, contents, now_ms).await.is_ok() {
             return Ok(());
         }
         let folder = Folder::around(store, &self.first_key).await?;
@@ -290,7 +290,7 @@ impl Rotation {
         };
         // Object stores differ in how they refuse a version. A key counts as refused if it fails again after a listing
         // has worked.
-        if has_room && self.put(store, serial, contents, now_ms).await.is_ok() {
+        if has_capacity && self.put(store, serial, contents, now_ms).await.is_ok() {
             return Ok(());
         }
         let last = folder.later_of(&self.first_key).iter().map(|it| it.0).max();

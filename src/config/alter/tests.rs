@@ -150,7 +150,7 @@ fn only_lists_can_be_appended_to() {
 }
 
 #[test]
-fn bad_values_are_refused_in_kafkas_words() {
+fn bad_values_are_rejected_with_kafkas_messages() {
     let rows = [
         (
             "retention.ms",
@@ -448,7 +448,7 @@ fn what_cannot_be_set_on_running_brokers_is_refused() {
 
 #[test]
 #[ignore = "gate"]
-fn any_change_whatever_is_answered() {
+fn no_change_causes_a_panic() {
     // Every setting with every operation and unusual operands must return a result, never panic.
     let config = broker("");
     let topics = table::topic_settings().map(|setting| setting.name);

@@ -84,7 +84,7 @@ fn no_names_and_an_empty_list_of_names_mean_all() {
 }
 
 #[test]
-fn a_topics_own_value_lies_over_the_chain_of_the_broker() {
+fn a_topic_override_precedes_the_broker_synonyms() {
     let mut settings = broker("message.max.bytes = 2000").settings;
     settings.dynamic_default_entries = entries(&[("message.max.bytes", "3000")]);
     settings.dynamic_broker_entries = entries(&[("message.max.bytes", "4000")]);
@@ -111,7 +111,7 @@ fn a_topics_own_value_lies_over_the_chain_of_the_broker() {
 }
 
 #[test]
-fn an_explicit_value_equal_to_the_default_is_told_apart_from_it() {
+fn an_explicit_value_equal_to_the_default_has_its_own_source() {
     let own = [("cleanup.policy", "delete")];
     let described = topic_setting(&BrokerSettings::default(), &own, "cleanup.policy");
     assert_eq!(described.source, Source::DynamicTopic);

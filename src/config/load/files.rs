@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::unknown::{Origin, cannot_be_secret, is_setting};
-use super::{Loading, Place, swallowed_line};
+use super::{Loading, Location, swallowed_line};
 use crate::error::Problem;
 use crate::families::{identity, setting_of};
 use crate::properties::{self, Property};
@@ -32,7 +32,7 @@ impl Loading {
             });
         let decoded = match decoded {
             Ok(decoded) => decoded,
-            Err(problem) => return self.problem(Some(Place::named(path)), problem),
+            Err(problem) => return self.problem(Some(Location::named(path)), problem),
         };
         self.read_text(path, &decoded.text, option);
         self.warn_of_readable_secrets(path);
@@ -58,12 +58,12 @@ impl Loading {
                 if let Problem::Syntax(message) = &mut problem {
                     message.extend(syntax_hint(text, line));
                 }
-                return self.problem(Some(Place::line(path, line)), problem);
+                return self.problem(Some(Location::line(path, line)), problem);
             }
         };
         let mut lines = BTreeMap::new();
         for entry in entries {
-            let here = Place::line(path, entry.line);
+            let here = Location::line(path, entry.line);
             if let Some(first_line) = lines.insert(identity(&entry.key), entry.line) {
                 let key = shown_key(&entry.key);
                 self.problem(Some(here), Problem::GivenTwice { key, first_line });
@@ -83,7 +83,7 @@ impl Loading {
             Err(line) => {
                 let sentence = "has a malformed \\uXXXX escape; write the character itself, or \\\\ for a backslash";
                 let problem = Problem::unusable(option, sentence);
-                return self.problem(Some(Place::line(path, line)), problem);
+                return self.problem(Some(Location::line(path, line)), problem);
             }
         };
         let last_lines: BTreeMap<&str, usize> = properties
@@ -98,7 +98,7 @@ impl Loading {
                 line,
                 joined_keys,
             } = property;
-            let here = Place::line(path, *line);
+            let here = Location::line(path, *line);
             let setting = setting_of(key);
             if follows_secret && !cannot_be_secret(key, value) {
                 // The apparent key may be the second line of a private key or of a JAAS entry.
@@ -149,33 +149,33 @@ impl Loading {
     }
 
     fn warn_of_readable_secrets(&mut self, path: &Path) {
-        let holds_secret = |(key, place): (&String, &Place)| {
+        let holds_secret = |(key, location): (&String, &Location)| {
             let is_certificate =
                 key.ends_with(".certificates") || key.ends_with(".certificate.chain");
             let is_literal = |it: &String| !it.is_empty() && !providers::has_placeholder(it);
-            place.source == path
+            location.source == path
                 && is_secret(key)
                 && !is_certificate
                 && self.entries.get(key).is_some_and(is_literal)
         };
         let is_public =
             |it: std::fs::Metadata| it.is_file() && it.permissions().mode() & 0o004 != 0;
-        if self.places.iter().any(holds_secret) && path.metadata().is_ok_and(is_public) {
+        if self.locations.iter().any(holds_secret) && path.metadata().is_ok_and(is_public) {
             let warning =
                 "the file holds a secret, and all users can read it; restrict it with `chmod o-r`";
             self.warnings
-                .push(Place::named(path).locate(warning.to_owned()));
+                .push(Location::named(path).locate(warning.to_owned()));
         }
     }
 
     /// The guess matters only for values outside ASCII.
     fn warn_of_latin_1(&mut self, path: &Path) {
-        for (key, place) in &self.places {
-            if place.source == path && self.entries.get(key).is_some_and(|it| !it.is_ascii()) {
+        for (key, location) in &self.locations {
+            if location.source == path && self.entries.get(key).is_some_and(|it| !it.is_ascii()) {
                 let warning = format!(
                     "the file is not UTF-8, so `{key}` was read as Latin-1; if that is wrong, save the file as UTF-8"
                 );
-                self.warnings.push(place.clone().locate(warning));
+                self.warnings.push(location.clone().locate(warning));
             }
         }
     }

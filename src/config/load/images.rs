@@ -2,7 +2,7 @@
 
 use super::unknown::Origin;
 use super::variables::{ADVERTISED, LISTENERS};
-use super::{Loading, Place};
+use super::{Loading, Location};
 use crate::environment::Variable;
 use crate::error::Problem;
 use crate::layers::BrokerSettings;
@@ -57,9 +57,9 @@ impl ImageVariables {
             .zip(self.get(&format!("{role}.password")))
     }
 
-    fn first_place(&self, keys: &[&str]) -> Option<Place> {
+    fn first_location(&self, keys: &[&str]) -> Option<Location> {
         keys.iter()
-            .find_map(|key| Some(Place::named(&self.find(key)?.name)))
+            .find_map(|key| Some(Location::named(&self.find(key)?.name)))
     }
 }
 
@@ -68,35 +68,36 @@ impl Loading {
         self.read_host_and_port(variables);
         self.read_bitnami_users(variables);
         let [topics, separators] = TOPIC_KEYS.map(|key| variables.get(key));
-        if let Some((topics, place)) = topics.zip(variables.first_place(&TOPIC_KEYS)) {
+        if let Some((topics, location)) = topics.zip(variables.first_location(&TOPIC_KEYS)) {
             let topics = initial_topics::with_commas(topics, separators.unwrap_or_default());
-            self.set_unless_given(initial_topics::KEY, topics, &place);
+            self.set_unless_given(initial_topics::KEY, topics, &location);
         }
-        if let Some((value, place)) = variables
+        if let Some((value, location)) = variables
             .get("tls.client.auth")
-            .zip(variables.first_place(&["tls.client.auth"]))
+            .zip(variables.first_location(&["tls.client.auth"]))
         {
-            self.set_unless_given("ssl.client.auth", value.to_owned(), &place);
+            self.set_unless_given("ssl.client.auth", value.to_owned(), &location);
         }
     }
 
     /// Before Kafka 3.0, the host and port keys defined one PLAINTEXT listener if the listener lists were unset.
     fn read_host_and_port(&mut self, variables: &ImageVariables) {
-        let Some(place) = variables.first_place(&[ADVERTISED_KEYS, BIND_KEYS].concat()) else {
+        let Some(location) = variables.first_location(&[ADVERTISED_KEYS, BIND_KEYS].concat())
+        else {
             return;
         };
         let settings = BrokerSettings::from_static(self.entries.clone());
         let is_open =
-            !self.entries.contains_key(ADVERTISED) && !listeners::asks_for_security(&settings);
+            !self.entries.contains_key(ADVERTISED) && !listeners::has_security_settings(&settings);
         let binds = is_open && !self.entries.contains_key(LISTENERS);
-        let advertises = binds || (is_open && variables.first_place(&ADVERTISED_KEYS).is_some());
+        let advertises = binds || (is_open && variables.first_location(&ADVERTISED_KEYS).is_some());
         let (host, port) = (
             variables.get("host.name"),
             variables.get("port").unwrap_or("9092"),
         );
         if binds {
             let listener = format!("PLAINTEXT://{}:{port}", host.unwrap_or_default());
-            self.set_unless_given(LISTENERS, listener, &place);
+            self.set_unless_given(LISTENERS, listener, &location);
         }
         if advertises {
             let host = host.filter(|it| *it != "0.0.0.0");
@@ -105,7 +106,7 @@ impl Loading {
                 .or(host)
                 .unwrap_or("localhost");
             let port = variables.get("advertised.port").unwrap_or(port);
-            self.set_unless_given(ADVERTISED, format!("PLAINTEXT://{host}:{port}"), &place);
+            self.set_unless_given(ADVERTISED, format!("PLAINTEXT://{host}:{port}"), &location);
         }
         for (keys, is_read, setting) in [
             (BIND_KEYS, binds, LISTENERS),
@@ -116,9 +117,9 @@ impl Loading {
                     let warning = format!(
                         "`{key}` is gone since Kafka 3.0, and is read as part of `{setting}`"
                     );
-                    self.warnings.push(Place::named(name).locate(warning));
+                    self.warnings.push(Location::named(name).locate(warning));
                 } else {
-                    self.unknown_key(key, Place::named(name), Origin::Variable);
+                    self.unknown_key(key, Location::named(name), Origin::Variable);
                 }
             }
         }
@@ -127,7 +128,7 @@ impl Loading {
     /// Unlike the image, this has no default user.
     fn read_bitnami_users(&mut self, variables: &ImageVariables) {
         let keys = ["client.users", "inter.broker.user", "controller.user"];
-        let Some(place) = variables.first_place(&keys) else {
+        let Some(location) = variables.first_location(&keys) else {
             return;
         };
         let (names, passwords) = (
@@ -144,31 +145,31 @@ impl Loading {
             users.push(own);
         }
         let mechanisms = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned();
-        self.set_unless_given("sasl.enabled.mechanisms", mechanisms, &place);
+        self.set_unless_given("sasl.enabled.mechanisms", mechanisms, &location);
         if !users.is_empty() {
-            self.set_unless_given("sasl.jaas.config", plain_entry(own, &users), &place);
+            self.set_unless_given("sasl.jaas.config", plain_entry(own, &users), &location);
             let credentials = users.iter().flat_map(|(name, password)| {
                 [256, 512].map(|bits| {
                     format!(r#"SCRAM-SHA-{bits}=[name="{name}",password="{password}"]"#)
                 })
             });
             let credentials = credentials.collect::<Vec<_>>().join(";");
-            self.set_unless_given("ringmain.scram.initial.users", credentials, &place);
+            self.set_unless_given("ringmain.scram.initial.users", credentials, &location);
         }
         let names = self.entries.get("controller.listener.names");
         let listener = names.and_then(|it| it.split(',').next());
         if let Some((own, listener)) = variables.account("controller").zip(listener) {
             let prefix = format!("listener.name.{}", listener.trim().to_ascii_lowercase());
             let key = format!("{prefix}.plain.sasl.jaas.config");
-            self.set_unless_given(&key, plain_entry(Some(own), &[own]), &place);
+            self.set_unless_given(&key, plain_entry(Some(own), &[own]), &location);
             let key = format!("{prefix}.sasl.enabled.mechanisms");
-            self.set_unless_given(&key, "PLAIN".to_owned(), &place);
+            self.set_unless_given(&key, "PLAIN".to_owned(), &location);
         }
     }
 
-    pub(super) fn set_unless_given(&mut self, key: &str, value: String, place: &Place) {
+    pub(super) fn set_unless_given(&mut self, key: &str, value: String, location: &Location) {
         if !self.entries.contains_key(key) {
-            self.accept(key, place.clone(), |_| Ok(value));
+            self.accept(key, location.clone(), |_| Ok(value));
         }
     }
 }

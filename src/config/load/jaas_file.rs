@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::{Loading, Place};
+use super::{Loading, Location};
 use crate::jaas::{self, LoginEntry, SECTION};
 use crate::layers::BrokerSettings;
 use crate::security::{
@@ -28,21 +28,21 @@ impl Loading {
         let Some(path) = named_file(environment).filter(|_| !names.is_empty()) else {
             return;
         };
-        let place = Place::named(path);
+        let location = Location::named(path);
         // Warnings suffice: a listener that lacks the credentials it needs refuses to start.
         let sections = match providers::read_text(path).and_then(|it| jaas::parse_file(&it)) {
             Ok(sections) => sections,
             Err(reason) => {
                 let warning =
                     format!("this JAAS file, which KAFKA_OPTS names, is ignored: {reason}");
-                return self.warnings.push(place.locate(warning));
+                return self.warnings.push(location.locate(warning));
             }
         };
         for listener in names.iter().map(|it| it.to_ascii_lowercase()) {
             let own = format!("{listener}.{SECTION}");
             let Some(entries) = sections.get(&own).or(sections.get(SECTION)) else {
                 let warning = format!("this JAAS file has no section {SECTION} or {own}");
-                self.warnings.push(place.clone().locate(warning));
+                self.warnings.push(location.clone().locate(warning));
                 continue;
             };
             let given = SecuritySettings::of_listener(&settings, &listener);
@@ -52,7 +52,7 @@ impl Loading {
                     && let Some(entry) = merged(entries, module)
                 {
                     let key = format!("listener.name.{listener}.{mechanism}.{}", jaas::KEY);
-                    self.set_unless_given(&key, entry, &place);
+                    self.set_unless_given(&key, entry, &location);
                 }
             }
         }

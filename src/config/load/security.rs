@@ -16,8 +16,8 @@ impl Loading {
         let names = self.entries.get(PROVIDERS).map_or("", String::as_str);
         let providers = Providers::new(names, &self.provider_parameters, environment);
         if let Err(sentence) = &providers {
-            let place = self.places.get(PROVIDERS).cloned();
-            self.problem(place, Problem::unusable(PROVIDERS, sentence));
+            let location = self.locations.get(PROVIDERS).cloned();
+            self.problem(location, Problem::unusable(PROVIDERS, sentence));
         }
         let pending = self
             .entries
@@ -36,7 +36,7 @@ impl Loading {
                 });
             match outcome {
                 Ok(resolved) => drop(self.entries.insert(key, resolved)),
-                Err(problem) => self.problem(self.places.get(&key).cloned(), problem),
+                Err(problem) => self.problem(self.locations.get(&key).cloned(), problem),
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use strsim::damerau_levenshtein;
 
-use super::{Loading, Place};
+use super::{Loading, Location};
 use crate::error::Problem;
 use crate::table::{self, Support};
 use crate::{families, listener_keys, providers, secrets};
@@ -82,7 +82,7 @@ pub(super) fn cannot_be_secret(key: &str, value: &str) -> bool {
 }
 
 impl Loading {
-    pub(super) fn unknown_key(&mut self, key: &str, here: Place, origin: Origin) {
+    pub(super) fn unknown_key(&mut self, key: &str, here: Location, origin: Origin) {
         if key == "zookeeper.connect" {
             self.zookeeper = Some(here.clone());
         }
@@ -107,14 +107,14 @@ impl Loading {
         ];
         if let Some(key) = factors.into_iter().find(needs_peers)
             && !has_quorum
-            && let Some(place) = self.zookeeper.clone()
+            && let Some(location) = self.zookeeper.clone()
         {
             let sentence = format!(
                 "cannot join this node to others, which `{key}` asks for; list the nodes in \
                  `controller.quorum.voters`, or set the factor to 1 to run alone"
             );
             self.problem(
-                Some(place),
+                Some(location),
                 Problem::unusable("zookeeper.connect", sentence),
             );
         }

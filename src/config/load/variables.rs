@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::images::ImageVariables;
 use super::unknown::{Origin, is_setting};
-use super::{ExtraSources, Loading, Place, Warning};
+use super::{ExtraSources, Loading, Location, Warning};
 use crate::endpoint::{Endpoint, parse_listeners};
 use crate::environment::{self, BITNAMI_PREFIX, Variable};
 use crate::error::Problem;
@@ -45,8 +45,8 @@ impl Loading {
         let mut variables = environment::variables(environment);
         if variables.iter().any(Variable::is_bitnami) {
             let warning = "read as by Bitnami's image, but without its mounted files";
-            let place = Place::named(format!("{BITNAMI_PREFIX}*"));
-            self.warnings.push(place.locate(warning.to_owned()));
+            let location = Location::named(format!("{BITNAMI_PREFIX}*"));
+            self.warnings.push(location.locate(warning.to_owned()));
         }
         let of_images = ImageVariables::take_from(&mut variables);
         for variable in variables {
@@ -55,7 +55,7 @@ impl Loading {
                 false => Origin::Variable,
             };
             let Variable { name, key, value } = variable;
-            let here = Place::named(&name);
+            let here = Location::named(&name);
             // With ZooKeeper, -1 requested a generated id.
             if key == "broker.id" && value.as_deref() == Some("-1") {
                 continue;
@@ -78,11 +78,11 @@ impl Loading {
         if environment.iter().any(|(name, _)| name == "CLUSTER_ID") {
             let warning = "has no effect: a cluster generates its id when it forms".to_owned();
             self.warnings
-                .push(Place::named("CLUSTER_ID").locate(warning));
+                .push(Location::named("CLUSTER_ID").locate(warning));
         }
     }
 
-    fn read_secret_file(&mut self, key: &str, path: &Path, here: Place) {
+    fn read_secret_file(&mut self, key: &str, path: &Path, here: Location) {
         if key.ends_with(".location") {
             return self.accept(key, here, |_| Ok(path.to_string_lossy().into_owned()));
         }
@@ -105,7 +105,7 @@ impl Loading {
         }
         let Some(advertised) = self.entries.get(ADVERTISED) else {
             let settings = BrokerSettings::from_static(self.entries.clone());
-            if listeners::asks_for_security(&settings) {
+            if listeners::has_security_settings(&settings) {
                 let sentence = "is required with settings of TLS or SASL, because the default is PLAINTEXT on all \
                                 interfaces; set KAFKA_LISTENERS or KAFKA_ADVERTISED_LISTENERS";
                 return self.problem(None, Problem::unusable(LISTENERS, sentence));
@@ -119,9 +119,9 @@ impl Loading {
         };
         if let Some(listeners) = environment::listeners_for(advertised) {
             self.set(LISTENERS, listeners);
-            let place = self.places.get(ADVERTISED).cloned();
-            self.places
-                .extend(place.map(|it| (LISTENERS.to_owned(), it)));
+            let location = self.locations.get(ADVERTISED).cloned();
+            self.locations
+                .extend(location.map(|it| (LISTENERS.to_owned(), it)));
         }
     }
 
@@ -154,7 +154,7 @@ impl Loading {
             entries.push(format!("{}://{}", listener.name, listener.endpoint));
         }
         let list = entries.join(",");
-        let key = if self.places.contains_key(ADVERTISED) {
+        let key = if self.locations.contains_key(ADVERTISED) {
             ADVERTISED
         } else {
             LISTENERS

@@ -5,7 +5,7 @@ use std::path::Path;
 use toml::de::DeValue;
 
 use super::unknown::{cannot_be_secret, is_setting};
-use super::{ExtraSources, Overrides, Place, read_bytes};
+use super::{ExtraSources, Location, Overrides, read_bytes};
 use crate::error::Located;
 use crate::{encoding, environment, families, file, properties, secrets};
 
@@ -47,12 +47,12 @@ pub fn settings(overrides: &Overrides, extra: &ExtraSources) -> Vec<Located<Writ
         let bytes = read_bytes(path).unwrap_or_default();
         let text = encoding::decode(&bytes).map(|it| it.text);
         for (line, written) in of_file(path, &text.unwrap_or_default()) {
-            all.push(Place::line(path, line).locate(written));
+            all.push(Location::line(path, line).locate(written));
         }
     }
     if extra.reads_environment {
         for variable in environment::variables(&extra.environment) {
-            all.push(Place::named(variable.name).locate(Written {
+            all.push(Location::named(variable.name).locate(Written {
                 key: variable.key,
                 is_malformed: variable.value.is_none(),
                 value: variable.value.unwrap_or_default(),
@@ -62,7 +62,7 @@ pub fn settings(overrides: &Overrides, extra: &ExtraSources) -> Vec<Located<Writ
     for assignment in &extra.assignments {
         let pair = assignment.split_once('=');
         let (key, value) = pair.unwrap_or((assignment, ""));
-        all.push(Place::named("--override").locate(Written {
+        all.push(Location::named("--override").locate(Written {
             key: key.trim_ascii().to_owned(),
             value: value.trim_ascii().to_owned(),
             is_malformed: pair.is_none(),

@@ -113,7 +113,7 @@ fn only_settings_of_topics_alone_have_no_synonym() {
 }
 
 #[test]
-fn a_family_of_stand_ins_is_the_same_from_each_of_its_names() {
+fn synonyms_are_the_same_from_each_of_their_names() {
     let names = [
         "log.retention.ms",
         "log.retention.minutes",

@@ -283,7 +283,7 @@ mod tests {
         /// Every subscribed partition has one owner, which subscribes to its topic. No owner has two more partitions
         /// than another subscriber of that topic, and a balanced assignment does not change.
         #[test]
-        fn uniform_is_complete_balanced_and_still(
+        fn uniform_is_complete_balanced_and_stable(
             counts in proptest::collection::vec(0..12, 1..6),
             masks in proptest::collection::vec(0_usize..64, 1..9),
             later_masks in proptest::collection::vec(0_usize..64, 1..9),

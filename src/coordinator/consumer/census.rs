@@ -10,7 +10,7 @@ use crate::Text;
 type Counts = BTreeMap<Text, usize>;
 
 #[derive(Debug, Default)]
-pub(super) struct Census {
+pub(super) struct SubscriptionCounts {
     pub patterns: Counts,
     /// The server-side assignors that members request.
     pub assignors: Counts,
@@ -19,7 +19,7 @@ pub(super) struct Census {
     pub protocols: Counts,
 }
 
-impl Census {
+impl SubscriptionCounts {
     pub fn add(&mut self, subscription: &Subscription) {
         self.count(subscription, 1);
     }

@@ -20,7 +20,7 @@ use crate::embedded::{
     EmbeddedSubscription, NamedPartitions, decode_assignment, encode_assignment,
 };
 use crate::group::views::CONSUMER;
-use crate::group::{Turn, members};
+use crate::group::{EventContext, members};
 use crate::messages::{
     Assigned, JoinRefusal, JoinRequest, Joined, LeavingMember, Membership, Protocol, SyncRequest,
 };
@@ -32,7 +32,7 @@ use ringmain_base::TimestampMs;
 impl ConsumerGroup {
     pub(crate) fn handle_join(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         topics: &dyn Topics,
         request: &JoinRequest,
         assignment_interval: Duration,
@@ -53,12 +53,12 @@ impl ConsumerGroup {
             Some(None) if is_new => None,
             Some(None) => return refuse(GroupError::UnknownMember, &request.member),
         };
-        if former.is_none() && self.members.len() >= turn.settings.consumer.members_max {
+        if former.is_none() && self.members.len() >= context.settings.consumer.members_max {
             return refuse(GroupError::GroupFull, &request.member);
         }
         let said = request.protocols.first();
         let said = said.and_then(|it| EmbeddedSubscription::decode(&it.metadata).ok());
-        let Some(said) = said.filter(|_| self.speaks(request)) else {
+        let Some(said) = said.filter(|_| self.supports(request)) else {
             return refuse(GroupError::InconsistentProtocol, &request.member);
         };
         if is_new && request.instance.is_none() && request.needs_known_id {
@@ -87,11 +87,11 @@ impl ConsumerGroup {
             },
             owned: Some(&owned),
         };
-        let current = self.update(turn, topics, update, assignment_interval);
-        self.called.remove(&id);
-        turn.expect_member(&id, request.session_timeout_ms);
+        let current = self.update(context, topics, update, assignment_interval);
+        self.rejoin_requested.remove(&id);
+        context.set_session_timer(&id, request.session_timeout_ms);
         // The member must send SyncGroup next.
-        turn.expect_step(&id, request.rebalance_timeout_ms);
+        context.set_step_timer(&id, request.rebalance_timeout_ms);
         Ok(Joined {
             member: id,
             generation: current.epoch,
@@ -105,25 +105,25 @@ impl ConsumerGroup {
     }
 
     /// Whether a member's protocols have one in common with those of the other classic members.
-    fn speaks(&self, request: &JoinRequest) -> bool {
+    fn supports(&self, request: &JoinRequest) -> bool {
         let known = self.members.get(&request.member);
         let known = known.and_then(|it| it.subscription.classic.as_ref());
         let is_common = |protocol: &Protocol| {
-            let speakers = self
+            let supporters = self
                 .census
                 .protocols
                 .get(&protocol.name)
                 .copied()
                 .unwrap_or(0);
-            let learns_it = known.is_some_and(|it| !it.speaks(&protocol.name));
-            speakers + usize::from(learns_it) == self.census.classic_members
+            let learns_it = known.is_some_and(|it| !it.supports(&protocol.name));
+            supporters + usize::from(learns_it) == self.census.classic_members
         };
         *request.protocol_type == *CONSUMER && request.protocols.iter().any(is_common)
     }
 
     pub(crate) fn handle_sync(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         topics: &dyn Topics,
         request: &SyncRequest,
         assignment_interval: Duration,
@@ -131,9 +131,9 @@ impl ConsumerGroup {
         let id = &request.membership.member;
         let (member, classic) = self.classic_member(&request.membership)?;
         // Checked first, because the request may name the protocol that was chosen before the group changed its type.
-        let is_behind = self.is_behind(member, turn.now, assignment_interval);
+        let is_behind = self.is_behind(member, context.now, assignment_interval);
         if is_behind && member.current.phase != Phase::Revoking {
-            self.call(turn, id);
+            self.request_rejoin(context, id);
             return Err(GroupError::Rebalancing);
         }
         let protocol = classic.protocols.first();
@@ -147,8 +147,8 @@ impl ConsumerGroup {
         let assigned = named(topics, &member.current.assigned);
         let assignment = encode_assignment(classic.version(), &assigned);
         let session_timeout_ms = classic.session_timeout_ms;
-        turn.end_step(id);
-        turn.expect_member(id, session_timeout_ms);
+        context.cancel_step_timer(id);
+        context.set_session_timer(id, session_timeout_ms);
         Ok(Assigned {
             protocol_type: request.protocol_type.clone(),
             protocol: request.protocol.clone(),
@@ -158,14 +158,14 @@ impl ConsumerGroup {
 
     pub(crate) fn handle_classic_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         membership: &Membership,
         assignment_interval: Duration,
     ) -> Result<(), GroupError> {
         let id = &membership.member;
         let (member, classic) = self.classic_member(membership)?;
-        turn.expect_member(id, classic.session_timeout_ms);
-        let has_to_join = self.is_behind(member, turn.now, assignment_interval)
+        context.set_session_timer(id, classic.session_timeout_ms);
+        let has_to_join = self.is_behind(member, context.now, assignment_interval)
             || match member.current.phase {
                 Phase::Stable => false,
                 Phase::Revoking => true,
@@ -175,7 +175,7 @@ impl ConsumerGroup {
                 }
             };
         if has_to_join {
-            self.call(turn, id);
+            self.request_rejoin(context, id);
             return Err(GroupError::Rebalancing);
         }
         Ok(())
@@ -209,20 +209,20 @@ impl ConsumerGroup {
     }
 
     /// Starts the rebalance timeout of a member that must rejoin. Repeated calls do not restart it.
-    fn call(&mut self, turn: &mut Turn<'_>, id: &Text) {
+    fn request_rejoin(&mut self, context: &mut EventContext<'_>, id: &Text) {
         let timeout_ms = self
             .members
             .get(id)
             .map_or(0, |member| member.subscription.rebalance_timeout_ms);
-        if self.called.insert(id.clone()) {
-            turn.expect_step(id, timeout_ms);
+        if self.rejoin_requested.insert(id.clone()) {
+            context.set_step_timer(id, timeout_ms);
         }
     }
 
     /// Returns one result for each leaving member.
     pub fn classic_leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         _: &dyn Topics,
         leaving: &[LeavingMember],
     ) -> Vec<Result<(), GroupError>> {
@@ -244,7 +244,7 @@ impl ConsumerGroup {
         let found: Vec<_> = leaving.iter().map(|one| find(one).cloned()).collect();
         let ids: BTreeSet<Text> = found.iter().flatten().cloned().collect();
         if !ids.is_empty() {
-            self.remove_for(turn, &Vec::from_iter(ids), RebalanceReason::MemberLeft);
+            self.remove_for(context, &Vec::from_iter(ids), RebalanceReason::MemberLeft);
         }
         found.into_iter().map(|found| found.map(drop)).collect()
     }
@@ -259,7 +259,7 @@ impl ConsumerGroup {
         let members = self.members.values();
         let members = members.map(|member| member.subscription.classic.as_ref());
         let members: Vec<&ClassicMember> = members.collect::<Option<_>>()?;
-        let is_common = |it: &&Protocol| members.iter().all(|member| member.speaks(&it.name));
+        let is_common = |it: &&Protocol| members.iter().all(|member| member.supports(&it.name));
         let protocol = &protocols.iter().find(is_common)?.name;
         let members = self.members.iter().zip(members);
         let members = members.map(|((id, member), classic)| MemberMetadata {
@@ -285,7 +285,7 @@ impl ConsumerGroup {
 }
 
 impl ClassicMember {
-    fn speaks(&self, protocol: &Text) -> bool {
+    fn supports(&self, protocol: &Text) -> bool {
         self.protocols.iter().any(|it| it.name == *protocol)
     }
 

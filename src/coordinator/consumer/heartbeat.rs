@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use super::reconcile::{Current, Phase};
 use super::records::{ConsumerRecord, Subscription};
-use super::state::{ConsumerGroup, Member, forgotten};
+use super::state::{ConsumerGroup, Member, member_tombstones};
 use super::{Partitions, Topics};
-use crate::group::Turn;
-use crate::messages::{ConsumerBeat, ConsumerHeartbeat, Membership};
+use crate::group::EventContext;
+use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatResponse, Membership};
 use crate::notices::RebalanceReason;
 use crate::{GroupError, Text};
 use ringmain_protocol::pattern::{Pattern, Subject};
 
 /// Member epochs with a special meaning.
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
 /// A static member that leaves temporarily, and will return within its session timeout.
-const IS_AWAY: i32 = -2;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A member's request, and its stored state.
 pub(super) struct Update<'a> {
@@ -33,20 +33,20 @@ pub(super) struct Update<'a> {
 impl ConsumerGroup {
     pub(crate) fn handle_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         topics: &dyn Topics,
         request: &ConsumerHeartbeat,
         assignment_interval: Duration,
-    ) -> Result<ConsumerBeat, GroupError> {
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let membership = &request.membership;
-        if matches!(membership.generation, LEAVES | IS_AWAY) {
-            return self.leave(turn, membership);
+        if matches!(membership.generation, LEAVE_EPOCH | STATIC_LEAVE_EPOCH) {
+            return self.leave(context, membership);
         }
         let former = self.find(membership, request.owned.as_ref())?;
-        if former.is_none() && self.members.len() >= turn.settings.consumer.members_max {
+        if former.is_none() && self.members.len() >= context.settings.consumer.members_max {
             return Err(GroupError::GroupFull);
         }
-        let joins = membership.generation == JOINS;
+        let joins = membership.generation == JOIN_EPOCH;
         let id = &membership.member;
         let known = former.as_ref().and_then(|former| self.members.get(former));
         let mut known = known.cloned().unwrap_or_default();
@@ -55,7 +55,7 @@ impl ConsumerGroup {
             known.current = Rc::default();
         }
         let subscription = request.applied_to(&known.subscription);
-        self.resolve_patterns(turn.now, topics, request)?;
+        self.resolve_patterns(context.now, topics, request)?;
         let current = Rc::clone(&known.current);
         let update = Update {
             id,
@@ -64,23 +64,23 @@ impl ConsumerGroup {
             subscription,
             owned: request.owned.as_ref(),
         };
-        let next = self.update(turn, topics, update, assignment_interval);
-        turn.expect_member(id, turn.settings.consumer.session_timeout_ms);
-        let missed_an_answer = membership.generation != current.epoch;
-        let is_told =
-            joins || request.is_full() || missed_an_answer || next.assigned != current.assigned;
-        Ok(ConsumerBeat {
+        let next = self.update(context, topics, update, assignment_interval);
+        context.set_session_timer(id, context.settings.consumer.session_timeout_ms);
+        let missed_response = membership.generation != current.epoch;
+        let includes_assignment =
+            joins || request.is_full() || missed_response || next.assigned != current.assigned;
+        Ok(ConsumerHeartbeatResponse {
             member: id.clone(),
             epoch: next.epoch,
-            interval_ms: turn.settings.consumer.heartbeat_interval_ms,
-            assignment: is_told.then(|| next.assigned.clone()),
+            interval_ms: context.settings.consumer.heartbeat_interval_ms,
+            assignment: includes_assignment.then(|| next.assigned.clone()),
         })
     }
 
     /// Stores the member's subscription, and advances its reconciliation by one step. Cannot fail.
     pub(super) fn update(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         topics: &dyn Topics,
         update: Update<'_>,
         assignment_interval: Duration,
@@ -97,25 +97,28 @@ impl ConsumerGroup {
             Some(_) => RebalanceReason::SubscriptionChanged,
         };
         if let Some(former) = former.filter(|former| former != id) {
-            self.succeed(turn, &former, &known, id);
+            self.replace_static_member(context, &former, &known, id);
         }
         let has_changed = self.epoch.epoch == 0
             || subscription.topics != known.subscription.topics
             || wanted(&subscription) != wanted(&known.subscription);
-        let former_assignor = self.assignor(&turn.settings.consumer);
+        let former_assignor = self.assignor(&context.settings.consumer);
         if subscription != *known.subscription || !self.members.contains_key(id) {
             let subscription = Some(Rc::new(subscription));
-            self.store(turn, ConsumerRecord::Subscription(id.clone(), subscription));
+            self.store(
+                context,
+                ConsumerRecord::Subscription(id.clone(), subscription),
+            );
         }
-        let has_new_assignor = self.assignor(&turn.settings.consumer) != former_assignor;
+        let has_new_assignor = self.assignor(&context.settings.consumer) != former_assignor;
         let reason = has_changed
             .then_some(reason)
             .or(has_new_assignor.then_some(RebalanceReason::AssignorChanged));
-        self.follow_topics(turn, topics, reason.map(|it| (it, id)));
-        if self.is_assignment_due(turn.now, assignment_interval) {
-            self.choose_targets(turn, topics);
+        self.follow_topics(context, topics, reason.map(|it| (it, id)));
+        if self.is_assignment_due(context.now, assignment_interval) {
+            self.choose_targets(context, topics);
         }
-        self.reconcile(turn, topics, id, &known.current, owned)
+        self.reconcile(context, topics, id, &known.current, owned)
     }
 
     /// Finds the member that sent the request. Returns `None` for a new member.
@@ -132,12 +135,12 @@ impl ConsumerGroup {
         let found = found.and_then(|found| self.members.get_key_value(found));
         let epoch = membership.generation;
         match found {
-            None if epoch == JOINS => Ok(None),
+            None if epoch == JOIN_EPOCH => Ok(None),
             None => Err(GroupError::UnknownMember),
-            Some((known, member)) if epoch == JOINS => {
+            Some((known, member)) if epoch == JOIN_EPOCH => {
                 // A static member of the classic protocol sends no request when it leaves.
-                let is_away =
-                    member.current.epoch == IS_AWAY || member.subscription.classic.is_some();
+                let is_away = member.current.epoch == STATIC_LEAVE_EPOCH
+                    || member.subscription.classic.is_some();
                 match known == id || is_away {
                     true => Ok(Some(known.clone())),
                     false => Err(GroupError::UnreleasedInstance),
@@ -146,9 +149,9 @@ impl ConsumerGroup {
             Some((known, _)) if known != id => Err(GroupError::FencedInstance),
             Some((known, member)) => {
                 let current = &member.current;
-                let missed_an_answer = epoch == current.previous_epoch
+                let missed_response = epoch == current.previous_epoch
                     && owned.is_some_and(|owned| owned.is_subset_of(&current.assigned));
-                match epoch == current.epoch || (epoch < current.epoch && missed_an_answer) {
+                match epoch == current.epoch || (epoch < current.epoch && missed_response) {
                     true => Ok(Some(known.clone())),
                     false => Err(GroupError::FencedMemberEpoch),
                 }
@@ -157,24 +160,33 @@ impl ConsumerGroup {
     }
 
     /// Transfers the current and target assignments of a static member that has returned under a new id.
-    fn succeed(&mut self, turn: &mut Turn<'_>, former: &Text, known: &Member, id: &Text) {
+    fn replace_static_member(
+        &mut self,
+        context: &mut EventContext<'_>,
+        former: &Text,
+        known: &Member,
+        id: &Text,
+    ) {
         self.compare_rights(former, |rights, topic| rights.allows(id, topic));
-        for record in forgotten(former) {
-            self.store(turn, record);
+        for record in member_tombstones(former) {
+            self.store(context, record);
         }
-        turn.forget_member(former);
-        turn.end_step(former);
+        context.cancel_session_timer(former);
+        context.cancel_step_timer(former);
         let subscription = Some(Rc::clone(&known.subscription));
-        self.store(turn, ConsumerRecord::Subscription(id.clone(), subscription));
+        self.store(
+            context,
+            ConsumerRecord::Subscription(id.clone(), subscription),
+        );
         let target = Some(Rc::clone(&known.target));
-        self.store(turn, ConsumerRecord::Target(id.clone(), target));
+        self.store(context, ConsumerRecord::Target(id.clone(), target));
         let current = Some(Rc::clone(&known.current));
-        self.store(turn, ConsumerRecord::Current(id.clone(), current));
+        self.store(context, ConsumerRecord::Current(id.clone(), current));
     }
 
     fn reconcile(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         topics: &dyn Topics,
         id: &Text,
         current: &Rc<Current>,
@@ -188,15 +200,15 @@ impl ConsumerGroup {
         }
         let next = Rc::new(next);
         self.store(
-            turn,
+            context,
             ConsumerRecord::Current(id.clone(), Some(Rc::clone(&next))),
         );
         if next.phase == Phase::Revoking {
             let member = self.members.get(id);
             let timeout_ms = member.map_or(0, |it| it.subscription.rebalance_timeout_ms);
-            turn.expect_step(id, timeout_ms);
+            context.set_step_timer(id, timeout_ms);
         } else if current.phase == Phase::Revoking {
-            turn.end_step(id);
+            context.cancel_step_timer(id);
         }
         next
     }
@@ -205,9 +217,9 @@ impl ConsumerGroup {
 
     fn leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         membership: &Membership,
-    ) -> Result<ConsumerBeat, GroupError> {
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let id = &membership.member;
         let found = match &membership.instance {
             Some(instance) => self.instances.get(instance),
@@ -218,21 +230,25 @@ impl ConsumerGroup {
         if known != id {
             return Err(GroupError::FencedInstance);
         }
-        if membership.generation == IS_AWAY {
+        if membership.generation == STATIC_LEAVE_EPOCH {
             let current = Current {
-                epoch: IS_AWAY,
+                epoch: STATIC_LEAVE_EPOCH,
                 revoking: Partitions::default(),
                 ..Current::clone(&member.current)
             };
             self.store(
-                turn,
+                context,
                 ConsumerRecord::Current(id.clone(), Some(current.into())),
             );
-            turn.end_step(id);
+            context.cancel_step_timer(id);
         } else {
-            self.remove_for(turn, std::slice::from_ref(id), RebalanceReason::MemberLeft);
+            self.remove_for(
+                context,
+                std::slice::from_ref(id),
+                RebalanceReason::MemberLeft,
+            );
         }
-        Ok(ConsumerBeat {
+        Ok(ConsumerHeartbeatResponse {
             member: id.clone(),
             epoch: membership.generation,
             interval_ms: 0,
@@ -243,27 +259,27 @@ impl ConsumerGroup {
     /// Removes members from the group. Another member's next heartbeat reassigns their partitions.
     pub(crate) fn remove_for(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         ids: &[Text],
         reason: RebalanceReason,
     ) {
         for id in ids {
-            for record in forgotten(id) {
-                self.store(turn, record);
+            for record in member_tombstones(id) {
+                self.store(context, record);
             }
-            turn.forget_member(id);
-            turn.end_step(id);
-            self.called.remove(id);
+            context.cancel_session_timer(id);
+            context.cancel_step_timer(id);
+            self.rejoin_requested.remove(id);
         }
-        self.forget_patterns(turn);
-        self.next_epoch(turn, reason, ids.first());
+        self.forget_patterns(context);
+        self.next_epoch(context, reason, ids.first());
     }
 
     /// Handles the expiry of a member's session.
-    pub fn session_timeout(&mut self, turn: &mut Turn<'_>, _: &dyn Topics, id: &Text) {
+    pub fn session_timeout(&mut self, context: &mut EventContext<'_>, _: &dyn Topics, id: &Text) {
         if self.members.contains_key(id) {
             self.remove_for(
-                turn,
+                context,
                 std::slice::from_ref(id),
                 RebalanceReason::SessionTimeout,
             );
@@ -271,13 +287,13 @@ impl ConsumerGroup {
     }
 
     /// Handles a member that did not complete its rebalance step within the rebalance timeout.
-    pub fn step_timeout(&mut self, turn: &mut Turn<'_>, _: &dyn Topics, id: &Text) {
+    pub fn step_timeout(&mut self, context: &mut EventContext<'_>, _: &dyn Topics, id: &Text) {
         let is_late = |member: &Member| {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
         };
         if self.members.get(id).is_some_and(is_late) {
             self.remove_for(
-                turn,
+                context,
                 std::slice::from_ref(id),
                 RebalanceReason::RebalanceTimeout,
             );
@@ -285,13 +301,13 @@ impl ConsumerGroup {
     }
 
     /// Sets the timers of a group that was just loaded.
-    pub fn loaded(&self, turn: &mut Turn<'_>) {
+    pub fn loaded(&self, context: &mut EventContext<'_>) {
         for (id, member) in &self.members {
             let classic = member.subscription.classic.as_ref();
-            let timeout_ms = turn.settings.consumer.session_timeout_ms;
-            turn.expect_member(id, classic.map_or(timeout_ms, |it| it.session_timeout_ms));
+            let timeout_ms = context.settings.consumer.session_timeout_ms;
+            context.set_session_timer(id, classic.map_or(timeout_ms, |it| it.session_timeout_ms));
             if member.current.phase == Phase::Revoking {
-                turn.expect_step(id, member.subscription.rebalance_timeout_ms);
+                context.set_step_timer(id, member.subscription.rebalance_timeout_ms);
             }
         }
     }

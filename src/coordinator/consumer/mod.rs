@@ -57,7 +57,7 @@ pub trait Topics {
     }
     /// True in the broker, which matches patterns between events so that it can yield. Otherwise a heartbeat matches
     /// them itself.
-    fn host_matches_patterns(&self) -> bool {
+    fn runtime_matches_patterns(&self) -> bool {
         false
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::records::{ConsumerRecord, Matches};
 use super::{ConsumerGroup, Topics};
-use crate::group::Turn;
+use crate::group::EventContext;
 use crate::messages::ConsumerHeartbeat;
 use crate::{GroupError, Text};
 use ringmain_base::TimestampMs;
@@ -136,7 +136,7 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
     ) -> Result<(), GroupError> {
         let new = request.new_pattern(Some(self));
-        if !topics.host_matches_patterns() {
+        if !topics.runtime_matches_patterns() {
             let stale = self.begin_refresh(now, topics.version());
             for pattern in stale.iter().flatten().chain(new) {
                 if let Ok(mut compiled) = Pattern::compile(pattern, Subject::TopicName) {
@@ -159,12 +159,12 @@ impl ConsumerGroup {
     }
 
     /// Stores the offered matches of patterns that members still subscribe to. Returns true if there were any.
-    pub(super) fn store_matches(&mut self, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn store_matches(&mut self, context: &mut EventContext<'_>) -> bool {
         let mut has_any = false;
         for (pattern, matches) in std::mem::take(&mut self.resolution.offered) {
             if self.census.patterns.contains_key(&pattern) {
                 self.store(
-                    turn,
+                    context,
                     ConsumerRecord::Pattern(pattern, Some(Rc::new(matches))),
                 );
                 has_any = true;
@@ -176,7 +176,7 @@ impl ConsumerGroup {
     }
 
     /// Deletes the patterns that no member subscribes to any more.
-    pub(super) fn forget_patterns(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn forget_patterns(&mut self, context: &mut EventContext<'_>) {
         let wanted = &self.census.patterns;
         // Every subscribed pattern is stored, so equal counts mean that none is unused.
         if self.patterns.len() == wanted.len() {
@@ -185,7 +185,7 @@ impl ConsumerGroup {
         let patterns = self.patterns.keys().filter(|it| !wanted.contains_key(*it));
         for pattern in patterns.cloned().collect::<Vec<_>>() {
             self.withdraw_matches(&pattern);
-            self.store(turn, ConsumerRecord::Pattern(pattern, None));
+            self.store(context, ConsumerRecord::Pattern(pattern, None));
         }
     }
 }

@@ -83,7 +83,7 @@ impl ConsumerGroup {
     }
 
     /// Called after a heartbeat. Drops the sender's rights if it is not a member, as after a rejection.
-    pub(crate) fn forget_rights_of_stranger(&mut self, member: &Text) {
+    pub(crate) fn forget_rights_of_non_member(&mut self, member: &Text) {
         if !self.members.contains_key(member) {
             self.rights.forget(member);
             if self.rights.by_member.is_empty() {

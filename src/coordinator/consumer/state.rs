@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
-use super::census::Census;
+use super::census::SubscriptionCounts;
 use super::partitions::Partitions;
 use super::patterns::Resolution;
 use super::reconcile::Current;
 use super::records::{AssignmentEpoch, ConsumerRecord, GroupEpoch, Matches, Subscription};
 use super::rights::MemberRights;
 use crate::Text;
-use crate::group::Turn;
+use crate::group::EventContext;
 use crate::notices::Rebalance;
 use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
 
@@ -40,7 +40,7 @@ pub struct ConsumerGroup {
     owners: HashMap<(TopicId, PartitionIndex), Owner>,
     /// The patterns that members subscribe to.
     pub(super) patterns: BTreeMap<Text, Rc<Matches>>,
-    pub(super) census: Census,
+    pub(super) census: SubscriptionCounts,
     bytes: usize,
     /// When this coordinator last ran the assignor; not in the log.
     pub(super) assigned_at: Option<TimestampMs>,
@@ -49,7 +49,7 @@ pub struct ConsumerGroup {
     /// The topics that members subscribed to at that comparison, ascending; not in the log.
     pub(super) watched: Vec<Text>,
     /// Members of the classic protocol that were told to rejoin; not in the log.
-    pub(super) called: BTreeSet<Text>,
+    pub(super) rejoin_requested: BTreeSet<Text>,
     /// How current the matches of its patterns are; not in the log.
     pub(super) resolution: Resolution,
     /// Not in the log: each heartbeat provides them.
@@ -101,7 +101,7 @@ impl Member {
 
 impl ConsumerGroup {
     /// Whether the log has no record of the group.
-    pub fn is_void(&self) -> bool {
+    pub fn has_no_state(&self) -> bool {
         self.epoch.epoch == 0 && self.members.is_empty()
     }
 
@@ -256,9 +256,9 @@ impl ConsumerGroup {
     }
 
     /// Adds a record to the decision and applies it at once, so that the rest of the event sees it.
-    pub(super) fn store(&mut self, turn: &mut Turn<'_>, record: ConsumerRecord) {
+    pub(super) fn store(&mut self, context: &mut EventContext<'_>, record: ConsumerRecord) {
         self.replay(&record);
-        turn.store_consumer(record);
+        context.store_consumer(record);
     }
 
     /// The records that rebuild the group's whole state.
@@ -288,7 +288,7 @@ impl ConsumerGroup {
         let mut records: Vec<_> = patterns
             .map(|pattern| ConsumerRecord::Pattern(pattern.clone(), None))
             .collect();
-        records.extend(self.members.keys().flat_map(forgotten));
+        records.extend(self.members.keys().flat_map(member_tombstones));
         records.extend([
             ConsumerRecord::TargetEpoch(None),
             ConsumerRecord::Epoch(None),
@@ -298,7 +298,7 @@ impl ConsumerGroup {
 }
 
 /// The tombstones for a member, in Kafka's order.
-pub(super) fn forgotten(id: &Text) -> [ConsumerRecord; 3] {
+pub(super) fn member_tombstones(id: &Text) -> [ConsumerRecord; 3] {
     [
         ConsumerRecord::Current(id.clone(), None),
         ConsumerRecord::Target(id.clone(), None),

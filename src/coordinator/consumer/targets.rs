@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::assignors::{Assignor, Subscriber, assign};
 use super::records::{ConsumerRecord, GroupEpoch};
 use super::{ConsumerGroup, Partitions, Topics};
-use crate::group::Turn;
+use crate::group::EventContext;
 use crate::notices::{Rebalance, RebalanceReason};
 use crate::{ConsumerSettings, Text};
 use ringmain_base::TimestampMs;
@@ -19,24 +19,24 @@ impl ConsumerGroup {
     /// Raises the group epoch if subscriptions or subscribed topics have changed.
     pub(super) fn follow_topics(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         topics: &dyn Topics,
         change: Option<(RebalanceReason, &Text)>,
     ) {
-        let has_new_matches = self.store_matches(turn);
-        self.forget_patterns(turn);
+        let has_new_matches = self.store_matches(context);
+        self.forget_patterns(context);
         if let Some((reason, member)) = change {
-            self.next_epoch(turn, reason, Some(member));
+            self.next_epoch(context, reason, Some(member));
         } else if has_new_matches || (!self.awaits_assignment() && self.have_topics_changed(topics))
         {
-            self.next_epoch(turn, RebalanceReason::TopicsChanged, None);
+            self.next_epoch(context, RebalanceReason::TopicsChanged, None);
         }
     }
 
     /// Keeps the topics hash of the last assignment.
     pub(super) fn next_epoch(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         reason: RebalanceReason,
         member: Option<&Text>,
     ) {
@@ -45,9 +45,9 @@ impl ConsumerGroup {
             ..self.epoch
         };
         (self.topics_version, self.watched) = (None, Vec::new());
-        self.store(turn, ConsumerRecord::Epoch(Some(epoch)));
+        self.store(context, ConsumerRecord::Epoch(Some(epoch)));
         self.unreported = Some(Box::new(Rebalance {
-            group: turn.group.clone(),
+            group: context.group.clone(),
             protocol: "consumer",
             generation: self.epoch.epoch,
             members: self.members.len(),
@@ -153,8 +153,8 @@ impl ConsumerGroup {
     }
 
     /// Runs the assignor to compute each member's target for the current epoch.
-    pub(super) fn choose_targets(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
-        self.assigned_at = Some(turn.now);
+    pub(super) fn choose_targets(&mut self, context: &mut EventContext<'_>, topics: &dyn Topics) {
+        self.assigned_at = Some(context.now);
         self.rights.misjudged.clear();
         self.watch_topics(topics);
         let topics_hash = self.topics_hash(topics);
@@ -163,7 +163,7 @@ impl ConsumerGroup {
                 topics_hash,
                 ..self.epoch
             };
-            self.store(turn, ConsumerRecord::Epoch(Some(epoch)));
+            self.store(context, ConsumerRecord::Epoch(Some(epoch)));
         }
         let mut places = HashMap::new();
         let mut found = Vec::new();
@@ -186,16 +186,20 @@ impl ConsumerGroup {
             }
         });
         let subscribers: Vec<Subscriber> = subscribers.collect();
-        let targets = assign(self.assignor(&turn.settings.consumer), &found, &subscribers);
+        let targets = assign(
+            self.assignor(&context.settings.consumer),
+            &found,
+            &subscribers,
+        );
         let changed = subscribers.iter().zip(targets);
         let changed = changed.filter(|(subscriber, target)| subscriber.former != target);
         let changed: Vec<_> = changed
             .map(|(subscriber, target)| (subscriber.id.clone(), target))
             .collect();
         for (id, target) in changed {
-            self.store(turn, ConsumerRecord::Target(id, Some(target.into())));
+            self.store(context, ConsumerRecord::Target(id, Some(target.into())));
         }
-        self.store(turn, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
+        self.store(context, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
     }
 
     /// The assignor that most members request, or else the first one in the settings.

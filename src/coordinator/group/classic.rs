@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::Turn;
-use super::members::{ExpectedMembers, Member, Members};
+use super::EventContext;
+use super::members::{Member, Members, PendingMembers};
 use crate::messages::{Caller, Joined, JoinedMember, LeavingMember, Membership, Reply};
 use crate::notices::{Rebalance, RebalanceReason};
 use crate::records::GroupMetadata;
@@ -43,7 +43,7 @@ pub(super) struct FirstRebalance {
     pub delay_ms: i32,
     /// The maximum by which the delay may still be extended.
     pub remaining_ms: i32,
-    pub has_newcomers: bool,
+    pub has_new_members: bool,
 }
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub struct ClassicGroup {
     pub(super) protocol: Option<Text>,
     pub(super) leader: Option<Text>,
     pub(super) members: Members,
-    pub(super) expected: ExpectedMembers,
+    pub(super) expected: PendingMembers,
     /// Members of the generation that have not sent SyncGroup.
     pub(super) unsynced: BTreeSet<Text>,
     pub(super) first_rebalance: Option<FirstRebalance>,
@@ -72,7 +72,7 @@ impl ClassicGroup {
             protocol: None,
             leader: None,
             members: Members::default(),
-            expected: ExpectedMembers::default(),
+            expected: PendingMembers::default(),
             unsynced: BTreeSet::new(),
             first_rebalance: None,
             state_since: now,
@@ -131,7 +131,7 @@ impl ClassicGroup {
     }
 
     /// The number of members and pending members.
-    pub fn head_count(&self) -> usize {
+    pub fn member_count_with_pending(&self) -> usize {
         self.members.len() + self.expected.len()
     }
 
@@ -141,7 +141,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group has neither members nor pending members.
-    pub fn is_deserted(&self) -> bool {
+    pub fn has_no_members(&self) -> bool {
         self.members.is_empty() && self.expected.is_empty() && self.state == State::Empty
     }
 
@@ -151,15 +151,15 @@ impl ClassicGroup {
     }
 
     /// Sets the session timers of a group that was just loaded.
-    pub fn loaded(&mut self, turn: &mut Turn<'_>) {
+    pub fn loaded(&mut self, context: &mut EventContext<'_>) {
         for member in self.members.iter() {
-            turn.expect_member(&member.id, member.session_timeout_ms);
+            context.set_session_timer(&member.id, member.session_timeout_ms);
         }
         // A group without a leader was downgraded from the consumer protocol, and still needs an assignment.
         let has_no_leader = self.leader.is_none() && !self.members.is_empty();
-        if has_no_leader || self.members.len() > turn.settings.members_max {
-            self.note_rebalance(turn, RebalanceReason::CoordinatorLoaded, None);
-            self.prepare_rebalance(turn);
+        if has_no_leader || self.members.len() > context.settings.members_max {
+            self.note_rebalance(context, RebalanceReason::CoordinatorLoaded, None);
+            self.prepare_rebalance(context);
         }
     }
 
@@ -168,13 +168,13 @@ impl ClassicGroup {
     /// Records why a rebalance is about to begin. Within one event, the first reason is kept.
     pub(crate) fn note_rebalance(
         &mut self,
-        turn: &Turn<'_>,
+        context: &EventContext<'_>,
         reason: RebalanceReason,
         member: Option<&Text>,
     ) {
         if self.unreported.is_none() {
             self.unreported = Some(Box::new(Rebalance {
-                group: turn.group.clone(),
+                group: context.group.clone(),
                 protocol: "classic",
                 generation: self.generation.checked_add(1).unwrap_or(1),
                 members: self.members.len(),
@@ -189,28 +189,28 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance, in which all members must rejoin.
-    pub fn prepare_rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub fn prepare_rebalance(&mut self, context: &mut EventContext<'_>) {
         if self.state == State::CompletingRebalance {
-            self.answer_syncs(turn, Err(GroupError::Rebalancing));
+            self.respond_to_syncs(context, Err(GroupError::Rebalancing));
         }
         if !std::mem::take(&mut self.unsynced).is_empty() {
-            turn.end_syncs();
+            context.cancel_sync_timer();
         }
         let is_first = self.state == State::Empty;
-        self.enter(State::PreparingRebalance, turn.now);
+        self.enter(State::PreparingRebalance, context.now);
         if is_first {
-            let delay_ms = turn.settings.initial_rebalance_delay_ms;
+            let delay_ms = context.settings.initial_rebalance_delay_ms;
             let timeout_ms = self.members.rebalance_timeout_ms();
             self.first_rebalance = Some(FirstRebalance {
                 delay_ms,
                 remaining_ms: timeout_ms.saturating_sub(delay_ms).max(0),
-                has_newcomers: false,
+                has_new_members: false,
             });
-            turn.expect_joins(delay_ms);
+            context.set_join_timer(delay_ms);
         } else if self.has_all_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         } else {
-            turn.expect_joins(self.members.rebalance_timeout_ms());
+            context.set_join_timer(self.members.rebalance_timeout_ms());
         }
     }
 
@@ -219,55 +219,55 @@ impl ClassicGroup {
     }
 
     /// Completes the join phase if the last awaited member has joined or left.
-    pub(super) fn complete_join_if_all_are_there(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn maybe_complete_join(&mut self, context: &mut EventContext<'_>) {
         let is_waiting = self.state == State::PreparingRebalance && self.first_rebalance.is_none();
         if is_waiting && self.has_all_joined() {
-            self.complete_join(turn);
+            self.complete_join(context);
         }
     }
 
     /// Starts or advances a rebalance after a member has joined, changed or left.
     pub(super) fn rebalance(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         reason: RebalanceReason,
         member: &Text,
     ) {
         match self.state {
-            State::PreparingRebalance => self.complete_join_if_all_are_there(turn),
+            State::PreparingRebalance => self.maybe_complete_join(context),
             State::Empty | State::CompletingRebalance | State::Stable => {
-                self.note_rebalance(turn, reason, Some(member));
-                self.prepare_rebalance(turn);
+                self.note_rebalance(context, reason, Some(member));
+                self.prepare_rebalance(context);
             }
         }
     }
 
     /// Handles the timeout of the join phase.
-    pub fn join_timeout(&mut self, turn: &mut Turn<'_>) {
+    pub fn join_timeout(&mut self, context: &mut EventContext<'_>) {
         if self.state != State::PreparingRebalance {
             return;
         }
         if let Some(first) = &mut self.first_rebalance
-            && first.has_newcomers
+            && first.has_new_members
             && first.remaining_ms > 0
         {
             let delay_ms = first
                 .remaining_ms
-                .min(turn.settings.initial_rebalance_delay_ms);
+                .min(context.settings.initial_rebalance_delay_ms);
             *first = FirstRebalance {
                 delay_ms,
                 remaining_ms: first.remaining_ms.saturating_sub(first.delay_ms).max(0),
-                has_newcomers: false,
+                has_new_members: false,
             };
-            turn.expect_joins(delay_ms);
+            context.set_join_timer(delay_ms);
             return;
         }
-        self.complete_join(turn);
+        self.complete_join(context);
     }
 
     /// Starts a generation with the members that have joined. Absent static members stay in the group.
-    fn complete_join(&mut self, turn: &mut Turn<'_>) {
-        turn.end_joins();
+    fn complete_join(&mut self, context: &mut EventContext<'_>) {
+        context.cancel_join_timer();
         self.first_rebalance = None;
         let is_gone = |member: &&Member| !member.is_joining() && member.instance.is_none();
         let gone: Vec<Text> = self
@@ -277,15 +277,15 @@ impl ClassicGroup {
             .map(|it| it.id.clone())
             .collect();
         for id in gone {
-            self.remove(turn, &id);
+            self.remove(context, &id);
         }
         if self.members.is_empty() {
-            self.become_empty(turn);
+            self.become_empty(context);
         } else if self.elect_leader() {
-            self.begin_generation(turn);
+            self.begin_generation(context);
         } else {
             // Only static members remain, and none has rejoined. Waits until they do or their sessions expire.
-            turn.expect_joins(self.members.rebalance_timeout_ms());
+            context.set_join_timer(self.members.rebalance_timeout_ms());
         }
     }
 
@@ -306,31 +306,31 @@ impl ClassicGroup {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
     }
 
-    fn become_empty(&mut self, turn: &mut Turn<'_>) {
+    fn become_empty(&mut self, context: &mut EventContext<'_>) {
         self.next_generation();
         self.protocol = None;
         self.leader = None;
         self.unsynced.clear();
-        self.enter(State::Empty, turn.now);
+        self.enter(State::Empty, context.now);
         // A group without a stored record cannot reappear after a load, so it needs none now.
-        if turn.is_stored {
-            turn.store(self.metadata());
+        if context.is_stored {
+            context.store(self.metadata());
         }
     }
 
-    fn begin_generation(&mut self, turn: &mut Turn<'_>) {
+    fn begin_generation(&mut self, context: &mut EventContext<'_>) {
         self.next_generation();
         self.protocol = self.members.choose_protocol();
-        self.enter(State::CompletingRebalance, turn.now);
+        self.enter(State::CompletingRebalance, context.now);
         self.unsynced = self.members.ids().into_iter().collect();
         for id in self.members.ids() {
             if let Some(caller) = self.members.take_joining(&id) {
-                turn.reply(caller, Reply::Join(Ok(self.joined(&id))));
+                context.reply(caller, Reply::Join(Ok(self.joined(&id))));
             }
-            self.members.welcome(&id);
-            self.renew_session(turn, &id);
+            self.members.clear_is_new(&id);
+            self.renew_session(context, &id);
         }
-        turn.expect_syncs(self.members.rebalance_timeout_ms());
+        context.set_sync_timer(self.members.rebalance_timeout_ms());
     }
 
     /// Builds a member's JoinGroup response for the current generation.
@@ -356,9 +356,9 @@ impl ClassicGroup {
         }
     }
 
-    pub fn renew_session(&self, turn: &mut Turn<'_>, id: &Text) {
+    pub fn renew_session(&self, context: &mut EventContext<'_>, id: &Text) {
         if let Some(member) = self.members.get(id) {
-            turn.expect_member(id, member.session_timeout_ms);
+            context.set_session_timer(id, member.session_timeout_ms);
         }
     }
 
@@ -366,12 +366,12 @@ impl ClassicGroup {
 
     pub fn heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         membership: &Membership,
     ) -> Result<(), GroupError> {
         self.check_member(membership)?;
         self.check_generation(membership)?;
-        self.renew_session(turn, &membership.member);
+        self.renew_session(context, &membership.member);
         match self.state {
             State::Empty => Err(GroupError::UnknownMember),
             State::PreparingRebalance => Err(GroupError::Rebalancing),
@@ -404,25 +404,25 @@ impl ClassicGroup {
     /// Returns one result for each leaving member.
     pub fn leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         leaving: &[LeavingMember],
     ) -> Vec<Result<(), GroupError>> {
-        let answers: Vec<_> = leaving
+        let results: Vec<_> = leaving
             .iter()
-            .map(|one| self.leave_one(turn, one))
+            .map(|one| self.leave_one(context, one))
             .collect();
-        let left = leaving.iter().zip(&answers).find(|(_, it)| it.is_ok());
+        let left = leaving.iter().zip(&results).find(|(_, it)| it.is_ok());
         if let Some((first, _)) = left.filter(|_| self.state != State::Empty) {
             let instance = first.instance.as_ref().filter(|_| first.member.is_empty());
             let name = instance.unwrap_or(&first.member);
-            self.rebalance(turn, RebalanceReason::MemberLeft, name);
+            self.rebalance(context, RebalanceReason::MemberLeft, name);
         }
-        answers
+        results
     }
 
     fn leave_one(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         leaving: &LeavingMember,
     ) -> Result<(), GroupError> {
         // An operator names static members by their instance id only.
@@ -434,11 +434,11 @@ impl ClassicGroup {
             let id = self.members.of_instance(instance);
             id.cloned().ok_or(GroupError::UnknownMember)?
         } else if self.expected.remove(&leaving.member) {
-            turn.forget_member(&leaving.member);
+            context.cancel_session_timer(&leaving.member);
             return Ok(());
         } else {
             let membership = Membership {
-                group: turn.group.clone(),
+                group: context.group.clone(),
                 generation: self.generation,
                 member: leaving.member.clone(),
                 instance: leaving.instance.clone(),
@@ -446,14 +446,14 @@ impl ClassicGroup {
             self.check_member(&membership)?;
             membership.member
         };
-        self.remove(turn, &id);
+        self.remove(context, &id);
         Ok(())
     }
 
     /// Handles the expiry of a member's session.
-    pub fn session_timeout(&mut self, turn: &mut Turn<'_>, id: &Text) {
+    pub fn session_timeout(&mut self, context: &mut EventContext<'_>, id: &Text) {
         if self.expected.remove(id) {
-            self.complete_join_if_all_are_there(turn);
+            self.maybe_complete_join(context);
             return;
         }
         let Some(member) = self.members.get(id) else {
@@ -465,20 +465,20 @@ impl ClassicGroup {
         if is_waiting && !member.is_new {
             return;
         }
-        self.remove(turn, id);
-        self.rebalance(turn, RebalanceReason::SessionTimeout, id);
+        self.remove(context, id);
+        self.rebalance(context, RebalanceReason::SessionTimeout, id);
     }
 
     /// Removes a member, and fails its pending requests.
-    pub(super) fn remove(&mut self, turn: &mut Turn<'_>, id: &Text) {
-        turn.forget_member(id);
+    pub(super) fn remove(&mut self, context: &mut EventContext<'_>, id: &Text) {
+        context.cancel_session_timer(id);
         self.expected.remove(id);
-        self.note_sync(turn, id);
+        self.note_sync(context, id);
         if let Some(caller) = self.members.take_joining(id) {
-            turn.refuse_join(caller, GroupError::UnknownMember, &Text::default());
+            context.refuse_join(caller, GroupError::UnknownMember, &Text::default());
         }
         if let Some(caller) = self.members.take_syncing(id) {
-            turn.reply(caller, Reply::Sync(Err(GroupError::UnknownMember)));
+            context.reply(caller, Reply::Sync(Err(GroupError::UnknownMember)));
         }
         self.members.remove(id);
         if self.leader.as_ref() == Some(id) {
@@ -487,9 +487,9 @@ impl ClassicGroup {
     }
 
     /// Drops the pending member ids, because the group is deleted.
-    pub fn forget_expected(&mut self, turn: &mut Turn<'_>) {
+    pub fn forget_expected(&mut self, context: &mut EventContext<'_>) {
         for id in self.expected.take() {
-            turn.forget_member(&id);
+            context.cancel_session_timer(&id);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::classic::{ClassicGroup, State};
 use super::members::Member;
-use super::{Turn, classic};
+use super::{EventContext, classic};
 use crate::messages::{Caller, JoinRequest, Joined, Membership, Reply};
 use crate::notices::RebalanceReason;
 use crate::{GroupError, Text};
@@ -18,27 +18,27 @@ impl JoinRequest {
 }
 
 impl ClassicGroup {
-    pub fn join(&mut self, turn: &mut Turn<'_>, from: Caller, request: &JoinRequest) {
-        if !self.has_place_for(turn, &request.member) {
-            turn.refuse_join(from, GroupError::GroupFull, &Text::default());
+    pub fn join(&mut self, context: &mut EventContext<'_>, from: Caller, request: &JoinRequest) {
+        if !self.has_capacity_for(context, &request.member) {
+            context.refuse_join(from, GroupError::GroupFull, &Text::default());
             if self.knows(&request.member) {
-                self.remove(turn, &request.member);
-                self.complete_join_if_all_are_there(turn);
+                self.remove(context, &request.member);
+                self.maybe_complete_join(context);
             }
-        } else if !self.speaks(request) {
-            turn.refuse_join(from, GroupError::InconsistentProtocol, &request.member);
+        } else if !self.supports(request) {
+            context.refuse_join(from, GroupError::InconsistentProtocol, &request.member);
         } else if request.member.is_empty() {
-            self.join_new(turn, from, request);
+            self.join_new(context, from, request);
         } else if self.expected.contains(&request.member) && request.instance.is_none() {
-            self.add(turn, from, request, request.member.clone());
+            self.add(context, from, request, request.member.clone());
         } else {
-            self.join_again(turn, from, request);
+            self.join_again(context, from, request);
         }
     }
 
     /// Enforces `group.max.size`. During a rebalance, the first members to rejoin are accepted.
-    fn has_place_for(&self, turn: &Turn<'_>, id: &str) -> bool {
-        let members_max = turn.settings.members_max;
+    fn has_capacity_for(&self, context: &EventContext<'_>, id: &str) -> bool {
+        let members_max = context.settings.members_max;
         let member = self.members.get(id);
         match self.state {
             State::Empty => true,
@@ -51,7 +51,7 @@ impl ClassicGroup {
         }
     }
 
-    fn speaks(&self, request: &JoinRequest) -> bool {
+    fn supports(&self, request: &JoinRequest) -> bool {
         if self.state == State::Empty {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
@@ -59,23 +59,29 @@ impl ClassicGroup {
             && self.members.support_any(&request.protocols)
     }
 
-    fn join_new(&mut self, turn: &mut Turn<'_>, from: Caller, request: &JoinRequest) {
+    fn join_new(&mut self, context: &mut EventContext<'_>, from: Caller, request: &JoinRequest) {
         let id = request.fresh_id();
         let former = request.instance.as_ref();
         let former = former.and_then(|instance| self.members.of_instance(instance));
         if let Some(former) = former.cloned() {
-            self.replace(turn, from, request, &former, id);
+            self.replace(context, from, request, &former, id);
         } else if request.instance.is_none() && request.needs_known_id {
             // A client that gives up waiting would return as yet another member. So it gets its id first (KIP-394).
             self.expected.insert(id.clone());
-            turn.expect_member(&id, request.session_timeout_ms);
-            turn.refuse_join(from, GroupError::MemberIdRequired, &id);
+            context.set_session_timer(&id, request.session_timeout_ms);
+            context.refuse_join(from, GroupError::MemberIdRequired, &id);
         } else {
-            self.add(turn, from, request, id);
+            self.add(context, from, request, id);
         }
     }
 
-    fn add(&mut self, turn: &mut Turn<'_>, from: Caller, request: &JoinRequest, id: Text) {
+    fn add(
+        &mut self,
+        context: &mut EventContext<'_>,
+        from: Caller,
+        request: &JoinRequest,
+        id: Text,
+    ) {
         if self.members.is_empty() {
             self.protocol_type = Some(request.protocol_type.clone());
         }
@@ -86,76 +92,76 @@ impl ClassicGroup {
             self.leader = Some(id.clone());
         }
         if let Some(first) = &mut self.first_rebalance {
-            first.has_newcomers = true;
+            first.has_new_members = true;
         }
-        turn.expect_member(&id, classic::NEW_MEMBER_TIMEOUT_MS);
-        self.rebalance(turn, RebalanceReason::MemberJoined, &id);
+        context.set_session_timer(&id, classic::NEW_MEMBER_TIMEOUT_MS);
+        self.rebalance(context, RebalanceReason::MemberJoined, &id);
     }
 
-    fn join_again(&mut self, turn: &mut Turn<'_>, from: Caller, request: &JoinRequest) {
+    fn join_again(&mut self, context: &mut EventContext<'_>, from: Caller, request: &JoinRequest) {
         let id = &request.member;
         let membership = Membership {
-            group: turn.group.clone(),
+            group: context.group.clone(),
             generation: self.generation,
             member: id.clone(),
             instance: request.instance.clone(),
         };
         if let Err(error) = self.check_member(&membership) {
-            turn.refuse_join(from, error, id);
+            context.refuse_join(from, error, id);
             return;
         }
         let member = self.members.get(id);
-        let says_the_same = member.is_some_and(|it| it.says_the_same(&request.protocols));
+        let has_same_protocols = member.is_some_and(|it| it.has_same_protocols(&request.protocols));
         let is_leader = self.leader.as_ref() == Some(id);
-        let missed_the_answer = match self.state {
+        let missed_response = match self.state {
             State::Empty | State::PreparingRebalance => false,
-            State::CompletingRebalance => says_the_same,
+            State::CompletingRebalance => has_same_protocols,
             // A leader that rejoins wants to compute a new assignment.
-            State::Stable => says_the_same && !is_leader,
+            State::Stable => has_same_protocols && !is_leader,
         };
-        if missed_the_answer {
+        if missed_response {
             let joined = self.joined(id);
-            turn.reply(from, Reply::Join(Ok(joined)));
+            context.reply(from, Reply::Join(Ok(joined)));
             return;
         }
         self.members.update(id, request);
-        self.park_join(turn, id, from);
-        let reason = match says_the_same {
+        self.park_join(context, id, from);
+        let reason = match has_same_protocols {
             true => RebalanceReason::LeaderRejoined,
             false => RebalanceReason::SubscriptionChanged,
         };
-        self.rebalance(turn, reason, id);
+        self.rebalance(context, reason, id);
     }
 
     /// Holds the request. An earlier pending request of the same member gets a response now, because the client has
     /// retried.
-    fn park_join(&mut self, turn: &mut Turn<'_>, id: &Text, from: Caller) {
+    fn park_join(&mut self, context: &mut EventContext<'_>, id: &Text, from: Caller) {
         if let Some(former) = self.members.park_join(id, from) {
-            turn.refuse_join(former, GroupError::Rebalancing, id);
+            context.refuse_join(former, GroupError::Rebalancing, id);
         }
     }
 
     /// Replaces a static member that has returned without its member id, and gives it a new one (KIP-345).
     fn replace(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut EventContext<'_>,
         from: Caller,
         request: &JoinRequest,
         former: &Text,
         id: Text,
     ) {
         let Some(mut member) = self.members.get(former).cloned() else {
-            return self.add(turn, from, request, id);
+            return self.add(context, from, request, id);
         };
         if let Some(caller) = self.members.take_joining(former) {
-            turn.refuse_join(caller, GroupError::FencedInstance, former);
+            context.refuse_join(caller, GroupError::FencedInstance, former);
         }
         if let Some(caller) = self.members.take_syncing(former) {
-            turn.reply(caller, Reply::Sync(Err(GroupError::FencedInstance)));
+            context.reply(caller, Reply::Sync(Err(GroupError::FencedInstance)));
         }
-        turn.forget_member(former);
+        context.cancel_session_timer(former);
         self.members.remove(former);
-        member.succeed(id.clone());
+        member.replace_id(id.clone());
         self.members.insert(member);
         self.members.update(&id, request);
         let former_leader = self.leader.clone().unwrap_or_default();
@@ -166,13 +172,13 @@ impl ClassicGroup {
         if self.unsynced.remove(former) {
             self.unsynced.insert(id.clone());
         }
-        self.renew_session(turn, &id);
+        self.renew_session(context, &id);
         if self.state == State::Stable
             && self.members.choose_protocol() == self.protocol
             && self.fits_in_record()
         {
             // No rebalance is needed, but the new id must be stored.
-            turn.store(self.metadata());
+            context.store(self.metadata());
             let joined = self.joined(&id);
             let joined = match request.can_skip_assignment {
                 true => Joined {
@@ -187,10 +193,10 @@ impl ClassicGroup {
                     ..joined
                 },
             };
-            turn.reply(from, Reply::Join(Ok(joined)));
+            context.reply(from, Reply::Join(Ok(joined)));
             return;
         }
-        self.park_join(turn, &id, from);
-        self.rebalance(turn, RebalanceReason::StaticMemberReplaced, &id);
+        self.park_join(context, &id, from);
+        self.rebalance(context, RebalanceReason::StaticMemberReplaced, &id);
     }
 }

@@ -14,12 +14,12 @@ const EXPECTED_OVERHEAD_BYTES: usize = 200;
 
 /// Pending members: ids that were given to clients that have not joined with them yet (KIP-394).
 #[derive(Debug, Default)]
-pub struct ExpectedMembers {
+pub struct PendingMembers {
     ids: BTreeSet<Text>,
     bytes: usize,
 }
 
-impl ExpectedMembers {
+impl PendingMembers {
     pub fn len(&self) -> usize {
         self.ids.len()
     }
@@ -127,7 +127,7 @@ impl Member {
     }
 
     /// Whether a request's protocols equal the member's.
-    pub fn says_the_same(&self, protocols: &[Protocol]) -> bool {
+    pub fn has_same_protocols(&self, protocols: &[Protocol]) -> bool {
         self.protocols == distinct(protocols)
     }
 
@@ -145,7 +145,7 @@ impl Member {
     }
 
     /// Gives the member a new id, without pending requests.
-    pub fn succeed(&mut self, id: Text) {
+    pub fn replace_id(&mut self, id: Text) {
         self.id = id;
         self.joining = None;
         self.syncing = None;
@@ -319,7 +319,7 @@ impl Members {
         self.by_id.get_mut(id)?.syncing.take()
     }
 
-    pub fn welcome(&mut self, id: &str) {
+    pub fn clear_is_new(&mut self, id: &str) {
         if let Some(member) = self.by_id.get_mut(id) {
             member.is_new = false;
         }

@@ -25,4 +25,4 @@ pub mod turn;
 pub mod views;
 
 pub use classic::{ClassicGroup, State};
-pub use turn::Turn;
+pub use turn::EventContext;

@@ -4,37 +4,37 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Turn;
+use super::EventContext;
 use super::classic::{ClassicGroup, State};
 use crate::messages::{Assigned, Caller, Reply, SyncRequest};
 use crate::notices::RebalanceReason;
 use crate::{GroupError, Text};
 
 impl ClassicGroup {
-    pub fn sync(&mut self, turn: &mut Turn<'_>, from: Caller, request: SyncRequest) {
+    pub fn sync(&mut self, context: &mut EventContext<'_>, from: Caller, request: SyncRequest) {
         let outcome = self.check_sync(&request);
         let id = request.membership.member;
         match (outcome, self.state) {
-            (Err(error), _) => turn.reply(from, Reply::Sync(Err(error))),
+            (Err(error), _) => context.reply(from, Reply::Sync(Err(error))),
             (Ok(()), State::Empty) => {
-                turn.reply(from, Reply::Sync(Err(GroupError::UnknownMember)));
+                context.reply(from, Reply::Sync(Err(GroupError::UnknownMember)));
             }
             (Ok(()), State::PreparingRebalance) => {
-                turn.reply(from, Reply::Sync(Err(GroupError::Rebalancing)));
+                context.reply(from, Reply::Sync(Err(GroupError::Rebalancing)));
             }
             (Ok(()), State::CompletingRebalance) => {
-                self.note_sync(turn, &id);
+                self.note_sync(context, &id);
                 if let Some(former) = self.members.park_sync(&id, from) {
-                    turn.reply(former, Reply::Sync(Err(GroupError::Rebalancing)));
+                    context.reply(former, Reply::Sync(Err(GroupError::Rebalancing)));
                 }
                 if self.leader.as_ref() == Some(&id) {
-                    self.assign(turn, request.assignments);
+                    self.assign(context, request.assignments);
                 }
             }
             (Ok(()), State::Stable) => {
-                self.note_sync(turn, &id);
+                self.note_sync(context, &id);
                 let assigned = self.assigned(&id);
-                turn.reply(from, Reply::Sync(Ok(assigned)));
+                context.reply(from, Reply::Sync(Ok(assigned)));
             }
         }
     }
@@ -54,14 +54,14 @@ impl ClassicGroup {
         Ok(())
     }
 
-    pub(super) fn note_sync(&mut self, turn: &mut Turn<'_>, id: &str) {
+    pub(super) fn note_sync(&mut self, context: &mut EventContext<'_>, id: &str) {
         if self.unsynced.remove(id) && self.unsynced.is_empty() {
-            turn.end_syncs();
+            context.cancel_sync_timer();
         }
     }
 
     /// Stores the leader's assignment, and responds to all waiting members.
-    fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(Text, Bytes)>) {
+    fn assign(&mut self, context: &mut EventContext<'_>, assignments: Vec<(Text, Bytes)>) {
         let mut assignments: BTreeMap<Text, Bytes> = assignments.into_iter().collect();
         for id in self.members.ids() {
             let assignment = assignments.remove(&id).unwrap_or_default();
@@ -71,14 +71,14 @@ impl ClassicGroup {
             for id in self.members.ids() {
                 self.members.assign(&id, Bytes::new());
             }
-            self.answer_syncs(turn, Err(GroupError::GroupTooLarge));
-            self.note_rebalance(turn, RebalanceReason::AssignmentTooLarge, None);
-            self.prepare_rebalance(turn);
+            self.respond_to_syncs(context, Err(GroupError::GroupTooLarge));
+            self.note_rebalance(context, RebalanceReason::AssignmentTooLarge, None);
+            self.prepare_rebalance(context);
             return;
         }
-        self.enter(State::Stable, turn.now);
-        turn.store(self.metadata());
-        self.answer_syncs(turn, Ok(()));
+        self.enter(State::Stable, context.now);
+        context.store(self.metadata());
+        self.respond_to_syncs(context, Ok(()));
     }
 
     fn assigned(&self, id: &str) -> Assigned {
@@ -90,27 +90,31 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn answer_syncs(&mut self, turn: &mut Turn<'_>, outcome: Result<(), GroupError>) {
+    pub(super) fn respond_to_syncs(
+        &mut self,
+        context: &mut EventContext<'_>,
+        outcome: Result<(), GroupError>,
+    ) {
         for id in self.members.ids() {
             if let Some(caller) = self.members.take_syncing(&id) {
                 let reply = outcome.map(|()| self.assigned(&id));
-                turn.reply(caller, Reply::Sync(reply));
-                self.renew_session(turn, &id);
+                context.reply(caller, Reply::Sync(reply));
+                self.renew_session(context, &id);
             }
         }
     }
 
     /// Removes the members that have not sent SyncGroup in time.
-    pub fn sync_timeout(&mut self, turn: &mut Turn<'_>) {
+    pub fn sync_timeout(&mut self, context: &mut EventContext<'_>) {
         let is_due = matches!(self.state, State::CompletingRebalance | State::Stable);
         if !is_due || self.unsynced.is_empty() {
             return;
         }
         let late = std::mem::take(&mut self.unsynced);
         for id in &late {
-            self.remove(turn, id);
+            self.remove(context, id);
         }
-        self.note_rebalance(turn, RebalanceReason::RebalanceTimeout, late.first());
-        self.prepare_rebalance(turn);
+        self.note_rebalance(context, RebalanceReason::RebalanceTimeout, late.first());
+        self.prepare_rebalance(context);
     }
 }

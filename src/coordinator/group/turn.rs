@@ -8,7 +8,7 @@ use crate::{GroupError, Text};
 use ringmain_base::TimestampMs;
 
 /// The event's time and the decision that is being built.
-pub struct Turn<'a> {
+pub struct EventContext<'a> {
     pub now: TimestampMs,
     pub settings: &'a GroupSettings,
     pub group: Text,
@@ -17,7 +17,7 @@ pub struct Turn<'a> {
     pub decision: &'a mut Decision,
 }
 
-impl Turn<'_> {
+impl EventContext<'_> {
     pub fn reply(&mut self, to: Caller, reply: Reply) {
         self.decision.replies.push((to, reply));
     }
@@ -42,11 +42,11 @@ impl Turn<'_> {
     }
 
     /// Starts or restarts a member's session timer.
-    pub fn expect_member(&mut self, member: &Text, timeout_ms: i32) {
+    pub fn set_session_timer(&mut self, member: &Text, timeout_ms: i32) {
         self.set(self.session_timer(member), timeout_ms);
     }
 
-    pub fn forget_member(&mut self, member: &Text) {
+    pub fn cancel_session_timer(&mut self, member: &Text) {
         self.cancel(self.session_timer(member));
     }
 
@@ -57,32 +57,32 @@ impl Turn<'_> {
         }
     }
 
-    pub fn expect_joins(&mut self, timeout_ms: i32) {
+    pub fn set_join_timer(&mut self, timeout_ms: i32) {
         let group = self.group.clone();
         self.set(Timer::Join { group }, timeout_ms);
     }
 
-    pub fn end_joins(&mut self) {
+    pub fn cancel_join_timer(&mut self) {
         let group = self.group.clone();
         self.cancel(Timer::Join { group });
     }
 
-    pub fn expect_syncs(&mut self, timeout_ms: i32) {
+    pub fn set_sync_timer(&mut self, timeout_ms: i32) {
         let group = self.group.clone();
         self.set(Timer::Sync { group }, timeout_ms);
     }
 
-    pub fn end_syncs(&mut self) {
+    pub fn cancel_sync_timer(&mut self) {
         let group = self.group.clone();
         self.cancel(Timer::Sync { group });
     }
 
     /// Starts the timer for a member's next rebalance step.
-    pub fn expect_step(&mut self, member: &Text, timeout_ms: i32) {
+    pub fn set_step_timer(&mut self, member: &Text, timeout_ms: i32) {
         self.set(self.step_timer(member), timeout_ms);
     }
 
-    pub fn end_step(&mut self, member: &Text) {
+    pub fn cancel_step_timer(&mut self, member: &Text) {
         self.cancel(self.step_timer(member));
     }
 

@@ -35,14 +35,14 @@ impl GroupCoordinator {
             (None, _) if request.membership.generation < 0 => {}
             (None, _) => return Err(GroupError::UnknownGroup),
         }
-        if !self.budget.has_room(self.growth(id, &request.offsets)) {
+        if !self.budget.has_capacity(self.growth(id, &request.offsets)) {
             return Err(GroupError::NotAvailable);
         }
-        self.turn(now, id, out, |group, turn| {
+        self.context(now, id, out, |group, context| {
             // A commit renews the member's session, except a transactional commit, which the producer sends.
             let is_steady = matches!(group.state(), State::Stable | State::PreparingRebalance);
             if is_steady && transaction.is_none() {
-                group.renew_session(turn, &request.membership.member);
+                group.renew_session(context, &request.membership.member);
             }
         });
         // The request's topic has been deleted since. Another topic may have its name, now or later.
@@ -66,9 +66,11 @@ impl GroupCoordinator {
             // The cluster link's source has deleted the offset.
             if is_linked && offset.offset < 0 {
                 if last.is_some_and(|(it, _)| it.is_linked()) {
-                    out.decision
-                        .records
-                        .push(forgotten(id, &offset.topic, offset.partition));
+                    out.decision.records.push(offset_tombstone(
+                        id,
+                        &offset.topic,
+                        offset.partition,
+                    ));
                 }
                 return Ok(());
             }
@@ -162,17 +164,19 @@ impl GroupCoordinator {
         if classic.state() != State::Empty && !classic.is_of_consumers() {
             return Err(GroupError::NotEmpty);
         }
-        let (mut answers, mut deleted) = (Vec::new(), 0);
+        let (mut results, mut deleted) = (Vec::new(), 0);
         for TopicPartitions { topic, partitions } in topics {
             let is_subscribed = group.is_subscribed(topic);
             for partition in partitions {
                 if is_subscribed {
-                    answers.push(Err(GroupError::Subscribed));
+                    results.push(Err(GroupError::Subscribed));
                     continue;
                 }
-                answers.push(Ok(()));
+                results.push(Ok(()));
                 if group.offsets.knows(topic, *partition) {
-                    out.decision.records.push(forgotten(id, topic, *partition));
+                    out.decision
+                        .records
+                        .push(offset_tombstone(id, topic, *partition));
                     deleted += 1;
                 }
             }
@@ -180,7 +184,7 @@ impl GroupCoordinator {
         out.decision
             .records
             .extend(group.record_to_keep(id, deleted));
-        Ok(answers)
+        Ok(results)
     }
 
     pub(super) fn delete(
@@ -195,10 +199,12 @@ impl GroupCoordinator {
             return Err(GroupError::NotEmpty);
         }
         for (topic, partition, ..) in group.offsets.iter() {
-            out.decision.records.push(forgotten(id, topic, partition));
+            out.decision
+                .records
+                .push(offset_tombstone(id, topic, partition));
         }
-        out.decision.records.extend(group.dissolved(id));
-        self.turn(now, id, out, ClassicGroup::forget_expected);
+        out.decision.records.extend(group.group_tombstones(id));
+        self.context(now, id, out, ClassicGroup::forget_expected);
         Ok(())
     }
 
@@ -237,17 +243,20 @@ impl GroupCoordinator {
             expired.dedup();
             let is_all = expired.len() == offsets.iter().count();
             for (topic, partition) in expired {
-                out.decision.records.push(forgotten(id, &topic, partition));
+                out.decision
+                    .records
+                    .push(offset_tombstone(id, &topic, partition));
             }
-            let is_deserted = consumer.is_none_or(ConsumerGroup::is_empty) && classic.is_deserted();
-            if is_all && is_deserted {
-                out.decision.records.extend(group.dissolved(id));
+            let has_no_members =
+                consumer.is_none_or(ConsumerGroup::is_empty) && classic.has_no_members();
+            if is_all && has_no_members {
+                out.decision.records.extend(group.group_tombstones(id));
             }
         }
     }
 }
 
-pub(super) fn forgotten(group: &Text, topic: &Text, partition: i32) -> Record {
+pub(super) fn offset_tombstone(group: &Text, topic: &Text, partition: i32) -> Record {
     Record::Offset {
         group: group.clone(),
         topic: topic.clone(),
@@ -281,7 +290,7 @@ impl Group {
     }
 
     /// The tombstones for the group, excluding its offsets.
-    fn dissolved(&self, id: &Text) -> Vec<Record> {
+    fn group_tombstones(&self, id: &Text) -> Vec<Record> {
         let stored = self.stored.iter().map(|_| Record::Group {
             group: id.clone(),
             value: None,

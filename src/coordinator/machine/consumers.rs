@@ -6,7 +6,7 @@ use super::input::{Effects, Subscriber};
 use super::{Group, GroupCoordinator};
 use crate::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
 use crate::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
-use crate::messages::{ConsumerBeat, ConsumerHeartbeat};
+use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::records::Record;
 use crate::{GroupError, Text};
 use ringmain_base::TimestampMs;
@@ -28,7 +28,7 @@ impl GroupCoordinator {
         request: &ConsumerHeartbeat,
         Subscriber { matches, rights }: Subscriber,
         out: &mut Effects,
-    ) -> Result<ConsumerBeat, GroupError> {
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         self.check_heartbeat(request)?;
         let id = &request.membership.group;
         let joins = request.membership.generation == 0;
@@ -39,7 +39,7 @@ impl GroupCoordinator {
             }
             // Validates the pattern before the upgrade. If the new member were rejected afterwards, the classic members
             // would have to rejoin.
-            if !self.topics.host_matches_patterns() {
+            if !self.topics.runtime_matches_patterns() {
                 request.check_pattern()?;
             } else if request.new_pattern(None).is_some() && matches.is_none() {
                 return Err(GroupError::InvalidPattern);
@@ -47,24 +47,27 @@ impl GroupCoordinator {
             self.become_consumer(now, &request.membership, out)?;
         }
         let interval = self.assignment_interval(id);
-        let beat = self.consumer_turn(now, id, out, |group, turn, topics| {
+        let beat = self.with_consumer_group(now, id, out, |group, context, topics| {
             if let Some(rights) = rights {
                 group.set_rights(&request.membership.member, rights);
             }
             let Some((pattern, matches)) = request.new_pattern(Some(group)).zip(matches) else {
-                return group.handle_heartbeat(turn, topics, request, interval);
+                return group.handle_heartbeat(context, topics, request, interval);
             };
             group.offer_matches(pattern, matches);
-            let beat = group.handle_heartbeat(turn, topics, request, interval);
+            let beat = group.handle_heartbeat(context, topics, request, interval);
             beat.inspect_err(|_| group.withdraw_matches(pattern))
         });
         // A refused member leaves no group behind.
         self.on_group(id, |group| {
             if let Some(consumer) = &mut group.consumer {
-                consumer.forget_rights_of_stranger(&request.membership.member);
+                consumer.forget_rights_of_non_member(&request.membership.member);
             }
-            let is_void = group.consumer.as_ref().is_some_and(ConsumerGroup::is_void);
-            group.consumer.take_if(|_| is_void);
+            let has_no_state = group
+                .consumer
+                .as_ref()
+                .is_some_and(ConsumerGroup::has_no_state);
+            group.consumer.take_if(|_| has_no_state);
         });
         beat.unwrap_or(Err(GroupError::UnknownGroup))
     }

@@ -37,17 +37,17 @@ impl GroupCoordinator {
             _ => Vec::new(),
         };
         // An empty group may still have pending members.
-        if classic.is_some_and(|classic| !classic.is_deserted()) {
-            self.turn(now, id, out, |group, turn| {
+        if classic.is_some_and(|classic| !classic.has_no_members()) {
+            self.context(now, id, out, |group, context| {
                 // Members that were waiting for a response had no session timer.
                 for member in group.members().iter() {
-                    group.renew_session(turn, &member.id);
+                    group.renew_session(context, &member.id);
                 }
-                let let_go = group.abandon(GroupError::Rebalancing);
-                turn.decision.replies.extend(let_go);
-                group.forget_expected(turn);
-                turn.end_joins();
-                turn.end_syncs();
+                let abandoned = group.abandon(GroupError::Rebalancing);
+                context.decision.replies.extend(abandoned);
+                group.forget_expected(context);
+                context.cancel_join_timer();
+                context.cancel_sync_timer();
                 *group = ClassicGroup::new(now);
             });
         }
@@ -56,7 +56,7 @@ impl GroupCoordinator {
             .get(id)
             .is_some_and(|group| group.stored.is_some())
         {
-            self.store(out, forgotten(id));
+            self.store(out, group_tombstone(id));
         }
         let group = self.groups.entry(id.clone());
         let group = group.or_insert_with(|| Group::new(&self.budget, now));
@@ -147,16 +147,16 @@ impl GroupCoordinator {
                 value: Some(Rc::new(metadata)),
             },
         );
-        self.turn(now, id, out, |group, turn| {
+        self.context(now, id, out, |group, context| {
             *group = classic;
-            group.note_rebalance(turn, RebalanceReason::ProtocolDowngraded, None);
-            group.loaded(turn);
-            group.prepare_rebalance(turn);
+            group.note_rebalance(context, RebalanceReason::ProtocolDowngraded, None);
+            group.loaded(context);
+            group.prepare_rebalance(context);
         });
     }
 }
 
-fn forgotten(id: &Text) -> Record {
+fn group_tombstone(id: &Text) -> Record {
     Record::Group {
         group: id.clone(),
         value: None,

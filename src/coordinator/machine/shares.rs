@@ -67,7 +67,7 @@ impl GroupCoordinator {
             Err(GroupError::InvalidGroupId)
         } else if self.groups.contains_key(id) {
             Err(GroupError::UnknownGroup)
-        } else if !self.budget.has_room(Group::OVERHEAD_BYTES + id.len()) {
+        } else if !self.budget.has_capacity(Group::OVERHEAD_BYTES + id.len()) {
             Err(GroupError::NotAvailable)
         } else {
             Ok(())
@@ -94,7 +94,7 @@ impl GroupCoordinator {
         }
         let (topics, budget) = (Arc::clone(&self.topics), Rc::clone(&self.budget));
         let beat = |group: &mut ShareGroup| {
-            group.heartbeat(request, &*topics, |bytes| budget.has_room(bytes))
+            group.heartbeat(request, &*topics, |bytes| budget.has_capacity(bytes))
         };
         let (beat, records) = match self
             .groups
@@ -138,7 +138,7 @@ impl GroupCoordinator {
             let topic = self.share_topic(key.topic_id);
             let topic = topic.filter(|it| key.partition < it.partition_count);
             match topic.map(|it| group.track(&it)) {
-                Some(records) if self.budget.has_room((records.len() + 1) * ENTRY_BYTES) => {
+                Some(records) if self.budget.has_capacity((records.len() + 1) * ENTRY_BYTES) => {
                     self.store_share(id, out, records)
                 }
                 _ => return StateResponse::Unavailable,
@@ -185,7 +185,7 @@ impl GroupCoordinator {
             .collect();
         if !self
             .budget
-            .has_room((new.count() + tracked.len()) * ENTRY_BYTES)
+            .has_capacity((new.count() + tracked.len()) * ENTRY_BYTES)
         {
             return Err(GroupError::NotAvailable);
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::GroupCoordinator;
-use super::committing::forgotten;
+use super::committing::offset_tombstone;
 use crate::Text;
 use crate::messages::Decision;
 use crate::records::Record;
@@ -61,7 +61,7 @@ impl GroupCoordinator {
                     if self.is_stale(topic, topic_id)
                         || (topic_id.is_none() && deleted.contains(topic))
                     {
-                        out.records.push(forgotten(id, topic, partition));
+                        out.records.push(offset_tombstone(id, topic, partition));
                         counts.entry(id).or_insert((group, 0)).1 += 1;
                     }
                 }

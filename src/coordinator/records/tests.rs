@@ -212,7 +212,7 @@ fn older_and_newer_versions_are_read() {
 }
 
 #[test]
-fn kinds_that_are_not_kept_are_passed_over() {
+fn unsupported_record_types_are_skipped() {
     // ShareGroupMetadataKey, of KIP-932.
     assert_eq!(Record::decode(&[0, 11, 0, 1, b'g'], None, None), Ok(None));
     assert!(Record::decode(&[], None, None).is_err());
@@ -287,7 +287,7 @@ fn record() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn records_come_back(record in record()) {
+    fn records_round_trip(record in record()) {
         let (key, value) = record.encode();
         prop_assert_eq!(Record::decode(&key, value.as_deref(), None), Ok(Some(record)));
     }

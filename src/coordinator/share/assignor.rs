@@ -70,10 +70,10 @@ fn spread(item_count: usize, bin_count: usize, former: Vec<(usize, usize)>) -> V
     let (mut chosen, mut loads) = (vec![None; item_count], vec![0; bin_count]);
     let mut admit = |bin: usize| {
         let takes_spare = loads[bin] == load_min && spare > 0;
-        let has_room = loads[bin] < load_min || takes_spare;
+        let has_capacity = loads[bin] < load_min || takes_spare;
         spare -= usize::from(takes_spare);
-        loads[bin] += usize::from(has_room);
-        has_room
+        loads[bin] += usize::from(has_capacity);
+        has_capacity
     };
     for (item, bin) in former {
         if chosen[item].is_none() && admit(bin) {

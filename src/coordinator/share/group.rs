@@ -228,12 +228,12 @@ impl ShareGroup {
         ]
     }
 
-    /// `has_room` returns whether the group may grow by the given number of bytes.
+    /// `has_capacity` returns whether the group may grow by the given number of bytes.
     pub fn heartbeat(
         &mut self,
         request: &Heartbeat,
         topics: &dyn Topics,
-        has_room: impl Fn(usize) -> bool,
+        has_capacity: impl Fn(usize) -> bool,
     ) -> Outcome<(Beat, Vec<ShareRecord>)> {
         let (id, known) = (&request.member, self.members.get(&request.member));
         match (request.epoch, known) {
@@ -260,17 +260,17 @@ impl ShareGroup {
         member.client_host.clone_from(&request.client_host);
         member.rack = request.rack.clone().or(member.rack);
         member.topics = request.topics.clone().unwrap_or(member.topics);
-        if !has_room(member_bytes(&member).saturating_sub(known.map_or(0, member_bytes))) {
+        if !has_capacity(member_bytes(&member).saturating_sub(known.map_or(0, member_bytes))) {
             return Err(GroupError::NotAvailable);
         }
         let has_new_topics = known.is_none_or(|it| it.topics != member.topics);
         let mut records = Vec::new();
-        if self.retarget(id, &member, has_new_topics, topics, &has_room)? {
+        if self.retarget(id, &member, has_new_topics, topics, &has_capacity)? {
             records.push(ShareRecord::Group(Some(self.target.epoch)));
             let subscribed = self.target.topics.values();
             let tracked: Vec<_> = subscribed.flat_map(|it| self.track(it)).collect();
             // Without memory now, each partition's load stores its entry later, and waits for memory.
-            if has_room(tracked.len() * ENTRY_BYTES) {
+            if has_capacity(tracked.len() * ENTRY_BYTES) {
                 records.extend(tracked);
             }
         }
@@ -279,12 +279,12 @@ impl ShareGroup {
             (member.previous_epoch, member.epoch) = (request.epoch, self.target.epoch);
         }
         let target = self.target.assignments.get(id).cloned().unwrap_or_default();
-        let is_news =
+        let includes_assignment =
             target != member.assigned || request.topics.is_some() || request.epoch != member.epoch;
         member.assigned = target;
         let beat = Beat {
             epoch: member.epoch,
-            assignment: is_news.then(|| member.assigned.iter().copied().collect()),
+            assignment: includes_assignment.then(|| member.assigned.iter().copied().collect()),
         };
         if self.members.get(id) != Some(&member) {
             records.push(ShareRecord::Member(id.clone(), Some(member)));
@@ -300,7 +300,7 @@ impl ShareGroup {
         member: &Member,
         has_new_topics: bool,
         topics: &dyn Topics,
-        has_room: impl Fn(usize) -> bool,
+        has_capacity: impl Fn(usize) -> bool,
     ) -> Outcome<bool> {
         let is_current = !has_new_topics && self.epoch == Some(self.target.epoch);
         let version = Some(topics.version());
@@ -324,7 +324,7 @@ impl ShareGroup {
             .map(|it| it.partition_count.unsigned_abs() as usize)
             .sum();
         let added = wanted.saturating_sub(members.values().map(|it| it.assigned.len()).sum());
-        if !has_room(2 * added * size_of::<(TopicId, PartitionIndex)>()) {
+        if !has_capacity(2 * added * size_of::<(TopicId, PartitionIndex)>()) {
             return is_current.then_some(false).ok_or(GroupError::NotAvailable);
         }
         let former = members.iter().map(|(id, it)| {

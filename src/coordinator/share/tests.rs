@@ -104,7 +104,7 @@ impl Fixture {
     }
 
     /// The member's epoch, and its number of partitions if the response has an assignment.
-    fn told(&mut self, member: &str, epoch: i32) -> (i32, Option<usize>) {
+    fn epoch_and_assignment(&mut self, member: &str, epoch: i32) -> (i32, Option<usize>) {
         let beat = self.beat(member, epoch).unwrap();
         (beat.epoch, beat.assignment.map(|it| it.len()))
     }
@@ -150,8 +150,8 @@ impl Fixture {
     }
 
     fn visit(&mut self) {
-        self.told("a", 0);
-        self.told("a", -1);
+        self.epoch_and_assignment("a", 0);
+        self.epoch_and_assignment("a", -1);
     }
 
     fn start(&self) -> Option<i64> {
@@ -203,24 +203,30 @@ impl Fixture {
 fn members_follow_joins_growth_expiry_and_a_failover() {
     let mut it = Fixture::new();
     assert_eq!(it.beat("a", 1), Err(GroupError::UnknownGroup));
-    assert_eq!(it.told("a", 0), (1, Some(2)));
-    assert_eq!(it.told("a", 1), (1, None));
-    assert_eq!(it.told("b", 0), (2, Some(1)));
+    assert_eq!(it.epoch_and_assignment("a", 0), (1, Some(2)));
+    assert_eq!(it.epoch_and_assignment("a", 1), (1, None));
+    assert_eq!(it.epoch_and_assignment("b", 0), (2, Some(1)));
     assert_eq!(it.beat("c", 0), Err(GroupError::GroupFull));
     assert_eq!(it.beat("c", 1), Err(GroupError::UnknownMember));
     assert_eq!(it.beat("a", 7), Err(GroupError::FencedMemberEpoch));
     // The second time, as after a lost response.
-    assert_eq!([it.told("a", 1), it.told("a", 1)], [(2, Some(1)); 2]);
+    assert_eq!(
+        [
+            it.epoch_and_assignment("a", 1),
+            it.epoch_and_assignment("a", 1)
+        ],
+        [(2, Some(1)); 2]
+    );
     assert_eq!(it.fail_over().timers.len(), 2);
-    assert_eq!(it.told("a", 2), (3, Some(1)));
+    assert_eq!(it.epoch_and_assignment("a", 2), (3, Some(1)));
     it.machine.set_topics(Arc::new(OneTopic(4)));
-    assert_eq!(it.told("a", 3), (4, Some(2)));
+    assert_eq!(it.epoch_and_assignment("a", 3), (4, Some(2)));
     let timer = Timer::Session {
         group: "g".into(),
         member: "b".into(),
     };
     it.handle(TimestampMs(0), Event::Timeout(timer));
-    assert_eq!(it.told("a", 4), (5, Some(4)));
+    assert_eq!(it.epoch_and_assignment("a", 4), (5, Some(4)));
     it.fail_over();
 }
 
@@ -228,7 +234,7 @@ fn members_follow_joins_growth_expiry_and_a_failover() {
 fn only_the_last_load_writes_until_a_reset() {
     let mut it = Fixture::new();
     assert_eq!(it.access(1, None), StateResponse::UnknownGroup);
-    it.told("a", 0);
+    it.epoch_and_assignment("a", 0);
     assert_eq!(
         it.access(1, None),
         StateResponse::Loaded(StoredPartition::default())
@@ -249,7 +255,7 @@ fn only_the_last_load_writes_until_a_reset() {
             .reset_share_offsets(&it.group, &[(KEY, Offset(5))], &mut it.out)
     };
     assert_eq!(reset(&mut it), Err(GroupError::NotEmpty));
-    it.told("a", -1);
+    it.epoch_and_assignment("a", -1);
     assert_eq!(reset(&mut it), Ok(()));
     assert_eq!(
         (it.access(2, Some((9, 90))), it.start()),
@@ -319,8 +325,8 @@ fn only_partitions_that_are_added_to_a_known_topic_start_at_zero() {
 #[test]
 fn an_empty_group_keeps_only_what_is_stored() {
     let mut it = Fixture::new();
-    it.told("a", 0);
-    it.told("a", -1);
+    it.epoch_and_assignment("a", 0);
+    it.epoch_and_assignment("a", -1);
     let contents = |it: &Fixture| format!("{:?}", it.machine.share_group("g").unwrap());
     let before = contents(&it);
     it.fail_over();
@@ -330,12 +336,12 @@ fn an_empty_group_keeps_only_what_is_stored() {
 #[test]
 fn an_assignment_grows_only_within_the_memory_budget() {
     let mut it = Fixture::new();
-    assert_eq!(it.told("a", 0), (1, Some(2)));
+    assert_eq!(it.epoch_and_assignment("a", 0), (1, Some(2)));
     it.machine.set_topics(Arc::new(OneTopic(30_000)));
-    assert_eq!(it.told("a", 1), (1, None));
+    assert_eq!(it.epoch_and_assignment("a", 1), (1, None));
     assert_eq!(it.beat("b", 0), Err(GroupError::NotAvailable));
     it.machine.set_topics(Arc::new(OneTopic(20_000)));
-    assert_eq!(it.told("a", 1), (2, Some(20_000)));
+    assert_eq!(it.epoch_and_assignment("a", 1), (2, Some(20_000)));
 }
 
 #[test]
@@ -360,7 +366,7 @@ fn a_members_texts_are_limited_together() {
 #[test]
 fn a_group_id_has_one_type() {
     let mut it = Fixture::new();
-    it.told("a", 0);
+    it.epoch_and_assignment("a", 0);
     let membership = Membership {
         group: "g".into(),
         generation: -1,

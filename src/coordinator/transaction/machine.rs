@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::messages::{Caller, Decision, Event, ListedTransaction, Output, Reply};
 use super::records::{Record, State, Stored};
-use super::rules::{Live, Turn};
+use super::rules::{EventContext, Live};
 use super::{TransactionError, records};
 use crate::Text;
 use crate::memory::{Charge, MemoryBudget};
@@ -25,7 +25,7 @@ pub struct TransactionSettings {
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`
     pub expiry_interval_ms: i64,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request waits for the previous transaction to complete.
-    pub patience_ms: u64,
+    pub retry_backoff_max_ms: u64,
 }
 
 /// A decision, and the producers that it fences.
@@ -135,21 +135,25 @@ impl TransactionCoordinator {
                     let refusal = request.refuse(TransactionError::EmptyId);
                     out.decision.outputs.push(Output::Reply(from, refusal));
                 } else {
-                    self.turn(now, &id, &mut out, |turn| turn.answer(from, request));
+                    self.context(now, &id, &mut out, |context| context.answer(from, request));
                 }
             }
             Event::Marked {
                 transactional_id: id,
                 producer,
                 partitions,
-            } => self.turn(now, &id, &mut out, |turn| turn.marked(producer, partitions)),
+            } => self.context(now, &id, &mut out, |context| {
+                context.marked(producer, partitions)
+            }),
             Event::Timeout(id) if self.ids.get(&id).is_some_and(Known::is_ongoing) => {
                 self.time_out(now, &id, &mut out);
             }
-            Event::Timeout(id) => self.turn(now, &id, &mut out, |turn| turn.lose_patience()),
+            Event::Timeout(id) => {
+                self.context(now, &id, &mut out, |context| context.expire_waiting())
+            }
             Event::Loaded => {
                 for id in self.open_ids(|_| true) {
-                    self.turn(now, &id, &mut out, |turn| turn.take_over());
+                    self.context(now, &id, &mut out, |context| context.take_over());
                 }
             }
             Event::Tick => self.tick(now, &mut out),
@@ -158,17 +162,17 @@ impl TransactionCoordinator {
     }
 
     /// Runs an action on a transactional id, which need not exist.
-    fn turn(
+    fn context(
         &mut self,
         now: TimestampMs,
         id: &Text,
         out: &mut Outcome,
-        act: impl FnOnce(&mut Turn<'_>),
+        act: impl FnOnce(&mut EventContext<'_>),
     ) {
         let known = self.ids.get_mut(id);
         let stored = known.as_ref().map(|known| Rc::clone(&known.stored));
         let live = known.map(|known| std::mem::take(&mut known.live));
-        let mut turn = Turn {
+        let mut context = EventContext {
             now,
             settings: &self.settings,
             budget: &self.budget,
@@ -178,8 +182,8 @@ impl TransactionCoordinator {
             decision: &mut out.decision,
             fencings: &mut out.fencings,
         };
-        act(&mut turn);
-        let live = turn.live;
+        act(&mut context);
+        let live = context.live;
         // A new id gets its entry when its record is replayed, and has no in-memory state to keep yet.
         if let Some(known) = self.ids.get_mut(id) {
             known.live = live;
@@ -217,9 +221,9 @@ impl TransactionCoordinator {
     }
 
     fn time_out(&mut self, now: TimestampMs, id: &Text, out: &mut Outcome) {
-        self.turn(now, id, out, |turn| {
-            turn.note_fencing(FencingReason::TransactionTimeout);
-            turn.abort();
+        self.context(now, id, out, |context| {
+            context.note_fencing(FencingReason::TransactionTimeout);
+            context.abort();
         });
     }
 

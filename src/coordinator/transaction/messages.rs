@@ -16,7 +16,7 @@ pub enum Event {
         from: Caller,
         request: Request,
     },
-    /// These partitions have the transaction marker of an [`Ending`], or no longer exist.
+    /// These partitions have the transaction marker of an [`PendingMarkers`], or no longer exist.
     Marked {
         transactional_id: Text,
         producer: ProducerSession,
@@ -105,7 +105,7 @@ pub struct ListedTransaction {
 /// A transaction whose outcome is decided. The runtime must write a transaction marker to each partition, retrying
 /// until that succeeds, and report it with [`Event::Marked`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ending {
+pub struct PendingMarkers {
     pub transactional_id: Text,
     pub producer: ProducerSession,
     pub result: TransactionResult,
@@ -115,7 +115,7 @@ pub struct Ending {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     Reply(Caller, Reply),
-    End(Ending),
+    End(PendingMarkers),
 }
 
 /// The result of an event.

@@ -320,7 +320,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_record_comes_back(
+        fn every_record_round_trips(
             ids in proptest::array::uniform3(-1_i64..5), client_version in 0_i16..3,
             state in 1..STATES.len(), partitions in proptest::collection::btree_set(("[a-c]{1,3}", 0..9), 0..20),
         ) {

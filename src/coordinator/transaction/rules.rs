@@ -14,8 +14,8 @@ use std::rc::Rc;
 use super::TransactionError as Error;
 use super::machine::{PARTITION_BYTES, TransactionSettings, id_bytes};
 use super::messages::{
-    AddPartitions, Caller, Decision, DescribedTransaction, EndTransaction, Ending, InitProducer,
-    Output, Reply, Request,
+    AddPartitions, Caller, Decision, DescribedTransaction, EndTransaction, InitProducer, Output,
+    PendingMarkers, Reply, Request,
 };
 use super::records::{Record, State, Stored};
 use crate::Text;
@@ -50,7 +50,7 @@ pub(super) struct Live {
 }
 
 /// The context in which one id handles an event. Decisions update `stored` at once, and reach the runtime afterwards.
-pub(super) struct Turn<'a> {
+pub(super) struct EventContext<'a> {
     pub now: TimestampMs,
     pub settings: &'a TransactionSettings,
     pub budget: &'a MemoryBudget,
@@ -61,7 +61,7 @@ pub(super) struct Turn<'a> {
     pub fencings: &'a mut Vec<Fencing>,
 }
 
-impl Turn<'_> {
+impl EventContext<'_> {
     pub fn answer(&mut self, from: Caller, request: Request) {
         let reply = match &request {
             Request::InitProducer(request) => {
@@ -119,7 +119,7 @@ impl Turn<'_> {
             self.live.last_epoch = request.expected.map(|_| current.epoch);
             next_session(current, request.new_id)?
         };
-        let next = succeeded(&stored, session);
+        let next = with_producer(&stored, session);
         let previous_id = match request.expected {
             Some(expected) if expected.id == session.id => session.id,
             None if next.previous_id == session.id => ProducerId::NONE,
@@ -139,7 +139,7 @@ impl Turn<'_> {
 
     /// Initializes an id that is new or has expired.
     fn make(&mut self, request: &InitProducer) -> Result<ProducerSession, Error> {
-        if !self.budget.has_room(id_bytes(self.id)) {
+        if !self.budget.has_capacity(id_bytes(self.id)) {
             return Err(Error::NotAvailable);
         }
         let producer = ProducerSession::first(request.new_id.ok_or(Error::NeedsProducerId)?);
@@ -196,7 +196,7 @@ impl Turn<'_> {
             return Ok(request.partitions.iter().map(answer).collect());
         }
         let new: Vec<&TopicPartition> = request.partitions.iter().filter(|it| !is_in(it)).collect();
-        if !self.budget.has_room(PARTITION_BYTES * new.len()) {
+        if !self.budget.has_capacity(PARTITION_BYTES * new.len()) {
             return Err(Error::NotAvailable);
         }
         if !new.is_empty() || !is_ongoing {
@@ -242,16 +242,17 @@ impl Turn<'_> {
         stored: &Stored,
         request: &EndTransaction,
     ) -> Result<ProducerSession, Error> {
-        let (asked, current) = (request.producer, stored.producer);
+        let (requested, current) = (request.producer, stored.producer);
         let is_bumped =
-            asked.id == current.id && asked.epoch.0.checked_add(1) == Some(current.epoch.0);
-        let is_replaced =
-            asked.id == stored.previous_id && asked.epoch.0 == EPOCH_MAX && current.epoch.0 == 0;
+            requested.id == current.id && requested.epoch.0.checked_add(1) == Some(current.epoch.0);
+        let is_replaced = requested.id == stored.previous_id
+            && requested.epoch.0 == EPOCH_MAX
+            && current.epoch.0 == 0;
         // If the last EndTxn did not bump the epoch, a higher epoch means that another producer has taken over.
         let has_moved = stored.client_version == EPOCH_EACH_TRANSACTION;
         let is_repeated = has_moved && (is_bumped || is_replaced);
         if !is_repeated {
-            check_producer(stored, asked)?;
+            check_producer(stored, requested)?;
         }
         match (stored.state, is_repeated) {
             (State::Empty | State::Ongoing, true) => Err(Error::Fenced),
@@ -302,7 +303,7 @@ impl Turn<'_> {
             partitions: BTreeSet::new(),
             started_at: self.now,
             client_version: EPOCH_EACH_TRANSACTION,
-            ..succeeded(stored, session)
+            ..with_producer(stored, session)
         });
         Ok(session)
     }
@@ -385,7 +386,7 @@ impl Turn<'_> {
         if stored.partitions.is_empty() {
             return self.complete(&stored, result);
         }
-        self.decision.outputs.push(Output::End(Ending {
+        self.decision.outputs.push(Output::End(PendingMarkers {
             transactional_id: self.id.clone(),
             producer: stored.producer,
             result,
@@ -416,7 +417,7 @@ impl Turn<'_> {
             next_id: ProducerId::NONE,
             state: State::Complete(result),
             partitions: BTreeSet::new(),
-            ..succeeded(stored, session)
+            ..with_producer(stored, session)
         });
         self.set_timer(None);
         for (from, request) in std::mem::take(&mut self.live.waiting) {
@@ -429,17 +430,19 @@ impl Turn<'_> {
     /// Completing a transaction takes a few milliseconds, whereas a rejected client retries much later.
     fn may_wait(&self, request: &Request) -> bool {
         let is_question = matches!(request, Request::AddPartitions(it) if it.verify_only);
-        !is_question && self.settings.patience_ms > 0 && self.live.waiting.len() < WAITING_MAX
+        !is_question
+            && self.settings.retry_backoff_max_ms > 0
+            && self.live.waiting.len() < WAITING_MAX
     }
 
     fn wait(&mut self, from: Caller, request: Request) {
         if self.live.waiting.is_empty() {
-            self.set_timer(Some(self.settings.patience_ms));
+            self.set_timer(Some(self.settings.retry_backoff_max_ms));
         }
         self.live.waiting.push((from, request));
     }
 
-    pub fn lose_patience(&mut self) {
+    pub fn expire_waiting(&mut self) {
         for (from, request) in std::mem::take(&mut self.live.waiting) {
             let refusal = request.refuse(Error::Concurrent);
             self.decision.outputs.push(Output::Reply(from, refusal));
@@ -515,7 +518,7 @@ fn next_session(
 }
 
 /// Returns `stored` with another producer, and records the replaced producer id.
-fn succeeded(stored: &Stored, producer: ProducerSession) -> Stored {
+fn with_producer(stored: &Stored, producer: ProducerSession) -> Stored {
     Stored {
         producer,
         previous_id: match producer.id == stored.producer.id {

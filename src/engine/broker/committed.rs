@@ -33,9 +33,9 @@ use ringmain_io::executor;
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 /// A coordinator's per-partition results, in request order.
-pub(super) struct Answers(Result<IntoIter<Result<(), GroupError>>, ResponseError>);
+pub(super) struct PartitionResults(Result<IntoIter<Result<(), GroupError>>, ResponseError>);
 
-impl Answers {
+impl PartitionResults {
     pub fn new(outcome: Result<Vec<Result<(), GroupError>>, ResponseError>) -> Self {
         Self(outcome.map(Vec::into_iter))
     }
@@ -114,7 +114,7 @@ pub async fn offset_commit(
             _ => Err(ResponseError::UnknownServerError),
         }
     };
-    let mut answers = Answers::new(outcome);
+    let mut answers = PartitionResults::new(outcome);
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let exists = exists(&image, &topic.name, partition.partition_index);
@@ -131,7 +131,7 @@ pub async fn offset_commit(
 
 /// A group of an OffsetFetch request in any version: its id, the requesting member if given, and the requested
 /// partitions (`None` for all).
-type AskedGroup = (GroupId, Option<(Text, i32)>, Option<Vec<TopicPartitions>>);
+type RequestedGroup = (GroupId, Option<(Text, i32)>, Option<Vec<TopicPartitions>>);
 
 pub async fn offset_fetch(
     broker: &Broker,
@@ -147,7 +147,7 @@ pub async fn offset_fetch(
         topic: Text::from(topic.as_str()),
         partitions: partitions.to_vec(),
     };
-    let groups: Vec<AskedGroup> = if version >= 8 {
+    let groups: Vec<RequestedGroup> = if version >= 8 {
         let groups = request.groups.into_iter().map(|group| {
             let topics = group.topics.map(|topics| {
                 let topics = topics.iter();
@@ -298,7 +298,7 @@ pub async fn offset_delete(broker: &Broker, request: OffsetDeleteRequest) -> Off
             return OffsetDeleteResponse::default().with_error_code(error.code());
         }
     };
-    let mut answers = Answers::new(Ok(answers));
+    let mut answers = PartitionResults::new(Ok(answers));
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let exists = exists(&image, &topic.name, partition.partition_index);

@@ -218,30 +218,36 @@ enum Edit {
 }
 
 /// The requested change to one resource.
-enum Wish {
+enum RequestedChange {
     /// Replaces all of the resource's settings.
     Replace(Vec<(String, Option<String>)>),
     Change(Vec<Change>),
 }
 
 impl Alteration {
-    async fn new(broker: &AdminAccess, kind: i8, name: &str, wish: Wish) -> Self {
-        let proposed = security::proposed_settings(broker, kind, name, &wish);
+    async fn new(
+        broker: &AdminAccess,
+        kind: i8,
+        name: &str,
+        requested_change: RequestedChange,
+    ) -> Self {
+        let proposed = security::proposed_settings(broker, kind, name, &requested_change);
         let change = match kind {
-            GROUP => group::check_id(name)
-                .map(|()| Edit::Named(Named::Group, group::edit(broker.config(), wish))),
-            CLIENT_METRICS => (client_metrics::edit(broker, name, wish).await)
+            GROUP => group::check_id(name).map(|()| {
+                Edit::Named(Named::Group, group::edit(broker.config(), requested_change))
+            }),
+            CLIENT_METRICS => (client_metrics::edit(broker, name, requested_change).await)
                 .map(|edit| Edit::Named(Named::ClientMetrics, edit)),
             // As in Kafka, AlterConfigs does not support this type.
-            BROKER_LOGGER if let Wish::Change(changes) = &wish => {
+            BROKER_LOGGER if let RequestedChange::Change(changes) = &requested_change => {
                 loggers::check(broker.node_id(), name, changes).map(Edit::Loggers)
             }
-            BROKER if let Some(change) = cordon::alter(broker, name, &wish) => {
+            BROKER if let Some(change) = cordon::alter(broker, name, &requested_change) => {
                 Ok(Edit::TopicOrBroker(change))
             }
             _ => resource_of(broker, kind, name).map(|resource| {
                 Edit::TopicOrBroker(ConfigChange {
-                    edit: edit(broker, &resource, wish),
+                    edit: edit(broker, &resource, requested_change),
                     resource,
                 })
             }),
@@ -278,16 +284,22 @@ fn resource_of(broker: &AdminAccess, kind: i8, name: &str) -> Result<ConfigResou
 }
 
 /// Returns the edit that the quorum thread applies to the settings that are current at that time.
-fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
+fn edit(
+    broker: &AdminAccess,
+    resource: &ConfigResource,
+    requested_change: RequestedChange,
+) -> ConfigEdit {
     let config = broker.config();
     let scope = match resource {
         ConfigResource::Topic(_) => {
             let has_registry = broker.has_registry();
             return ConfigEdit::from_fn(move |present| {
                 let defaults = &config.topic_defaults;
-                let altered = match &wish {
-                    Wish::Replace(named) => alter::replace_topic(defaults, named),
-                    Wish::Change(changes) => alter::alter_topic(defaults, present, changes),
+                let altered = match &requested_change {
+                    RequestedChange::Replace(named) => alter::replace_topic(defaults, named),
+                    RequestedChange::Change(changes) => {
+                        alter::alter_topic(defaults, present, changes)
+                    }
                 };
                 // Warnings about ineffective settings are left to the controller's topic check.
                 let entries = altered.map_err(refused)?.entries;
@@ -307,7 +319,7 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
         _ => None,
     };
     ConfigEdit::from_fn(move |present| {
-        let altered = alter_broker(&config, scope, present, &wish).map_err(refused)?;
+        let altered = alter_broker(&config, scope, present, &requested_change).map_err(refused)?;
         match scope {
             BrokerScope::ClusterDefault => check_other_brokers(&config, &image, &altered.entries)?,
             BrokerScope::ThisBroker if let Some(node) = other_node => {
@@ -378,7 +390,7 @@ fn alter_broker(
     config: &BrokerConfig,
     scope: BrokerScope,
     present: &Entries,
-    wish: &Wish,
+    requested_change: &RequestedChange,
 ) -> Result<Altered, AlterError> {
     let mut config = config.clone();
     let entries = match scope {
@@ -386,9 +398,9 @@ fn alter_broker(
         BrokerScope::ThisBroker => &mut config.settings.dynamic_broker_entries,
     };
     entries.clone_from(present);
-    let altered = match wish {
-        Wish::Replace(named) => alter::replace_broker(&config, scope, named),
-        Wish::Change(changes) => alter::alter_broker(&config, scope, changes),
+    let altered = match requested_change {
+        RequestedChange::Replace(named) => alter::replace_broker(&config, scope, named),
+        RequestedChange::Change(changes) => alter::alter_broker(&config, scope, changes),
     }?;
     pools::check_change(&config, scope, &altered.entries).map_err(AlterError::InvalidRequest)?;
     Ok(altered)
@@ -434,7 +446,8 @@ pub async fn alter_configs(
             })
             .collect();
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        alterations.push(Alteration::new(broker, kind, name, Wish::Replace(named)).await);
+        alterations
+            .push(Alteration::new(broker, kind, name, RequestedChange::Replace(named)).await);
     }
     let results = alter_all(broker, alterations, request.validate_only).await;
     let responses = results.into_iter().map(|(kind, name, refusal)| {
@@ -468,7 +481,8 @@ pub async fn incremental_alter_configs(
             })
             .collect();
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        alterations.push(Alteration::new(broker, kind, name, Wish::Change(changes)).await);
+        alterations
+            .push(Alteration::new(broker, kind, name, RequestedChange::Change(changes)).await);
     }
     let results = alter_all(broker, alterations, request.validate_only).await;
     let responses = results.into_iter().map(|(kind, name, refusal)| {
@@ -624,17 +638,23 @@ mod tests {
     }
 
     #[test]
-    fn a_brokers_edit_starts_from_what_the_control_thread_has() {
+    fn a_broker_edit_applies_to_the_control_threads_current_settings() {
         let config = BrokerConfig::load(ringmain_config::Overrides::default())
             .unwrap()
             .0;
         let present = Entries::from([("log.segment.bytes".to_owned(), "2097152".to_owned())]);
-        let wish = Wish::Change(vec![Change {
+        let requested_change = RequestedChange::Change(vec![Change {
             name: "message.max.bytes".to_owned(),
             operation: 0,
             value: Some("2000".to_owned()),
         }]);
-        let altered = alter_broker(&config, BrokerScope::ThisBroker, &present, &wish).unwrap();
+        let altered = alter_broker(
+            &config,
+            BrokerScope::ThisBroker,
+            &present,
+            &requested_change,
+        )
+        .unwrap();
         let names: Vec<&String> = altered.entries.keys().collect();
         assert_eq!(names, ["log.segment.bytes", "message.max.bytes"]);
     }

@@ -29,9 +29,9 @@ use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::pattern::{Pattern, PatternError, Subject};
 
 /// The member epochs for joining, leaving, and leaving temporarily (static members).
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
-const IS_AWAY: i32 = -2;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Whether the cluster has groups of this kind (`group.version`), and this broker coordinates them.
 pub(super) fn is_served(broker: &Broker) -> bool {
@@ -118,7 +118,7 @@ pub async fn consumer_group_heartbeat(
 fn check(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|it| it.trim().is_empty());
     let epoch = request.member_epoch;
-    let needs_id = version >= 1 || epoch > 0 || epoch == LEAVES;
+    let needs_id = version >= 1 || epoch > 0 || epoch == LEAVE_EPOCH;
     if needs_id && request.member_id.trim().is_empty() {
         return Err("the member id is missing");
     }
@@ -129,22 +129,22 @@ fn check(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<(), &'
         return Err("an instance id or a rack has no characters");
     }
     match epoch {
-        JOINS if request.rebalance_timeout_ms == -1 => {
+        JOIN_EPOCH if request.rebalance_timeout_ms == -1 => {
             Err("who joins must say a rebalance timeout")
         }
-        JOINS if !request.topic_partitions.as_ref().is_some_and(Vec::is_empty) => {
+        JOIN_EPOCH if !request.topic_partitions.as_ref().is_some_and(Vec::is_empty) => {
             Err("who joins must say that it has no partitions")
         }
-        JOINS
+        JOIN_EPOCH
             if request.subscribed_topic_names.is_none()
                 && request.subscribed_topic_regex.is_none() =>
         {
             Err("who joins must say which topics it reads")
         }
-        IS_AWAY if request.instance_id.is_none() => {
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
             Err("only members with an instance id leave for a while")
         }
-        ..IS_AWAY => Err("there are no such member epochs"),
+        ..STATIC_LEAVE_EPOCH => Err("there are no such member epochs"),
         _ => Ok(()),
     }
 }

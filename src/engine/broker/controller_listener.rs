@@ -112,10 +112,10 @@ impl ControllerRequest {
             context: &context(api),
             header,
         };
-        block_on(self.answer(api, call))
+        block_on(self.route_request(api, call))
     }
 
-    async fn answer(&self, key: ApiKey, call: AdminCall<'_>) -> Result<Bytes, String> {
+    async fn route_request(&self, key: ApiKey, call: AdminCall<'_>) -> Result<Bytes, String> {
         match key {
             ApiKey::DescribeCluster => {
                 let request = self.decode()?;

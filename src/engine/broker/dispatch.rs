@@ -26,7 +26,7 @@ use crate::net::{
 };
 use crate::shard::messages::{ShardDisk, SharedFile};
 use postponed::{Postponed, is_repeatable};
-use ringmain_base::limits::NAMED_TIMES_MAX;
+use ringmain_base::limits::ENTITY_REPEATS_MAX;
 use ringmain_io::disk::Disk;
 use ringmain_io::executor::{self, TaskName};
 use ringmain_io::local::Permit;
@@ -240,7 +240,7 @@ impl BrokerService {
             usage: charge.usage(),
         };
         let request = Request::new(&header, frame, charge.trace());
-        match answer(api, call, &request).await {
+        match route_request(api, call, &request).await {
             Ok(response) if is_repeatable(api) && !charge.admit_repeatable(response.len()) => {
                 // Copied, so that the request pins no shared buffer.
                 let body = Bytes::copy_from_slice(&request.body);
@@ -251,7 +251,7 @@ impl BrokerService {
                     header,
                     body,
                 };
-                Started::Alone(Box::pin(postponed.answer(
+                Started::Alone(Box::pin(postponed.route_request(
                     api,
                     response.len(),
                     Rc::clone(charge),
@@ -335,7 +335,11 @@ impl BrokerService {
     }
 }
 
-async fn answer(key: ApiKey, call: Call<'_>, request: &Request<'_>) -> Result<Bytes, String> {
+async fn route_request(
+    key: ApiKey,
+    call: Call<'_>,
+    request: &Request<'_>,
+) -> Result<Bytes, String> {
     match key {
         ApiKey::Heartbeat => request.serve::<api::HeartbeatRequest>(call).await,
         ApiKey::ConsumerGroupHeartbeat => {
@@ -532,15 +536,15 @@ fn alone<R: Encodable + ErrorCodes>(
     }))
 }
 
-/// See [`NAMED_TIMES_MAX`].
+/// See [`ENTITY_REPEATS_MAX`].
 pub(super) fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
     let mut times: BTreeMap<T, usize> = BTreeMap::new();
     for name in names {
         let times = times.entry(name).or_default();
         *times += 1;
-        if *times > NAMED_TIMES_MAX {
+        if *times > ENTITY_REPEATS_MAX {
             return Err(format!(
-                "a request names something more than {NAMED_TIMES_MAX} times"
+                "a request names something more than {ENTITY_REPEATS_MAX} times"
             ));
         }
     }

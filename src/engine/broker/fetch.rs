@@ -28,7 +28,7 @@ use super::context::RequestContext;
 use super::cut_off::refuse_cut_off;
 use super::dispatch::BrokerOutcome;
 use super::errors::ResponseError;
-use super::fetch_session::kept::KeptSessions;
+use super::fetch_session::kept::SessionlessCache;
 use super::fetch_session::{
     FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
 };
@@ -131,7 +131,7 @@ impl Fetch {
         let view = session_view(&image, request, version, access.fetcher);
         let mut sessions = broker.fetch_sessions.borrow_mut();
         sessions.set_cores(broker.shard.connection_cores());
-        let kept = || KeptSessions::take(charge.usage());
+        let kept = || SessionlessCache::take(charge.usage());
         let mut open = sessions.open(view, kept, TimestampMs::now())?;
         resolution::resolve(
             sessions.session_of(&mut open)?,
@@ -219,7 +219,7 @@ impl Fetch {
                 if bytes >= self.bytes_min || is_cut || self.is_over(&parts)? {
                     return Ok((parts, memory));
                 }
-                self.keep_sizes(&mut parts);
+                self.remember_sizes(&mut parts);
             }
             if !self.wait().await? && self.measured.is_empty() {
                 return Ok((parts, None));
@@ -231,7 +231,7 @@ impl Fetch {
     fn is_over(&mut self, parts: &[Part]) -> Result<bool, SessionError> {
         Ok(self.with_session(|it| it.len() == 0)?
             || parts.iter().any(Part::ends_wait)
-            || self.interrupted.is_rung()
+            || self.interrupted.is_notified()
             || Instant::now() >= self.deadline)
     }
 
@@ -250,7 +250,7 @@ impl Fetch {
             part
         };
         let mut parts: Vec<Part> = session.watch.due().map(part).collect();
-        parts.sort_unstable_by_key(|it| session.partitions[it.slot].turn);
+        parts.sort_unstable_by_key(|it| session.partitions[it.slot].order);
         Ok(parts)
     }
 

@@ -243,7 +243,7 @@ impl FetchSessionCache {
     ) -> Option<Vec<i32>> {
         let sessions = &mut detached.0;
         let size: usize = sessions.iter().map(|(_, session)| session.len()).sum();
-        if !self.make_room(size, now) || sessions.iter().any(|(id, _)| self.contains(*id)) {
+        if !self.ensure_capacity(size, now) || sessions.iter().any(|(id, _)| self.contains(*id)) {
             return None;
         }
         for (earlier, (_, session)) in sessions.iter().enumerate() {
@@ -322,7 +322,7 @@ impl FetchSessionCache {
         session.epoch = next_epoch(session.epoch);
         session.shrink();
         let next_epoch = session.epoch;
-        if size > size_before && !self.make_room(0, now) {
+        if size > size_before && !self.ensure_capacity(0, now) {
             self.remove(session_id);
             return Err(SessionError::IdNotFound);
         }
@@ -365,7 +365,7 @@ impl FetchSessionCache {
         let size = session.len();
         let is_admitted = wants_id
             && self.slots > 0
-            && self.make_room(size, now)
+            && self.ensure_capacity(size, now)
             && (self.sessions.len() < self.slots * self.cores || self.evict_for(&session, now));
         let Some(id) = is_admitted.then(|| self.free_id(random)).flatten() else {
             return (NO_SESSION, Some(session));
@@ -401,7 +401,7 @@ impl FetchSessionCache {
 
     /// Evicts unused sessions until `partitions` more fit, and returns whether they do. Only eviction ends the session
     /// of a killed consumer.
-    fn make_room(&mut self, partitions: usize, now: TimestampMs) -> bool {
+    fn ensure_capacity(&mut self, partitions: usize, now: TimestampMs) -> bool {
         while self.partitions + partitions > self.partitions_max * self.cores {
             if !self.evict_unused(now) {
                 return false;

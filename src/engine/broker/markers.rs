@@ -9,7 +9,7 @@ use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use super::Broker;
 use super::errors::{ResponseError, partition_code};
 use super::links::is_mirror;
-use super::offsets::ask;
+use super::offsets::call_owners;
 use super::producer_ids::session_of;
 use crate::shard::markers::EndTransactions;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
@@ -18,7 +18,7 @@ pub async fn write_txn_markers(
     broker: &Broker,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for asked in &request.markers {
         let marker = EndMarker {
             producer: session_of(asked.producer_id, asked.producer_epoch),
@@ -31,15 +31,17 @@ pub async fn write_txn_markers(
         for topic in &asked.topics {
             let keys = topic.partition_indexes.iter();
             let keys = keys.map(|partition| broker.key_by_name(&topic.name, *partition));
-            questions.extend(keys.map(|key| Some((key?, marker))));
+            queries.extend(keys.map(|key| Some((key?, marker))));
         }
     }
-    let mut answers = ask(broker, EndTransactions, &questions).await.into_iter();
+    let mut replies = call_owners(broker, EndTransactions, &queries)
+        .await
+        .into_iter();
     let markers = request.markers.into_iter().map(|asked| {
         let topics = asked.topics.into_iter().map(|topic| {
-            let partitions = topic.partition_indexes.iter().zip(&mut answers);
-            let partitions = partitions.map(|(partition, answer)| {
-                let code = match answer {
+            let partitions = topic.partition_indexes.iter().zip(&mut replies);
+            let partitions = partitions.map(|(partition, reply)| {
+                let code = match reply {
                     _ if is_mirror(&broker.image(), &topic.name) => {
                         ResponseError::PolicyViolation.code()
                     }

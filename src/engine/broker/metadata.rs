@@ -48,7 +48,7 @@ pub async fn handle_metadata(
     request: MetadataRequest,
 ) -> MetadataResponse {
     let view = broker.view();
-    let asked_operations = request.include_topic_authorized_operations;
+    let wants_operations = request.include_topic_authorized_operations;
     let mut topics: Vec<_> = match wanted_topics(version, request.topics) {
         None => view
             .image
@@ -70,7 +70,7 @@ pub async fn handle_metadata(
     let topics = topics
         .into_iter()
         .map(|topic: MetadataResponseTopic| {
-            let operations = if asked_operations {
+            let operations = if wants_operations {
                 TOPIC_OPERATIONS
             } else {
                 OPERATIONS_OMITTED
@@ -296,8 +296,8 @@ pub fn handle_describe_topic_partitions(
 ) -> DescribeTopicPartitionsResponse {
     let view = broker.view();
     let mut names: Vec<TopicName> = request.topics.into_iter().map(|topic| topic.name).collect();
-    let asked_for_all = names.is_empty();
-    if asked_for_all {
+    let wants_all = names.is_empty();
+    if wants_all {
         names = view
             .image
             .topics()
@@ -309,8 +309,8 @@ pub fn handle_describe_topic_partitions(
     names.dedup();
     let mut skip_partitions = 0;
     if let Some(cursor) = &request.cursor {
-        let is_asked_for = asked_for_all || names.contains(&cursor.topic_name);
-        if cursor.partition_index < 0 || !is_asked_for {
+        let is_requested = wants_all || names.contains(&cursor.topic_name);
+        if cursor.partition_index < 0 || !is_requested {
             let refused = names.into_iter().map(|name| {
                 DescribeTopicPartitionsResponseTopic::default()
                     .with_error_code(ResponseError::InvalidRequest.code())
@@ -323,13 +323,13 @@ pub fn handle_describe_topic_partitions(
             skip_partitions = usize::try_from(cursor.partition_index).unwrap_or(0);
         }
     }
-    let mut room = usize::try_from(request.response_partition_limit)
+    let mut remaining_partitions = usize::try_from(request.response_partition_limit)
         .unwrap_or(0)
         .clamp(1, broker.config().max_request_partition_size_limit);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names {
         let skipped = std::mem::take(&mut skip_partitions);
-        if !asked_for_all && let Err(error) = context.require(Describe, Topic, &name) {
+        if !wants_all && let Err(error) = context.require(Describe, Topic, &name) {
             response.topics.push(
                 DescribeTopicPartitionsResponseTopic::default()
                     .with_error_code(error.code())
@@ -337,7 +337,7 @@ pub fn handle_describe_topic_partitions(
             );
             continue;
         }
-        if room == 0 {
+        if remaining_partitions == 0 {
             response.next_cursor = Some(
                 Cursor::default()
                     .with_topic_name(name)
@@ -358,9 +358,9 @@ pub fn handle_describe_topic_partitions(
             );
             continue;
         };
-        let described = described_partitions(&view, topic, skipped, room);
+        let described = described_partitions(&view, topic, skipped, remaining_partitions);
         let next_partition = skipped + described.len();
-        room -= described.len();
+        remaining_partitions -= described.len();
         let is_cut = next_partition < topic.partitions.len();
         response.topics.push(
             DescribeTopicPartitionsResponseTopic::default()

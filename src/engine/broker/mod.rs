@@ -61,7 +61,7 @@ use crate::partition::admission::early::EarlyBatches;
 use crate::shard::messages::PartitionKey;
 use crate::shard::{ClusterLink, Shard, Shards, ShardsSetup};
 use fetch_session::FetchSessionCache;
-use fetch_session::kept::KeptSessions;
+use fetch_session::kept::SessionlessCache;
 use producer_ids::ProducerIds;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{NodeId, PartitionIndex};
@@ -105,7 +105,7 @@ pub struct Broker {
     /// The rules that the last request used.
     rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
-    kept_sessions: KeptSessions,
+    sessionless_cache: SessionlessCache,
     producer_ids: Rc<ProducerIds>,
     produce_buffers: Rc<produce::Buffers>,
     early_batches: EarlyBatches,
@@ -136,7 +136,7 @@ impl Broker {
             link_calls,
             listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
-            kept_sessions: KeptSessions::new(partitions_max),
+            sessionless_cache: SessionlessCache::new(partitions_max),
             producer_ids: Rc::default(),
             produce_buffers: Rc::default(),
             early_batches: Default::default(),
@@ -156,7 +156,7 @@ impl Broker {
             authorizer: self.authorizer.clone(),
             rules: RefCell::default(),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
-            kept_sessions: self.kept_sessions.clone(),
+            sessionless_cache: self.sessionless_cache.clone(),
             producer_ids: Rc::clone(&self.producer_ids),
             produce_buffers: Rc::clone(&self.produce_buffers),
             early_batches: Default::default(),

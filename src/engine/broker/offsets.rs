@@ -25,7 +25,7 @@ use crate::partition::state::Isolation;
 use crate::partition::{EpochEnd, ListedOffset, PartitionError};
 use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
-use crate::shard::messages::{EpochQuestion, OffsetQuestion};
+use crate::shard::messages::{EpochEndQuery, ListOffsetsQuery};
 use crate::shard::offsets::{
     DeleteRecords, EndOfEpochs, EndOfRemoteEpochs, ListOffsets, SearchTiers,
 };
@@ -34,22 +34,22 @@ use ringmain_cluster::controller::schemas;
 
 /// Calls the owners of all existing partitions. The other partitions get `PartitionError::NotHere`. Replies are in
 /// request order.
-pub(super) async fn ask<
+pub(super) async fn call_owners<
     T,
     E: From<PartitionError>,
     C: PartitionCall<Item: Clone, Reply = Result<T, E>>,
 >(
     broker: &Broker,
     call: C,
-    questions: &[Option<C::Item>],
+    queries: &[Option<C::Item>],
 ) -> Vec<C::Reply> {
-    let present = || questions.iter().flatten().cloned().collect();
-    let answers = broker.shard().call_retrying(call, present).await;
-    let mut answers = answers.into_iter();
-    questions
+    let present = || queries.iter().flatten().cloned().collect();
+    let replies = broker.shard().call_retrying(call, present).await;
+    let mut replies = replies.into_iter();
+    queries
         .iter()
-        .map(|question| match question {
-            Some(_) => answers.next().unwrap_or_else(C::stopping),
+        .map(|query| match query {
+            Some(_) => replies.next().unwrap_or_else(C::stopping),
             None => Err(PartitionError::NotHere.into()),
         })
         .collect()
@@ -73,12 +73,12 @@ pub async fn list_offsets(
     let is_repeated = |topic: &TopicName, partition| {
         !repeated.is_empty() && repeated.contains(&(topic.clone(), partition))
     };
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = broker.key_by_name(&topic.name, partition.partition_index);
             let key = key.filter(|_| !is_repeated(&topic.name, partition.partition_index));
-            questions.push(key.map(|key| OffsetQuestion {
+            queries.push(key.map(|key| ListOffsetsQuery {
                 key,
                 timestamp: partition.timestamp,
                 version,
@@ -87,20 +87,20 @@ pub async fn list_offsets(
             }));
         }
     }
-    let answers = find_offsets(broker, questions, request.timeout_ms).await;
-    let mut answers = answers.into_iter();
+    let replies = find_offsets(broker, queries, request.timeout_ms).await;
+    let mut replies = replies.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
             .iter()
-            .zip(&mut answers)
-            .map(|(partition, answer)| {
+            .zip(&mut replies)
+            .map(|(partition, reply)| {
                 let response = ListOffsetsPartitionResponse::default()
                     .with_partition_index(partition.partition_index);
                 if is_repeated(&topic.name, partition.partition_index) {
                     return response.with_error_code(ResponseError::InvalidRequest.code());
                 }
-                match answer {
+                match reply {
                     Ok(None) => response.with_error_code(ResponseError::RequestTimedOut.code()),
                     Ok(Some(found)) => {
                         let response = response
@@ -130,76 +130,73 @@ pub async fn list_offsets(
 /// broker's limit.
 async fn find_offsets(
     broker: &Broker,
-    mut questions: Vec<Option<OffsetQuestion>>,
+    mut queries: Vec<Option<ListOffsetsQuery>>,
     timeout_ms: i32,
 ) -> Vec<Result<Option<ListedOffset>, PartitionError>> {
     let image = broker.image();
     let is_tiered =
-        |it: &mut OffsetQuestion| is_search(it.timestamp) && image.tier(it.key).is_some();
-    let searches: Vec<_> = questions
-        .iter_mut()
-        .map(|it| it.take_if(is_tiered))
-        .collect();
-    let answers = ask(broker, ListOffsets, &questions).await.into_iter();
-    let mut answers: Vec<_> = answers.map(|it| it.map(Some)).collect();
+        |it: &mut ListOffsetsQuery| is_search(it.timestamp) && image.tier(it.key).is_some();
+    let searches: Vec<_> = queries.iter_mut().map(|it| it.take_if(is_tiered)).collect();
+    let replies = call_owners(broker, ListOffsets, &queries).await.into_iter();
+    let mut replies: Vec<_> = replies.map(|it| it.map(Some)).collect();
     if searches.iter().any(Option::is_some) {
         let timeout = match u64::try_from(timeout_ms) {
             Ok(ms @ 1..) => Duration::from_millis(ms),
             _ => broker.config().tier.list_offsets_timeout,
         };
-        let found = ask(broker, SearchTiers(timeout), &searches).await;
-        for ((answer, found), search) in answers.iter_mut().zip(found).zip(&searches) {
+        let found = call_owners(broker, SearchTiers(timeout), &searches).await;
+        for ((reply, found), search) in replies.iter_mut().zip(found).zip(&searches) {
             if search.is_some() {
-                *answer = found;
+                *reply = found;
             }
         }
     }
     // The leader epoch of a remote log start is in the manifest, which a new leader may not have read yet.
-    for (question, answer) in questions.iter_mut().zip(&answers) {
-        let lacks_epoch = matches!(answer, Ok(Some(it)) if it.leader_epoch == LeaderEpoch::UNKNOWN);
-        *question = question.filter(|it| {
+    for (query, reply) in queries.iter_mut().zip(&replies) {
+        let lacks_epoch = matches!(reply, Ok(Some(it)) if it.leader_epoch == LeaderEpoch::UNKNOWN);
+        *query = query.filter(|it| {
             lacks_epoch
                 && it.version >= 4
                 && is_earliest(it.timestamp)
                 && image.tier(it.key).is_some()
         });
     }
-    if questions.iter().any(Option::is_some) {
+    if queries.iter().any(Option::is_some) {
         let wait = broker.config().tier.fetch_wait;
-        let found = ask(broker, SearchTiers(wait), &questions).await;
-        for (answer, found) in answers.iter_mut().zip(found) {
+        let found = call_owners(broker, SearchTiers(wait), &queries).await;
+        for (reply, found) in replies.iter_mut().zip(found) {
             if found.is_ok() {
-                *answer = found;
+                *reply = found;
             }
         }
     }
-    answers
+    replies
 }
 
 pub async fn offset_for_leader_epoch(
     broker: &Broker,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let key = broker.key_by_name(&topic.topic, partition.partition);
-            questions.push(key.map(|key| EpochQuestion {
+            queries.push(key.map(|key| EpochEndQuery {
                 key,
                 current_epoch: LeaderEpoch(partition.current_leader_epoch),
-                asked_epoch: LeaderEpoch(partition.leader_epoch),
+                requested_epoch: LeaderEpoch(partition.leader_epoch),
             }));
         }
     }
-    let mut answers = find_epoch_ends(broker, questions).await.into_iter();
+    let mut replies = find_epoch_ends(broker, queries).await.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
             .iter()
-            .zip(&mut answers)
-            .map(|(partition, answer)| {
+            .zip(&mut replies)
+            .map(|(partition, reply)| {
                 let response = EpochEndOffset::default().with_partition(partition.partition);
-                match answer {
+                match reply {
                     Ok(end) => response
                         .with_leader_epoch(end.epoch.0)
                         .with_end_offset(end.end_offset.0),
@@ -216,24 +213,24 @@ pub async fn offset_for_leader_epoch(
 /// Waits up to `remote.fetch.max.wait.ms` if a leader has not yet read its manifest.
 async fn find_epoch_ends(
     broker: &Broker,
-    mut questions: Vec<Option<EpochQuestion>>,
+    mut queries: Vec<Option<EpochEndQuery>>,
 ) -> Vec<Result<EpochEnd, PartitionError>> {
-    let mut answers = ask(broker, EndOfEpochs, &questions).await;
-    for (question, answer) in questions.iter_mut().zip(&answers) {
-        if !matches!(answer, Err(PartitionError::OffsetNotAvailable { .. })) {
-            *question = None;
+    let mut replies = call_owners(broker, EndOfEpochs, &queries).await;
+    for (query, reply) in queries.iter_mut().zip(&replies) {
+        if !matches!(reply, Err(PartitionError::OffsetNotAvailable { .. })) {
+            *query = None;
         }
     }
-    if questions.iter().any(Option::is_some) {
+    if queries.iter().any(Option::is_some) {
         let wait = broker.config().tier.fetch_wait;
-        let found = ask(broker, EndOfRemoteEpochs(wait), &questions).await;
-        for ((answer, found), question) in answers.iter_mut().zip(found).zip(&questions) {
-            if question.is_some() {
-                *answer = found;
+        let found = call_owners(broker, EndOfRemoteEpochs(wait), &queries).await;
+        for ((reply, found), query) in replies.iter_mut().zip(found).zip(&queries) {
+            if query.is_some() {
+                *reply = found;
             }
         }
     }
-    answers
+    replies
 }
 
 pub async fn delete_records(
@@ -246,38 +243,38 @@ pub async fn delete_records(
     let image = broker.image();
     let is_protected =
         |name: &str| super::links::is_mirror(&image, name) || schemas::is_protected(&image, name);
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             // Every record of an internal topic is needed.
             let key = Some(&topic.name).filter(|name| !is_internal(name) && !is_protected(name));
             let key = key.and_then(|name| broker.key_by_name(name, partition.partition_index));
             let before = (partition.offset != HIGH_WATERMARK).then_some(Offset(partition.offset));
-            questions.push(key.map(|key| (key, before)));
+            queries.push(key.map(|key| (key, before)));
         }
     }
-    let answers = ask(broker, DeleteRecords, &questions).await;
-    let mut replicated = Vec::with_capacity(answers.len());
-    for (question, answer) in questions.into_iter().zip(answers) {
-        replicated.push(match (question, answer) {
+    let replies = call_owners(broker, DeleteRecords, &queries).await;
+    let mut replicated = Vec::with_capacity(replies.len());
+    for (query, reply) in queries.into_iter().zip(replies) {
+        replicated.push(match (query, reply) {
             (Some((key, _)), Ok(start)) => broker
                 .shard
                 .wait_for_log_start(key, start, deadline)
                 .await
                 .map(|()| start),
-            (_, answer) => answer.map_err(Into::into),
+            (_, reply) => reply.map_err(Into::into),
         });
     }
-    let mut answers = replicated.into_iter();
+    let mut replies = replicated.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
             .iter()
-            .zip(&mut answers)
-            .map(|(partition, answer)| {
+            .zip(&mut replies)
+            .map(|(partition, reply)| {
                 let response = DeleteRecordsPartitionResult::default()
                     .with_partition_index(partition.partition_index);
-                match answer {
+                match reply {
                     _ if is_internal(&topic.name) => response
                         .with_low_watermark(Offset::UNKNOWN.0)
                         .with_error_code(ResponseError::InvalidTopicException.code()),

@@ -22,7 +22,7 @@ use crate::shard::messages::ProduceItem;
 use crate::shard::produce::{Produce, Producing, RequestState};
 use crate::shard::registry_link::TopicWriter;
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
-use ringmain_base::spares::{Spares, capacity_bytes};
+use ringmain_base::spares::{FreeList, capacity_bytes};
 use ringmain_base::{Offset, TimestampMs, TopicId};
 use ringmain_coordinator::Text;
 use ringmain_io::executor;
@@ -38,15 +38,15 @@ use ringmain_protocol::records::{RecordError, RecordsError};
 /// Buffers of earlier requests and responses, for reuse.
 #[derive(Default)]
 pub(super) struct Buffers {
-    requests: Spares<(ProduceRequest, Vec<Range<usize>>)>,
-    responses: Spares<Vec<ProduceTopicResponse>>,
-    encoded: Spares<BytesMut>,
+    requests: FreeList<(ProduceRequest, Vec<Range<usize>>)>,
+    responses: FreeList<Vec<ProduceTopicResponse>>,
+    encoded: FreeList<BytesMut>,
 }
 
 /// What a started request needs for its response.
 struct Response {
     header: RequestHeader,
-    /// The [`unanswered`] placeholders are filled with the results, in order.
+    /// The [`pending_response`] placeholders are filled with the results, in order.
     topics: Vec<ProduceTopicResponse>,
     wants_reply: bool,
     redirects: Redirects,
@@ -199,7 +199,7 @@ fn admit(
                         produce_version: header.api_version,
                         requires_all: request.acks == -1,
                     });
-                    unanswered(index)
+                    pending_response(index)
                 }
             });
         }
@@ -240,7 +240,8 @@ impl Response {
             .filter(|one| one.error_code == 0)
             .zip(&request.results)
         {
-            *partition = answered(self.header.api_version, partition.index, result.clone());
+            *partition =
+                completed_response(self.header.api_version, partition.index, result.clone());
         }
         if let Some(charge) = &self.charge {
             record(charge.trace(), request.times, &self.topics, &self.redirects);
@@ -316,7 +317,7 @@ fn record(
 }
 
 /// Returns the placeholder for a partition whose owner has not replied yet.
-fn unanswered(index: i32) -> ProducePartitionResponse {
+fn pending_response(index: i32) -> ProducePartitionResponse {
     ProducePartitionResponse {
         index,
         error_code: 0,
@@ -328,7 +329,7 @@ fn unanswered(index: i32) -> ProducePartitionResponse {
     }
 }
 
-fn answered(
+fn completed_response(
     version: i16,
     index: i32,
     answer: Result<Produced, AppendFailure>,
@@ -338,7 +339,7 @@ fn answered(
             base_offset: produced.base_offset,
             log_append_time: produced.log_append_time,
             log_start_offset: produced.log_start_offset,
-            ..unanswered(index)
+            ..pending_response(index)
         },
         Err(error) => {
             let code = produce_code(&error, version);
@@ -365,6 +366,6 @@ fn failed(
         error_code: code.code(),
         record_errors,
         error_message,
-        ..unanswered(index)
+        ..pending_response(index)
     }
 }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, partition_code, text};
-use super::offsets::ask;
+use super::offsets::call_owners;
 use super::transactions::init_producer;
 use crate::partition::{ActiveProducer, Partition};
 use crate::shard::offsets::Inspect;
@@ -100,19 +100,19 @@ pub async fn describe_producers(
     broker: &Broker,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         let partitions = topic.partition_indexes.iter();
-        questions.extend(partitions.map(|it| broker.key_by_name(&topic.name, *it)));
+        queries.extend(partitions.map(|it| broker.key_by_name(&topic.name, *it)));
     }
-    let answers = ask(broker, Inspect(Partition::active_producers), &questions).await;
-    let mut answers = answers.into_iter();
+    let replies = call_owners(broker, Inspect(Partition::active_producers), &queries).await;
+    let mut replies = replies.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let refusal = validate_topic_name(&topic.name).err();
-        let partitions = topic.partition_indexes.iter().zip(&mut answers);
-        let partitions = partitions.map(|(partition, answer)| {
+        let partitions = topic.partition_indexes.iter().zip(&mut replies);
+        let partitions = partitions.map(|(partition, reply)| {
             let response = PartitionResponse::default().with_partition_index(*partition);
-            match (&refusal, answer) {
+            match (&refusal, reply) {
                 (None, Ok(producers)) => response
                     .with_error_message(None)
                     .with_active_producers(producers.into_iter().map(producer_state).collect()),

@@ -33,7 +33,7 @@ pub(super) async fn describe_controllers(
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let quorum = match request.endpoint_type {
-        CONTROLLER_ENDPOINT_TYPE => ask(access, QuorumRequest::Describe).await,
+        CONTROLLER_ENDPOINT_TYPE => call_quorum(access, QuorumRequest::Describe).await,
         _ => Err((
             ResponseError::MismatchedEndpointType,
             "This is a controller listener; use a broker's client listener.".to_owned(),
@@ -74,7 +74,7 @@ pub(super) async fn describe_quorum(
         if topic.topic_name.as_str() == METADATA_TOPIC && topic.partitions.iter().map(|it| it.partition_index).eq([0]));
     let mut response = DescribeQuorumResponse::default();
     let partition = if is_metadata_log {
-        match ask(access, QuorumRequest::Describe).await {
+        match call_quorum(access, QuorumRequest::Describe).await {
             Ok(quorum) => {
                 if version >= 2 {
                     response.nodes = voter_addresses(access, &quorum);
@@ -169,7 +169,7 @@ async fn set_voter(
             "a node id cannot be negative".to_owned(),
         ));
     }
-    let quorum = ask(access, QuorumRequest::Describe).await?;
+    let quorum = call_quorum(access, QuorumRequest::Describe).await?;
     let member = quorum.members.iter().find(|it| it.node == node);
     match (member.is_some_and(|it| it.is_voter), is_voter) {
         (true, true) => {
@@ -200,15 +200,18 @@ async fn set_voter(
             format!("the directory id of node {node} is {}", TopicId(actual)),
         ));
     }
-    ask(access, QuorumRequest::SetVoter { node, is_voter })
+    call_quorum(access, QuorumRequest::SetVoter { node, is_voter })
         .await
         .map(drop)
 }
 
-async fn ask(access: &AdminAccess, request: QuorumRequest) -> Result<QuorumDescription, Refusal> {
+async fn call_quorum(
+    access: &AdminAccess,
+    request: QuorumRequest,
+) -> Result<QuorumDescription, Refusal> {
     access
         .control
-        .ask_quorum(request)
+        .call_quorum(request)
         .await
         .map_err(|error| match error.kind {
             // A Kafka broker returns this code when it cannot forward a request.

@@ -108,7 +108,7 @@ fn election_response(
         };
         Err((code, message.to_owned()))
     };
-    let answer = |topic: TopicName, partitions: Vec<PartitionIndex>| {
+    let topic_result = |topic: TopicName, partitions: Vec<PartitionIndex>| {
         let partitions = partitions.into_iter().map(|partition| {
             let refusal = result_of(&topic, partition).err();
             PartitionResult::default()
@@ -123,7 +123,7 @@ fn election_response(
     let topics = match request.topic_partitions {
         Some(topics) => topics
             .into_iter()
-            .map(|it| answer(it.topic, it.partitions))
+            .map(|it| topic_result(it.topic, it.partitions))
             .collect(),
         // If the request is for all partitions, those that need no election are omitted.
         None => image
@@ -133,7 +133,7 @@ fn election_response(
                 let decided = results
                     .iter()
                     .flat_map(|it| it.range(key(0)..=key(PartitionIndex::MAX)));
-                answer(
+                topic_result(
                     TopicName(text(&topic.name)),
                     decided.map(|(key, _)| key.partition).collect(),
                 )

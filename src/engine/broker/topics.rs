@@ -149,7 +149,7 @@ pub async fn create_topics(
     let mut topics = match broker.control.submit(command).await {
         Ok(Reply::TopicsCreated(results)) => {
             // Describing the settings of thousands of topics takes a while.
-            let _turn = broker.describing.acquire(1).await;
+            let _permit = broker.describing.acquire(1).await;
             let mut topics = Vec::with_capacity(results.len());
             for one in results {
                 topics.push(created_topic(

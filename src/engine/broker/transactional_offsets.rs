@@ -6,7 +6,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::Broker;
-use super::committed::{Answers, exists};
+use super::committed::{PartitionResults, exists};
 use super::errors::{ResponseError, group_code, verification_code};
 use super::producer_ids::session_of;
 use ringmain_base::{ProducerSession, TopicPartition};
@@ -45,7 +45,7 @@ pub async fn txn_offset_commit(
         true => Ok(Vec::new()),
         false => commit(broker, version, &request, offsets).await,
     };
-    let mut answers = Answers::new(outcome.map_err(|error| match error {
+    let mut answers = PartitionResults::new(outcome.map_err(|error| match error {
         // Producers before Kafka 2.3 treat this code as fatal.
         ResponseError::CoordinatorLoadInProgress if version < 2 => {
             ResponseError::CoordinatorNotAvailable

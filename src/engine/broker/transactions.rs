@@ -44,7 +44,7 @@ const END_BUMPS_FROM: i16 = 5;
 pub(super) const ADD_MANY_FROM: i16 = 4;
 
 /// Transient states that Kafka knows but never reports.
-const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Maps an error to a code that the client's version knows.
 fn code(error: TransactionError, knows_fenced: bool) -> ResponseError {
@@ -55,7 +55,7 @@ fn code(error: TransactionError, knows_fenced: bool) -> ResponseError {
 }
 
 /// Calls the coordinator, and retries with a new producer id if the coordinator needs one.
-async fn ask<T>(
+async fn call_coordinator<T>(
     broker: &Broker,
     build: impl Fn(Option<ProducerId>) -> Request,
     open: impl Fn(Reply) -> Option<Result<T, TransactionError>>,
@@ -93,7 +93,7 @@ pub async fn init_producer(
         Reply::InitProducer(outcome) => Some(outcome),
         _ => None,
     };
-    let session = ask(broker, build, open).await;
+    let session = call_coordinator(broker, build, open).await;
     session.map_err(|error| code(error, version >= INIT_FENCED_FROM))
 }
 
@@ -116,7 +116,7 @@ pub async fn end_txn(broker: &Broker, version: i16, request: EndTxnRequest) -> E
         _ => None,
     };
     let response = EndTxnResponse::default();
-    match ask(broker, build, open).await {
+    match call_coordinator(broker, build, open).await {
         Ok(session) if bumps_epoch => response
             .with_producer_id(session.id.0.into())
             .with_producer_epoch(session.epoch.0),
@@ -344,7 +344,10 @@ pub async fn list_transactions(
     });
     let states = listed.collect();
     let unknown = request.state_filters.into_iter().filter(|name| {
-        let mut known = STATES.iter().map(|(.., name)| *name).chain(PASSING_STATES);
+        let mut known = STATES
+            .iter()
+            .map(|(.., name)| *name)
+            .chain(TRANSIENT_STATES);
         !known.any(|known| known == name.as_str())
     });
     response

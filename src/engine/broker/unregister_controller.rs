@@ -66,7 +66,7 @@ pub(super) async fn handle(
 async fn unregister(broker: &AdminAccess, node: NodeId) -> Result<(), ControllerError> {
     if broker
         .control
-        .ask_quorum(QuorumRequest::Describe)
+        .call_quorum(QuorumRequest::Describe)
         .await?
         .leader
         == node

@@ -104,7 +104,7 @@ const HALF_CLOSED_ALONE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The connection yields to others after this many request and response bytes. A fast client's socket buffer holds
 /// several milliseconds of work, which would otherwise delay other connections by that long.
-const TURN_BYTES: usize = 512 << 10;
+const YIELD_INTERVAL_BYTES: usize = 512 << 10;
 
 /// Serves a connection until either side closes it, and returns the reason.
 pub async fn serve_frames<F: DiskFile, S: Service<F>>(
@@ -139,10 +139,10 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         Rc::clone(&service),
         unsent.charge(),
     ));
-    let mut turn_bytes = 0;
+    let mut bytes_since_yield = 0;
     let end = loop {
-        if turn_bytes >= TURN_BYTES {
-            turn_bytes = 0;
+        if bytes_since_yield >= YIELD_INTERVAL_BYTES {
+            bytes_since_yield = 0;
             executor::yield_to_ring().await;
         }
         // A disconnected peer never relieves the back-pressure, but the requests that it has sent must still be read.
@@ -150,7 +150,7 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
             socket.ended().await;
             Box::pin(outbound.linger(&socket, unsent, HALF_CLOSED_WAIT_MAX)).await;
         };
-        futures_lite::future::or(outbound.wait_for_room(unsent), ended()).await;
+        futures_lite::future::or(outbound.wait_for_capacity(unsent), ended()).await;
         // A response may mute the connection during this wait. A muted connection must hold no shared memory.
         if let Err(end) = reader.wait_for_frame().await {
             break end;
@@ -180,7 +180,7 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
             Ok(frame) => frame,
             Err(end) => break end,
         };
-        turn_bytes += frame.bytes.len();
+        bytes_since_yield += frame.bytes.len();
         service.count_received(frame.bytes.len() as u64 + 4);
         let charge = Rc::new(unsent.charge());
         charge.trace().received(reader.read_at_ns());
@@ -197,7 +197,7 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         };
         if let Started::Done(outcome) = &started {
             charge.trace().ready();
-            turn_bytes += memory_bytes(outcome);
+            bytes_since_yield += memory_bytes(outcome);
         }
         outbound.push(Queued { started, charge });
     };
@@ -292,7 +292,7 @@ impl<F: DiskFile> Outbound<F> {
         }
     }
 
-    async fn wait_for_room(&self, unsent: &ConnectionUnsent) {
+    async fn wait_for_capacity(&self, unsent: &ConnectionUnsent) {
         loop {
             let taken = self.taken.notified();
             if self.finished.get()

@@ -53,7 +53,7 @@ pub struct RequestBudget {
     bytes: Semaphore,
     /// Lets one waiting request exceed the budget and be read in full. Otherwise partly read requests could use up the
     /// budget and deadlock.
-    beyond: Semaphore,
+    overdraft: Semaphore,
     node: RequestQuotas,
 }
 
@@ -61,7 +61,7 @@ impl RequestBudget {
     pub fn new(bytes: usize) -> Self {
         Self {
             bytes: Semaphore::new(bytes),
-            beyond: Semaphore::new(1),
+            overdraft: Semaphore::new(1),
             node: RequestQuotas::default(),
         }
     }
@@ -330,7 +330,7 @@ impl FrameCharge<'_> {
         // The socket's bytes now wait for the broker, not for more data from the peer.
         self.transport.set_low_water(1);
         let some = async { (self.budget.bytes.acquire(step).await, self.covered + step) };
-        let all = async { (self.budget.beyond.acquire(1).await, self.len) };
+        let all = async { (self.budget.overdraft.acquire(1).await, self.len) };
         let wait = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX);
         executor::timeout(wait, or(some, all))
             .await

@@ -37,7 +37,7 @@ impl TlsSession {
         };
         loop {
             while !session.send_pending(socket)? {
-                socket.wait_for_room().await?;
+                socket.wait_until_writable().await?;
             }
             if !session.connection.is_handshaking() {
                 return Ok(session);
@@ -209,7 +209,7 @@ impl TlsStream {
         // A fast peer's socket is always readable.
         executor::yield_if_needed().await;
         // rustls may already hold most of a record, and those bytes do not count toward the socket's low-water mark.
-        socket.set_low_water_beside(self.low_water.get(), RECORD_BYTES_MAX);
+        socket.set_low_water_with_buffered(self.low_water.get(), RECORD_BYTES_MAX);
         let limit = wanted.saturating_add(RECORD_BYTES_MAX).min(CHUNK_BYTES_MAX);
         let incoming = socket.read_chunk(limit).await?;
         let is_open = !incoming.is_empty();
@@ -239,7 +239,7 @@ impl TlsStream {
             }
             IoSlice::advance_slices(&mut rest, taken);
             while !self.send_pending(socket)? {
-                socket.wait_for_room().await?;
+                socket.wait_until_writable().await?;
             }
             if !rest.is_empty() {
                 executor::yield_if_needed().await;

@@ -16,9 +16,10 @@ use super::usage::ConnectionUsage;
 pub(crate) use records::RecordMemory;
 use records::Records;
 use ringmain_base::limits::{
-    FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE, PREFETCH_BYTES_PER_CORE_MAX, READ_AHEAD_BYTES_MAX,
-    READ_AHEAD_BYTES_SPARING, REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN,
-    UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
+    FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE, PREFETCH_BYTES_PER_CORE_MAX,
+    READ_AHEAD_BYTES_LOW_MEMORY, READ_AHEAD_BYTES_MAX, REPLY_READS_PER_CORE_MAX,
+    SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, UNSENT_REPLY_BYTES_MAX,
+    UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
 use ringmain_io::local::{Notified, Notify, Permit, Semaphore};
 use ringmain_observability::request_trace::{ConnectionTrace, RequestTrace};
@@ -31,8 +32,8 @@ pub(super) enum Bounded {
     Repeatable,
 }
 
-/// The core's limit divided by these gives the capacities of [`CoreUnsent::turns`].
-const TURN_PARTS: [usize; 2] = [8, 4];
+/// The core's limit divided by these gives the capacities of [`CoreUnsent::overflow_permits`].
+const OVERFLOW_DIVISORS: [usize; 2] = [8, 4];
 
 /// The unsent replies of a core.
 #[derive(Debug)]
@@ -44,7 +45,7 @@ pub struct CoreUnsent {
     reads: Semaphore,
     records: Records,
     /// Byte permits for small and for large repeatable responses while the core is over its limit.
-    turns: [Semaphore; 2],
+    overflow_permits: [Semaphore; 2],
     /// Once the core is below its limit, waiting responses resume one at a time, because the first may take all the
     /// free memory.
     resuming: Semaphore,
@@ -71,7 +72,7 @@ impl CoreUnsent {
             fullness_changed: Notify::new(),
             reads: Semaphore::new(REPLY_READS_PER_CORE_MAX),
             records: Records::default(),
-            turns: TURN_PARTS.map(|part| Semaphore::new(bytes_max / part)),
+            overflow_permits: OVERFLOW_DIVISORS.map(|part| Semaphore::new(bytes_max / part)),
             resuming: Semaphore::new(1),
             read_ahead_bytes: Cell::new(0),
             repeatable_bytes: Cell::new(0),
@@ -84,8 +85,8 @@ impl CoreUnsent {
         if self.bytes_max.replace(bytes_max) == bytes_max {
             return;
         }
-        for (turns, part) in self.turns.iter().zip(TURN_PARTS) {
-            turns.set_capacity(bytes_max / part);
+        for (overflow_permits, part) in self.overflow_permits.iter().zip(OVERFLOW_DIVISORS) {
+            overflow_permits.set_capacity(bytes_max / part);
         }
         self.exhausted_since
             .set(self.is_exhausted().then(Instant::now));
@@ -95,7 +96,8 @@ impl CoreUnsent {
 
     /// The threshold at which the core [is full](Self::is_full).
     pub fn full_bytes(&self) -> usize {
-        self.bytes_max.get() * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
+        self.bytes_max.get()
+            * (UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX / UNSENT_REPLY_BYTES_PER_CORE_MAX)
     }
 
     /// The memory held by all unsent replies.
@@ -144,13 +146,15 @@ impl CoreUnsent {
     }
 
     pub(crate) fn has_waiting_requests(&self) -> bool {
-        self.is_full() || self.has_waiting_fetches() || self.turns.iter().any(|it| it.waiters() > 0)
+        self.is_full()
+            || self.has_waiting_fetches()
+            || self.overflow_permits.iter().any(|it| it.waiters() > 0)
     }
 
     /// Small responses have their own queue, so that an application's metadata does not wait behind cluster-wide
     /// listings.
-    fn turns_for(&self, bytes: usize) -> &Semaphore {
-        &self.turns[usize::from(bytes > FETCH_BYTES_OVER_LIMIT)]
+    fn overflow_permits_for(&self, bytes: usize) -> &Semaphore {
+        &self.overflow_permits[usize::from(bytes > FETCH_BYTES_OVER_LIMIT)]
     }
 
     /// Changes a charge from `before` to `after` bytes, in both the total and `subtotal`.
@@ -244,7 +248,7 @@ impl ConnectionUnsent {
             is_of_token_session: Cell::new(false),
             bounded: Cell::new(None),
             records: RefCell::new(None),
-            turn: RefCell::new(None),
+            overflow_permit: RefCell::new(None),
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
         }
@@ -312,8 +316,8 @@ pub struct ReplyCharge {
     bounded: Cell<Option<Bounded>>,
     /// The part of `held_bytes` that the core has counted already.
     records: RefCell<Option<Box<RecordMemory>>>,
-    /// A permit from [`CoreUnsent::turns`].
-    turn: RefCell<Option<Permit>>,
+    /// A permit from [`CoreUnsent::overflow_permits`].
+    overflow_permit: RefCell<Option<Permit>>,
     held_bytes: Cell<usize>,
     expected_bytes: Cell<usize>,
 }
@@ -328,7 +332,7 @@ impl ReplyCharge {
 
     /// The bytes that the core has left for prefetching. Prefetches always leave it [spare
     /// memory](Self::has_spare_memory).
-    pub(super) fn prefetch_room(&self) -> usize {
+    pub(super) fn prefetch_capacity(&self) -> usize {
         let core = &self.connection.core;
         let bytes_max = PREFETCH_BYTES_PER_CORE_MAX.min(core.bytes_max.get() / 8);
         bytes_max.saturating_sub(core.occupied_bytes())
@@ -344,7 +348,7 @@ impl ReplyCharge {
     }
 
     /// A charge that counts for the same core, and for no connection.
-    pub(super) fn of_core_alone(&self) -> Self {
+    pub(super) fn core_only_charge(&self) -> Self {
         ConnectionUnsent::new(Rc::clone(&self.connection.core)).charge()
     }
 
@@ -381,7 +385,7 @@ impl ReplyCharge {
         let (core, allowance) = (&self.connection.core, self.connection.core.allowance());
         match core.is_short() {
             false => allowance.min(READ_AHEAD_BYTES_MAX),
-            true => (allowance / 16).clamp(FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_SPARING),
+            true => (allowance / 16).clamp(FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_LOW_MEMORY),
         }
     }
 
@@ -391,17 +395,18 @@ impl ReplyCharge {
     }
 
     /// Whether a response of this size may be held in memory. If not, the caller must drop it, call
-    /// [`Self::wait_for_turn`] and rebuild it. A response that fits the smallest send queue is always admitted.
+    /// [`Self::wait_for_admission`] and rebuild it. A response that fits the smallest send queue is always admitted.
     pub(crate) fn admit_repeatable(&self, bytes: usize) -> bool {
-        let (core, mut turn) = (&self.connection.core, self.turn.borrow_mut());
+        let (core, mut overflow_permit) =
+            (&self.connection.core, self.overflow_permit.borrow_mut());
         if bytes <= SEND_QUEUE_BYTES_MIN {
             return true;
         }
         self.mark_bounded(Bounded::Repeatable);
-        if core.is_over() && turn.is_none() {
-            *turn = core.turns_for(bytes).try_acquire(bytes);
+        if core.is_over() && overflow_permit.is_none() {
+            *overflow_permit = core.overflow_permits_for(bytes).try_acquire(bytes);
         }
-        !core.is_over() || turn.is_some()
+        !core.is_over() || overflow_permit.is_some()
     }
 
     pub(super) fn mark_bounded(&self, kind: Bounded) {
@@ -412,7 +417,7 @@ impl ReplyCharge {
     }
 
     /// The caller must hold the result until it has [retried admission](Self::admit_repeatable).
-    pub(crate) async fn wait_for_turn(&self, bytes: usize) -> Option<Permit> {
+    pub(crate) async fn wait_for_admission(&self, bytes: usize) -> Option<Permit> {
         let core = &self.connection.core;
         let has_room = async {
             let first = core.resuming.acquire(1).await;
@@ -421,12 +426,12 @@ impl ReplyCharge {
             }
             Some(first)
         };
-        let turn = async {
-            self.turn
-                .replace(Some(core.turns_for(bytes).acquire(bytes).await));
+        let overflow_permit = async {
+            self.overflow_permit
+                .replace(Some(core.overflow_permits_for(bytes).acquire(bytes).await));
             None
         };
-        futures_lite::future::or(turn, has_room).await
+        futures_lite::future::or(overflow_permit, has_room).await
     }
 
     /// Waits to admit a response that takes no memory of its own until it is encoded. The caller must hold the result
@@ -435,7 +440,7 @@ impl ReplyCharge {
         let mut first = None;
         while !self.admit_repeatable(bytes) {
             drop(first);
-            first = self.wait_for_turn(bytes).await;
+            first = self.wait_for_admission(bytes).await;
         }
         first
     }
@@ -551,19 +556,19 @@ mod tests {
         let other = ConnectionUnsent::new(core.clone());
         let hoard = hoarder.charge();
         let changed = core.fullness_changed();
-        hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_END);
-        assert!(core.is_full() && changed.is_rung() && !other.has_room());
+        hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX);
+        assert!(core.is_full() && changed.is_notified() && !other.has_room());
         assert!(other.is_within_limit() && core.exhausted_for().is_none());
-        hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_END / 2 * 3);
+        hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX / 2 * 3);
         assert!(core.exhausted_for().is_some());
         let changed = core.fullness_changed();
         drop(hoard);
-        assert!(!core.is_full() && changed.is_rung() && other.has_room());
+        assert!(!core.is_full() && changed.is_notified() && other.has_room());
         assert_eq!(core.exhausted_for(), None);
     }
 
     #[test]
-    fn repeatable_responses_take_turns_by_size_and_never_fill_the_core() {
+    fn repeatable_responses_queue_by_size_and_never_fill_the_core() {
         let core = Rc::new(CoreUnsent::new(8 << 20));
         let respond = |bytes| {
             let charge = ConnectionUnsent::new(core.clone()).charge();
@@ -580,7 +585,7 @@ mod tests {
         let charges = [(); 2].map(|()| ConnectionUnsent::new(core.clone()).charge());
         let mut waits = charges
             .each_ref()
-            .map(|it| Box::pin(it.wait_for_turn(1 << 20)));
+            .map(|it| Box::pin(it.wait_for_admission(1 << 20)));
         let mut poll = || waits.each_mut().map(|it| block_on(poll_once(it)));
         assert!(matches!(poll(), [None, None]));
         drop(first);

@@ -25,7 +25,7 @@ use ringmain_protocol::records::RecordsError;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// How long a refusal is remembered: twice a client's default request timeout.
-const REFUSAL_KEPT_MS: i64 = 60_000;
+const REFUSAL_RETENTION_MS: i64 = 60_000;
 
 /// A batch of a producer that its partition does not know.
 #[derive(Debug, Clone, Copy)]
@@ -82,7 +82,7 @@ impl Admission {
         self.is_exhausted = false;
         self.count_max = budget_bytes / PRODUCER_STATE_BYTES;
         self.was_exceeded |= self.count > self.count_max;
-        let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS;
+        let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_RETENTION_MS;
         self.refusals
             .retain(|_, refusal| is_recent(&mut refusal.at));
         self.overflowed_at.take_if(|at| !is_recent(at));
@@ -160,9 +160,9 @@ impl Admission {
     /// Whether to keep the state that a transaction marker created for an unknown producer. Markers are never refused.
     /// Their state, which only duplicates the coordinator's fencing, may exceed the budget by a quarter.
     pub fn admit_marker(&mut self) -> bool {
-        let has_room = self.count < self.count_max + self.count_max / 4;
-        self.count += usize::from(has_room);
-        has_room
+        let is_within_budget = self.count < self.count_max + self.count_max / 4;
+        self.count += usize::from(is_within_budget);
+        is_within_budget
     }
 
     /// Whether the retry of a refused batch is still expected for the partition.

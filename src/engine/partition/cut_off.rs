@@ -118,7 +118,7 @@ mod tests {
             (&[1], &[1], &[], 9, false, false),
             (&[2, 1], &[2, 1], &[], 9, false, false),
         ] {
-            let (replicas, isr, heard, silence, is_down, expected) = row;
+            let (replicas, isr, reachable, silence, is_down, expected) = row;
             let key = PartitionKey {
                 topic_id: TopicId::random(),
                 partition: 0,
@@ -134,7 +134,7 @@ mod tests {
             };
             let image = MetadataImage::empty("c").with([&record]).unwrap();
             let mut contacts = Contacts::new(seconds(3));
-            for node in nodes(heard) {
+            for node in nodes(reachable) {
                 (8..=9).for_each(|at| contacts.record(node, seconds(at)));
             }
             let at = seconds(10 - silence);

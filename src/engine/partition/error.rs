@@ -32,23 +32,23 @@ pub enum PartitionError {
     #[error("sequence number {found} of producer {producer_id} is negative")]
     NegativeSequence { producer_id: ProducerId, found: i32 },
     /// OFFSET_OUT_OF_RANGE (1)
-    #[error("offset {asked} is outside of the log, which has {log_start} to {end}")]
+    #[error("offset {requested} is outside of the log, which has {log_start} to {end}")]
     OffsetOutOfRange {
-        asked: Offset,
+        requested: Offset,
         log_start: Offset,
         /// The offset after the last one that may be requested.
         end: Offset,
     },
     /// FENCED_LEADER_EPOCH (74)
-    #[error("leader epoch {asked} is over: the current one is {current}")]
+    #[error("leader epoch {requested} is over: the current one is {current}")]
     FencedLeaderEpoch {
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         current: LeaderEpoch,
     },
     /// UNKNOWN_LEADER_EPOCH (75)
-    #[error("leader epoch {asked} is not known here yet: the current one is {current}")]
+    #[error("leader epoch {requested} is not known here yet: the current one is {current}")]
     UnknownLeaderEpoch {
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         current: LeaderEpoch,
     },
     /// NOT_LEADER_OR_FOLLOWER (6)
@@ -195,7 +195,7 @@ impl From<ReadError> for PartitionError {
         match error {
             ReadError::OffsetOutOfRange { offset, start, end } => {
                 PartitionError::OffsetOutOfRange {
-                    asked: offset,
+                    requested: offset,
                     log_start: start,
                     end,
                 }

@@ -41,7 +41,7 @@ impl ListedOffset {
 /// How to resolve one partition. A search result counts only if it is below `below`; see [`confine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plan {
-    Answer(ListedOffset),
+    Resolved(ListedOffset),
     /// The first record at or after the timestamp.
     FindTimestamp {
         timestamp: TimestampMs,
@@ -82,7 +82,7 @@ pub fn plan(
     let below = state.visible_end(isolation);
     if timestamp == LATEST.0 {
         state.check_latest_known(isolation)?;
-        return Ok(Plan::Answer(ListedOffset {
+        return Ok(Plan::Resolved(ListedOffset {
             timestamp: TimestampMs::NONE,
             offset: below,
             leader_epoch: state.leader_epoch(),
@@ -95,14 +95,14 @@ pub fn plan(
     };
     let earliest = state.earliest_offset();
     if timestamp == EARLIEST.0 {
-        return Ok(Plan::Answer(at(earliest)));
+        return Ok(Plan::Resolved(at(earliest)));
     }
     if timestamp == EARLIEST_LOCAL.0 {
-        return Ok(Plan::Answer(at(state.log_start().max(earliest))));
+        return Ok(Plan::Resolved(at(state.log_start().max(earliest))));
     }
     if timestamp == LATEST_TIERED.0 || timestamp == EARLIEST_PENDING_UPLOAD.0 {
         let Some(tier) = state.tier() else {
-            return Ok(Plan::Answer(ListedOffset::NONE));
+            return Ok(Plan::Resolved(ListedOffset::NONE));
         };
         let found = match timestamp == LATEST_TIERED.0 {
             true => tier.has_records().then(|| ListedOffset {
@@ -111,7 +111,7 @@ pub fn plan(
             }),
             false => Some(at(tier.end.offset.max(earliest))),
         };
-        return confine(found, below, isolation, state).map(Plan::Answer);
+        return confine(found, below, isolation, state).map(Plan::Resolved);
     }
     if timestamp == MAX_TIMESTAMP.0 {
         return Ok(Plan::FindMaxTimestamp);

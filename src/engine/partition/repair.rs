@@ -32,7 +32,7 @@ use ringmain_storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
 /// A disk counts as full until it has had ample space for this long.
 const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
 /// On a full disk, a damaged copy is deleted before its rebuild only if this many replicas are in sync.
-const COPIES_TO_MAKE_ROOM: usize = 2;
+const FULL_DISK_REBUILD_ISR_MIN: usize = 2;
 /// The minimum time between two rebuilds of one replica.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -253,7 +253,7 @@ where
                 && image.partition(*key).is_some_and(|(_, it)| {
                     it.isr.len()
                         >= if report.is_disk_full {
-                            COPIES_TO_MAKE_ROOM
+                            FULL_DISK_REBUILD_ISR_MIN
                         } else {
                             1
                         }
@@ -350,7 +350,9 @@ where
                     repaired += 1;
                     self.logs.discard(&copy).await
                 }
-                Some((_, it)) if self.is_disk_full() && it.isr.len() >= COPIES_TO_MAKE_ROOM => {
+                Some((_, it))
+                    if self.is_disk_full() && it.isr.len() >= FULL_DISK_REBUILD_ISR_MIN =>
+                {
                     warn!(copy = %copy.display(), "deleting a damaged copy to make room for the rebuilt replica");
                     self.logs.discard(&copy).await
                 }

@@ -176,7 +176,7 @@ pub struct Partition<D: Disk> {
 }
 
 impl<D: Disk> Partition<D> {
-    /// Opens the partition's folder, which is made where it is missing, and recovers the log. A new
+    /// Opens the partition's folder, creating it if needed, and recovers the log. A new
     /// folder is durable when the log has its first segment; until then the next start makes it again.
     /// The replica has no role until [`Partition::follow_image`].
     ///
@@ -219,7 +219,7 @@ impl<D: Disk> Partition<D> {
         let log = Log::open(Rc::clone(core), log_setup, setup.now)
             .await
             .map_err(|error: OpenError| error.to_string())?;
-        log.keep_snapshots_from(lowest_cut(&state));
+        log.keep_snapshots_from(truncation_floor(&state));
         let range = LogRange {
             start: log.log_start_offset(),
             end: log.log_end_offset(),
@@ -487,7 +487,7 @@ impl<D: Disk> Partition<D> {
             list_offsets::plan(timestamp, version, leader_epoch, isolation, &state, epochs)?
         };
         let (found, below) = match plan {
-            Plan::Answer(answer) => return Ok(answer),
+            Plan::Resolved(answer) => return Ok(answer),
             Plan::FindTimestamp { timestamp, below } => {
                 let found = self.log.search_time(timestamp, below, None).await;
                 if let Ok(found) = &found {
@@ -783,7 +783,7 @@ fn saturated(number: u64) -> i64 {
 }
 
 /// The lowest offset that a truncation may cut at, unless an unclean election loses committed records.
-fn lowest_cut(state: &Rc<RefCell<PartitionState>>) -> impl Fn() -> Offset + use<> {
+fn truncation_floor(state: &Rc<RefCell<PartitionState>>) -> impl Fn() -> Offset + use<> {
     let state = Rc::clone(state);
     move || {
         let state = state.borrow();

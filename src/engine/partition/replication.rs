@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_leader_that_knows_the_need_is_asked_for_an_upload() {
+    fn an_upload_is_requested_only_from_a_leader_that_supports_it() {
         let versions = [1, 3, ringmain_base::versions::PEER_PROTOCOL.max];
         let needs = versions.map(|it| Need::Upload.in_version(it));
         assert_eq!(needs, [Need::Batches, Need::Batches, Need::Upload]);

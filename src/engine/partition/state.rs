@@ -317,15 +317,15 @@ impl PartitionState {
 
     /// Validates and returns the offset that [`move_log_start`](Self::move_log_start) would use.
     pub(crate) fn check_log_start(&self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
-        let asked = offset.unwrap_or(self.high_watermark);
-        if asked > self.high_watermark || asked < Offset::ZERO {
+        let requested = offset.unwrap_or(self.high_watermark);
+        if requested > self.high_watermark || requested < Offset::ZERO {
             return Err(PartitionError::OffsetOutOfRange {
-                asked,
+                requested,
                 log_start: self.earliest_offset(),
                 end: self.high_watermark,
             });
         }
-        Ok(asked)
+        Ok(requested)
     }
 
     /// Applies a change of leader, epoch, replicas or ISR. Ignores an epoch older than the current one. Returns the new
@@ -430,12 +430,12 @@ impl PartitionState {
             Ok(())
         } else if claimed < current {
             Err(PartitionError::FencedLeaderEpoch {
-                asked: claimed,
+                requested: claimed,
                 current,
             })
         } else {
             Err(PartitionError::UnknownLeaderEpoch {
-                asked: claimed,
+                requested: claimed,
                 current,
             })
         }
@@ -478,7 +478,7 @@ impl PartitionState {
         let log_start = self.earliest_offset();
         if offset < self.log_start.max(log_start) || offset > self.log_end {
             return Err(PartitionError::OffsetOutOfRange {
-                asked: offset,
+                requested: offset,
                 log_start,
                 end: self.log_end,
             });

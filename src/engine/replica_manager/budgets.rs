@@ -13,7 +13,7 @@ use ringmain_io::runtime::Runtime;
 
 /// A packed core keeps at least its caches divided by this, for coordinators and for partitions that have not moved
 /// yet.
-const KEPT_PART: usize = 8;
+const RETAINED_DIVISOR: usize = 8;
 
 /// How much of the tail cache is evicted between two yields.
 const EVICTION_STEP_BYTES: usize = 8 << 20;
@@ -21,8 +21,8 @@ const EVICTION_STEP_BYTES: usize = 8 << 20;
 /// A core's role in packing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Lending {
-    pub is_guest: bool,
-    pub guests: usize,
+    pub is_packed: bool,
+    pub packed_cores: usize,
     /// The percentage of its partitions that a packed core has given up; for a host core, the sum over its packed
     /// cores.
     pub moved_percent: usize,
@@ -80,8 +80,8 @@ impl Budgets {
     fn lent(self, lending: Lending) -> Self {
         // All written partitions move, and so take the tail cache along. Partitions that are only read stay.
         let of_cache = |own: usize, percent: usize| {
-            let lent = (own - own / KEPT_PART).saturating_mul(percent) / 100;
-            match lending.is_guest {
+            let lent = (own - own / RETAINED_DIVISOR).saturating_mul(percent) / 100;
+            match lending.is_packed {
                 true => own - lent,
                 false => own.saturating_add(lent),
             }
@@ -91,7 +91,7 @@ impl Budgets {
         Self {
             tail_cache: of_cache(
                 self.tail_cache,
-                100 * lending.guests.max(usize::from(lending.is_guest)),
+                100 * lending.packed_cores.max(usize::from(lending.is_packed)),
             ),
             index_cache: of_cache(self.index_cache, lending.moved_percent),
             open_segment_count: of_cache(self.open_segment_count, lending.moved_percent),
@@ -165,33 +165,33 @@ mod tests {
     use ringmain_config::{BrokerConfig, BrokerSettings};
 
     #[test]
-    fn caches_change_hands_and_other_budgets_stay_until_their_users_have_left() {
+    fn caches_are_lent_and_other_budgets_stay_until_their_users_have_left() {
         let config = BrokerConfig::from_settings(BrokerSettings::default()).unwrap();
         let own = Budgets::new(config.of_core(0), config.internal_budgets(8), 85);
         assert_eq!(own.lent(Lending::default()), own);
-        let guest = own.lent(Lending {
-            is_guest: true,
+        let packed_core = own.lent(Lending {
+            is_packed: true,
             moved_percent: 100,
             ..Lending::default()
         });
-        let host = |guests, with_partitions, with_connections| {
+        let host = |packed_cores, with_partitions, with_connections| {
             own.lent(Lending {
-                is_guest: false,
-                guests,
-                moved_percent: 100 * guests,
+                is_packed: false,
+                packed_cores,
+                moved_percent: 100 * packed_cores,
                 with_partitions,
                 with_connections,
             })
         };
         let caches = |it: Budgets| [it.tail_cache, it.index_cache, it.open_segment_count];
         for cache in 0..3 {
-            let all = caches(host(7, 7, 7))[cache] + 7 * caches(guest)[cache];
+            let all = caches(host(7, 7, 7))[cache] + 7 * caches(packed_core)[cache];
             assert_eq!(all, 8 * caches(own)[cache]);
         }
-        assert_eq!(guest.open_segment_count, 10);
-        assert_eq!(guest.requests, own.requests);
+        assert_eq!(packed_core.open_segment_count, 10);
+        assert_eq!(packed_core.requests, own.requests);
         let reading = own.lent(Lending {
-            is_guest: true,
+            is_packed: true,
             ..Lending::default()
         });
         assert_eq!(caches(reading)[1..], caches(own)[1..]);

@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until it is dropped.
 pub(super) async fn run_catch_up<R: Runtime>(core: Rc<impl Core<Runtime = R>>) {
     let watch = |_, store| watch_store(Rc::clone(&core), store);
-    core.replicas().keep_each_store(watch).await;
+    core.replicas().run_on_each_store(watch).await;
 }
 
 async fn watch_store<R: Runtime>(core: Rc<impl Core<Runtime = R>>, store: Rc<Store<R>>) {
@@ -29,7 +29,7 @@ async fn watch_store<R: Runtime>(core: Rc<impl Core<Runtime = R>>, store: Rc<Sto
             let image = core.image();
             core.replicas().begin_catching_up(&store).await;
             core.open_partitions(&image).await;
-            core.show_image(&image);
+            core.publish_image(&image);
             drop(lock);
         })
         .detach();

@@ -14,7 +14,7 @@ use ringmain_base::sync::lock;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::{RealRuntime, Runtime};
-use ringmain_storage::{CompactionPace, KEY_BYTES};
+use ringmain_storage::{CompactionThrottle, KEY_BYTES};
 
 /// How often a throttled compaction checks whether it has been cancelled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ const BUFFER_PARTS: u32 = 1 << 16;
 
 /// Runs compaction periodically until the task is dropped. Each pass covers all partitions, and up to
 /// `log.cleaner.threads` passes run at a time.
-pub(crate) async fn keep_compact<R: Runtime>(
+pub(crate) async fn run_compaction<R: Runtime>(
     partitions: ReplicaManager<R>,
     shard_count: usize,
     share: Arc<DiskShare>,
@@ -146,11 +146,11 @@ impl DiskShare {
     }
 
     /// Returns the throttle callback for a core's logs.
-    pub fn pace(self: &Arc<Self>) -> CompactionPace {
+    pub fn pace(self: &Arc<Self>) -> CompactionThrottle {
         self.pace_on::<RealRuntime>()
     }
 
-    pub(super) fn pace_on<R: Runtime>(self: &Arc<Self>) -> CompactionPace {
+    pub(super) fn pace_on<R: Runtime>(self: &Arc<Self>) -> CompactionThrottle {
         let share = Arc::clone(self);
         Rc::new(move |bytes| {
             let wait = share.charge(bytes, R::now());
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_shards_take_turns_with_the_buffer() {
+    fn many_shards_share_a_limited_number_of_tables() {
         let found =
             [(115, 2), (115, 64), (8, 64), (0, 1)].map(|(mib, wanted)| tables(mib << 20, wanted));
         assert_eq!(found, [2, 7, 1, 1]);

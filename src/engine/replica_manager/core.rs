@@ -25,13 +25,13 @@ pub trait Core: Sized + 'static {
     /// `None` on a node without an object store.
     fn tier(&self) -> Option<&Tiering<Self::TierHost>>;
     /// Whether this node is in contact with `leader`, so that its followers here may serve consumers.
-    fn hears_leader(&self, leader: NodeId) -> bool;
+    fn has_leader_contact(&self, leader: NodeId) -> bool;
     /// Returns the image that requests see.
     fn image(&self) -> Arc<MetadataImage>;
     /// Runs [`ReplicaManager::apply`], and updates everything else that depends on the settings.
     async fn open_partitions(&self, image: &Arc<MetadataImage>);
     /// Publishes the image to requests.
-    fn show_image(&self, image: &Arc<MetadataImage>);
+    fn publish_image(&self, image: &Arc<MetadataImage>);
     /// Loads and unloads coordinators after a change of the partitions that this core can write to.
     fn host_coordinators(&self);
     /// Queues a job on any core, behind the calls in its mailbox. A stopping core drops the job.
@@ -45,11 +45,7 @@ pub trait Core: Sized + 'static {
     /// Sends a departing partition's share-partitions ahead of it.
     async fn pass_on_shares(&self, key: PartitionKey, to: ShardId);
     /// Queries another node's replica about a gap. Returns `None` on a timeout.
-    async fn ask_about_gap(
-        self: &Rc<Self>,
-        peer: NodeId,
-        request: GapRequest,
-    ) -> Option<GapResponse>;
+    async fn query_gap(self: &Rc<Self>, peer: NodeId, request: GapRequest) -> Option<GapResponse>;
 
     /// Runs a function on another core. Returns `None` if that core is stopping.
     async fn call<T: Send + 'static>(
@@ -74,6 +70,6 @@ pub trait Core: Sized + 'static {
         self.open_partitions(&image).await;
         drop(opened);
         let _ = Self::Runtime::timeout(OTHERS_TIMEOUT, across_threads(others.recv_async())).await;
-        self.show_image(&image);
+        self.publish_image(&image);
     }
 }

@@ -42,16 +42,16 @@ use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::moves_of;
 
 /// The longest that a client's request waits for one step of a move.
-const PATIENCE: Duration = Duration::from_millis(500);
+const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a move waits for a partition's compaction or retention before it is postponed.
-pub const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
+pub const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a move waits for a batch's transaction verification, which may itself be waiting for a transaction marker
 /// in this partition.
-const OPENING_PATIENCE: Duration = Duration::from_millis(20);
+const VERIFICATION_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long the ready partitions of a set wait for the maintenance of the others.
-const SET_PATIENCE: Duration = Duration::from_millis(20);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// A partition in transit between two shards.
 #[derive(Debug)]
@@ -156,7 +156,7 @@ impl MoveStep {
             match self {
                 Self::Expect(_) if flaw!(MoveWithoutCheckpoint) => {}
                 Self::Expect(from) => {
-                    if let Err(error) = replicas.expect_guests(&from).await {
+                    if let Err(error) = replicas.expect_partitions_from(&from).await {
                         return warn!(%error, "cannot write the checkpoint");
                     }
                 }
@@ -187,11 +187,11 @@ impl MoveStep {
 }
 
 /// Moves partitions off this core. When it resolves, all cores know the new owners. The caller must hold the image
-/// lock, which includes a wait of up to `patience` if compaction or retention is using all of the partitions.
+/// lock, which includes a wait of up to `maintenance_timeout` if compaction or retention is using all of the partitions.
 pub async fn move_to_cores<R: Runtime>(
     core: &impl Core<Runtime = R>,
     mut moves: Owners,
-    patience: Duration,
+    maintenance_timeout: Duration,
 ) -> Handover {
     let (replicas, mut outcome) = (core.replicas(), Handover::default());
     outcome.refuse(&mut moves, |key, to| check_movable(replicas, key, to).err());
@@ -201,7 +201,7 @@ pub async fn move_to_cores<R: Runtime>(
         .map(async |to| Some((to, prepare_target(core, to, &moves).await.err()?)));
     let unprepared: BTreeMap<_, _> = join_all(prepared).await.into_iter().flatten().collect();
     outcome.refuse(&mut moves, |_, to| unprepared.get(&to).cloned());
-    let kept = keep_segments(replicas, &moves, patience).await;
+    let kept = lock_segments(replicas, &moves, maintenance_timeout).await;
     outcome.refuse(&mut moves, |key, _| {
         (!kept.contains_key(&key)).then_some(MoveRefusal::Compacting)
     });
@@ -215,7 +215,7 @@ pub async fn move_to_cores<R: Runtime>(
     outcome.refuse(&mut moves, |key, _| busy.remove(&key));
     let detached = moves
         .keys()
-        .map(|key| R::timeout(PATIENCE, replicas.detach(*key)));
+        .map(|key| R::timeout(STEP_TIMEOUT, replicas.detach(*key)));
     let mut by_target = BTreeMap::<ShardId, Vec<Departed>>::new();
     for ((key, to), detached) in moves.iter().zip(join_all(detached).await) {
         match detached.unwrap_or(Err(MoveRefusal::SlowDisk)) {
@@ -283,7 +283,7 @@ async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result
     }
     for (key, homes) in by_disk.into_values() {
         // Images wait for the move, and must not wait for a stalled disk.
-        let expect = ask(core, [(to, MoveStep::Expect(homes))]);
+        let expect = run_steps(core, [(to, MoveStep::Expect(homes))]);
         if replicas.unless_stalled(key, expect).await != Ok(true) {
             return Err(MoveRefusal::NoCheckpoint);
         }
@@ -292,21 +292,21 @@ async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result
 }
 
 /// Locks out compaction and retention for as many of the partitions as possible within the timeout.
-async fn keep_segments<R: Runtime>(
+async fn lock_segments<R: Runtime>(
     replicas: &ReplicaManager<R>,
     moves: &Owners,
-    patience: Duration,
+    maintenance_timeout: Duration,
 ) -> BTreeMap<PartitionKey, [Permit; 2]> {
     let is_any_ready = Gate::closed();
     let keep = async |key: &PartitionKey| {
         let kept = async {
-            let permits = replicas.get(*key).ok()?.keep_segments().await;
+            let permits = replicas.get(*key).ok()?.lock_segments().await;
             is_any_ready.open();
             Some((*key, permits))
         };
         let given_up = async {
-            let _ = R::timeout(patience, is_any_ready.pass()).await;
-            R::sleep(SET_PATIENCE).await;
+            let _ = R::timeout(maintenance_timeout, is_any_ready.pass()).await;
+            R::sleep(STRAGGLER_TIMEOUT).await;
             None
         };
         or(kept, given_up).await
@@ -345,7 +345,7 @@ pub(super) async fn send_departed(core: &impl Core, mut departed: Vec<Departed>,
         .await;
     }
     join_all(departed.iter().map(|it| core.pass_on_shares(it.key, to))).await;
-    ask(core, [(to, MoveStep::Adopt(departed))]).await;
+    run_steps(core, [(to, MoveStep::Adopt(departed))]).await;
 }
 
 /// Resolves when appends to the partitions have stopped, except for the returned partitions. The caller must release
@@ -357,11 +357,11 @@ pub(super) async fn hold_calls<R: Runtime>(
     // This shard comes last, so that its hold message is queued behind all calls from the other shards.
     for is_own in [false, true] {
         let shards = all_shards(core).filter(|it| (*it == core.replicas().shard()) == is_own);
-        let held = ask(
+        let held = run_steps(
             core,
             shards.map(|it| (it, MoveStep::Hold(Arc::clone(&keys)))),
         );
-        if R::timeout(PATIENCE, held).await != Ok(true) {
+        if R::timeout(STEP_TIMEOUT, held).await != Ok(true) {
             return keys
                 .iter()
                 .map(|key| (*key, MoveRefusal::SlowCalls))
@@ -369,13 +369,13 @@ pub(super) async fn hold_calls<R: Runtime>(
         }
     }
     let refusal = async |&key: &PartitionKey| {
-        if R::timeout(OPENING_PATIENCE, core.verifications_ended(key))
+        if R::timeout(VERIFICATION_TIMEOUT, core.verifications_ended(key))
             .await
             .is_err()
         {
             return Some((key, MoveRefusal::Verifying));
         }
-        if R::timeout(PATIENCE, core.validations_ended(key))
+        if R::timeout(STEP_TIMEOUT, core.validations_ended(key))
             .await
             .is_err()
         {
@@ -395,7 +395,7 @@ pub(super) async fn hold_calls<R: Runtime>(
 
 pub(super) async fn release_calls(core: &impl Core, owners: impl Into<Owners>) {
     let owners = Arc::new(owners.into());
-    ask(
+    run_steps(
         core,
         all_shards(core).map(|it| (it, MoveStep::Release(Arc::clone(&owners)))),
     )
@@ -416,7 +416,7 @@ pub(super) fn all_shards(core: &impl Core) -> impl Iterator<Item = ShardId> {
 }
 
 /// Runs the steps, and returns true if all succeeded.
-async fn ask(core: &impl Core, steps: impl IntoIterator<Item = (ShardId, MoveStep)>) -> bool {
+async fn run_steps(core: &impl Core, steps: impl IntoIterator<Item = (ShardId, MoveStep)>) -> bool {
     let ((done, replies), mut missing) = (flume::unbounded(), 0);
     for (to, step) in steps {
         let done = done.clone();

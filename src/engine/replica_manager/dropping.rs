@@ -148,7 +148,7 @@ impl<R: Runtime> ReplicaManager<R> {
     async fn retire(&self, store: &Store<R>, partition: &Partition<R::Disk>, key: PartitionKey) {
         match store.using_ballast(|| partition.retire()).await {
             Ok(dir) => store
-                .doomed
+                .pending_deletions
                 .add_folder::<R>(dir, partition.file_delete_delay_ms()),
             Err(error) => {
                 warn!(%error, topic_id = %key.topic_id, partition = key.partition,

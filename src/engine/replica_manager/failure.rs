@@ -72,7 +72,7 @@ impl<R: Runtime> ReplicaManager<R> {
                     false => store.stalled.close(),
                 }
             }
-            if self.give_up_failed_stores() {
+            if self.close_failed_stores() {
                 self.find_failed_replicas();
                 self.0.disk_moves_changed.notify_all();
                 on_offline();
@@ -89,7 +89,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Drops the partitions of failed log stores. Returns true if there was anything to drop.
-    pub(super) fn give_up_failed_stores(&self) -> bool {
+    pub(super) fn close_failed_stores(&self) -> bool {
         let mut is_news = false;
         for store in self.stores() {
             let Some(reason) = store.device.as_ref().and_then(|it| it.failure()) else {
@@ -209,7 +209,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs `work` for each log store, including those added later, until that log store fails. Never resolves.
-    pub(crate) async fn keep_each_store<F>(&self, work: impl Fn(Self, Rc<Store<R>>) -> F)
+    pub(crate) async fn run_on_each_store<F>(&self, work: impl Fn(Self, Rc<Store<R>>) -> F)
     where
         F: Future<Output = ()> + 'static,
     {

@@ -18,7 +18,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs until it is dropped.
-    pub async fn keep_saving_high_watermarks(&self) {
+    pub async fn run_high_watermark_checkpoints(&self) {
         let interval = self.config().cluster.high_watermark_checkpoint_interval;
         loop {
             R::sleep(interval).await;

@@ -9,10 +9,10 @@ use futures_lite::future::{or, zip};
 use ringmain_base::log::info;
 
 use super::catching_up::run_catch_up;
-use super::compaction::{DiskShare, keep_compact};
+use super::compaction::{DiskShare, run_compaction};
 use super::core::Core;
-use super::dir_moves::keep_moving;
-use super::removal::keep_short;
+use super::dir_moves::run_disk_moves;
+use super::removal::run_retention;
 use super::{ReplicaManager, store};
 use ringmain_base::TimestampMs;
 use ringmain_config::BrokerConfig;
@@ -33,17 +33,17 @@ impl<R: Runtime> ReplicaManager<R> {
     ) -> Vec<R::Task<()>> {
         let this = self.clone();
         let mut tasks = vec![
-            R::spawn(self.clone().keep_up(Arc::clone(config))),
+            R::spawn(self.clone().run_maintenance(Arc::clone(config))),
             R::spawn(run_catch_up(Rc::clone(core))),
-            R::spawn(async move { this.keep_each_store(Self::keep_measuring_space).await }),
-            R::spawn(keep_short(self.clone())),
+            R::spawn(async move { this.run_on_each_store(Self::run_space_monitor).await }),
+            R::spawn(run_retention(self.clone())),
         ];
         if self.0.dirs.has_map() {
-            tasks.push(R::spawn(keep_moving(Rc::clone(core))));
+            tasks.push(R::spawn(run_disk_moves(Rc::clone(core))));
         }
         if config.cleaner_enable {
             let shard_count = self.0.dirs.shard_count().into();
-            tasks.push(R::spawn(keep_compact(
+            tasks.push(R::spawn(run_compaction(
                 self.clone(),
                 shard_count,
                 compaction,
@@ -53,10 +53,11 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs the background work until the task is dropped.
-    pub async fn keep_up(self, config: Arc<BrokerConfig>) {
+    pub async fn run_maintenance(self, config: Arc<BrokerConfig>) {
         let expiry_interval_ms = config.producer_id_expiration_check_interval_ms;
         let interval_ms = config.checkpoint_interval_ms;
-        let stores = self.keep_each_store(|this, store| this.keep_store_up(store, interval_ms));
+        let stores =
+            self.run_on_each_store(|this, store| this.run_store_maintenance(store, interval_ms));
         let shared = async {
             let mut since_expiry_ms = 0;
             loop {

@@ -60,7 +60,7 @@ impl<R: Runtime> ReplicaManager<R> {
     pub async fn snapshots(&self) -> PartitionSnapshots {
         let risen = self.0.metrics.node().traffic().take_risen(self.0.shard);
         for key in risen {
-            self.keep_changed(Reader::Snapshots, key);
+            self.mark_changed(Reader::Snapshots, key);
         }
         for step in self
             .take_changed(Reader::Snapshots)
@@ -81,7 +81,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 };
                 if snapshot.tier.is_some() {
                     // A tiered replica's age gauges grow even if the replica does not change.
-                    self.keep_changed(Reader::Snapshots, key);
+                    self.mark_changed(Reader::Snapshots, key);
                 }
                 all.put(snapshot);
             }

@@ -290,7 +290,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Marks the replica as changed for the reader's next call.
-    fn keep_changed(&self, reader: Reader, key: PartitionKey) {
+    fn mark_changed(&self, reader: Reader, key: PartitionKey) {
         if let Some(store) = self.store_with(key) {
             store.storage.changed.keep(reader, [key]);
         }
@@ -299,7 +299,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Applies back-pressure: resolves when the logs have memory for more data. Data that the commit log holds may wait
     /// for write-back to its segments; any more means that producers are faster than the device. Waits only for the log
     /// stores for which `is_used` holds.
-    pub(crate) async fn wait_for_room(&self, is_used: impl Fn(&Store<R>) -> bool) {
+    pub(crate) async fn wait_for_capacity(&self, is_used: impl Fn(&Store<R>) -> bool) {
         let bytes_max = || self.budgets().requests + self.0.commit_log_bytes;
         let is_behind = |store: &Rc<Store<R>>| {
             let storage = &store.storage;

@@ -18,12 +18,12 @@ impl<R: Runtime> ReplicaManager<R> {
     ///
     /// # Errors
     /// The checkpoint could not be written.
-    pub async fn expect_guests(&self, from: &[ShardId]) -> std::io::Result<()> {
+    pub async fn expect_partitions_from(&self, from: &[ShardId]) -> std::io::Result<()> {
         for store in self.stores().iter().filter(|it| !it.has_failed()) {
             let dir = self.0.dirs.get(store.dir);
             store
                 .logs
-                .expect_guests(from.iter().filter_map(|it| dir.position_of(*it)))
+                .expect_partitions_from(from.iter().filter_map(|it| dir.position_of(*it)))
                 .await?;
         }
         Ok(())

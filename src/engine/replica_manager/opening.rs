@@ -13,7 +13,7 @@ use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::TopicConfig;
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::runtime::Runtime;
-use ringmain_storage::log_manager::{Found, Slot};
+use ringmain_storage::log_manager::{Slot, StartupScan};
 
 /// A replica that is to be opened.
 type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
@@ -25,12 +25,12 @@ impl<R: Runtime> ReplicaManager<R> {
     ///
     /// Visits only changed partitions. Otherwise, with thousands of partitions, each new one would delay the core's
     /// clients.
-    pub async fn apply(&self, image: &MetadataImage, found: &mut [Found]) {
+    pub async fn apply(&self, image: &MetadataImage, found: &mut [StartupScan]) {
         let rebuild_count = self.0.dirs.rebuild_count();
         let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
         self.0.routes.follow_dirs(&self.0.dirs);
         // A replica of a forgotten directory is reopened only once its old slot is gone.
-        self.give_up_failed_stores();
+        self.close_failed_stores();
         let former_id = self.own_id();
         let mut former = self.0.image.replace(image.clone());
         self.drop_deleted(&former, image).await;
@@ -84,7 +84,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Opens each replica in the log store of its directory. A replica whose directory has failed stays closed.
-    pub(crate) async fn open_all(&self, mut missing: Vec<Missing>, found: &mut [Found]) {
+    pub(crate) async fn open_all(&self, mut missing: Vec<Missing>, found: &mut [StartupScan]) {
         if missing.is_empty() {
             return;
         }
@@ -116,7 +116,8 @@ impl<R: Runtime> ReplicaManager<R> {
         let mut keys = wanted.clone();
         let (this, own) = (self.clone(), Rc::clone(store));
         let opening = local_task(async move {
-            this.open_in(&own, missing, &mut Found::default()).await;
+            this.open_in(&own, missing, &mut StartupScan::default())
+                .await;
             // During a stall, later images may have removed some of these replicas.
             keys.retain(|key| !this.exists(*key) || this.is_assigned_elsewhere(*key));
             if let Some(dropping) = this.drop_from(&own, &keys) {
@@ -132,7 +133,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    async fn open_in(&self, store: &Rc<Store<R>>, missing: Vec<Missing>, found: &mut Found) {
+    async fn open_in(&self, store: &Rc<Store<R>>, missing: Vec<Missing>, found: &mut StartupScan) {
         let is_unknown = |key: &PartitionKey| {
             let id = (key.topic_id, key.partition);
             !found.checkpoints.partitions.contains_key(&id)
@@ -141,12 +142,12 @@ impl<R: Runtime> ReplicaManager<R> {
         let keys = missing.iter().map(|(key, ..)| *key);
         let unknown: HashSet<_> = keys.filter(is_unknown).collect();
         let cores = self.0.dirs.get(store.dir).shard_count();
-        let has_room = store.has_room_for_replicas(unknown.len(), cores).await;
+        let has_room = store.has_space_for_replicas(unknown.len(), cores).await;
         let logs = missing.into_iter().map(|(key, topic, config)| {
             let (this, store) = (self.clone(), Rc::clone(store));
             let folder = format!("{}-{}", topic.name, key.partition);
             let name = folder.clone();
-            let lacks_room = !has_room && unknown.contains(&key);
+            let lacks_space = !has_room && unknown.contains(&key);
             let open = async move |checkpoint, logged| {
                 let mut setup = PartitionSetup {
                     checkpoint,
@@ -155,7 +156,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 };
                 let opened = async {
                     let is_absent = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
-                    if lacks_room
+                    if lacks_space
                         && store
                             .disk()
                             .list_dir(&setup.dir)

@@ -112,7 +112,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let cores = self.0.dirs.get(store.dir).shard_count();
         store.is_ready()
             && (store.postponed.is_behind.get()
-                || (count > 0 && store.has_room_for_replicas(count, cores).await))
+                || (count > 0 && store.has_space_for_replicas(count, cores).await))
     }
 
     /// Makes the next image update visit all topics. The caller must hold the image lock, and apply an image

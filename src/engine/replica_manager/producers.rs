@@ -54,11 +54,11 @@ impl<R: Runtime> ReplicaManager<R> {
         let now = R::timestamp();
         let is_evictable = partition.has_evictable_producer(now, self.producer_budget().idle_ms);
         self.admission().added(count, is_evictable);
-        self.make_room_for_producers(now);
+        self.free_producer_budget(now);
     }
 
     /// If the budget is full and has been exceeded, evicts replayed and copied producers that are idle by their timestamps.
-    pub(crate) fn make_room_for_producers(&self, now: TimestampMs) {
+    pub(crate) fn free_producer_budget(&self, now: TimestampMs) {
         if !self.admission().should_evict_recovered() {
             return;
         }
@@ -105,7 +105,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let budget_bytes = self.budgets().producer_state;
         self.admission()
             .update(self.count_producers(), budget_bytes, now);
-        self.make_room_for_producers(now);
+        self.free_producer_budget(now);
         let mut admission = self.admission();
         let refused = admission.take_refused_count();
         let is_refusing = refused > 0 && admission.is_full();

@@ -103,6 +103,6 @@ fn serves_as_follower<C: Core>(
     partition: &Replica<C::Runtime>,
     is_debugging: bool,
 ) -> bool {
-    let is_heard = |leader| core.hears_leader(leader);
-    !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))
+    let has_contact = |leader| core.has_leader_contact(leader);
+    !partition.is_leader() && (is_debugging || partition.leader().is_some_and(has_contact))
 }

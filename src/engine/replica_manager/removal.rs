@@ -17,7 +17,7 @@ use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
 
 /// Kafka runs the first retention check this long after startup, whatever the interval.
-const FIRST_LOOK_MS: u64 = 30_000;
+const INITIAL_DELAY_MS: u64 = 30_000;
 
 /// The polling interval for scheduled or urgent work.
 const STEP_MS: u64 = 1_000;
@@ -26,30 +26,30 @@ const URGENT_FILE_CHECK_MS: u64 = 10_000;
 
 /// Files pending deletion. Startup removes any that a shutdown left behind.
 #[derive(Default)]
-pub(super) struct Doomed(RefCell<Vec<(Duration, Remains)>>);
+pub(super) struct PendingDeletions(RefCell<Vec<(Duration, PendingDeletion)>>);
 
-enum Remains {
+enum PendingDeletion {
     /// A partition's segments below its checkpointed log start.
     Segments { key: PartitionKey, below: Offset },
     /// The folder of a partition whose topic was deleted.
     Folder(PathBuf),
 }
 
-impl Doomed {
-    fn add<R: Runtime>(&self, remains: Remains, delay_ms: u64) {
+impl PendingDeletions {
+    fn add<R: Runtime>(&self, remains: PendingDeletion, delay_ms: u64) {
         let due = R::now().saturating_add(Duration::from_millis(delay_ms));
         self.0.borrow_mut().push((due, remains));
     }
 
     pub fn add_folder<R: Runtime>(&self, dir: PathBuf, delay_ms: u64) {
-        self.add::<R>(Remains::Folder(dir), delay_ms);
+        self.add::<R>(PendingDeletion::Folder(dir), delay_ms);
     }
 
     /// Returns, for each partition, the offset below which segments are pending deletion.
     fn segments(&self) -> HashMap<PartitionKey, Offset> {
         let mut segments = HashMap::new();
         for (_, remains) in &*self.0.borrow() {
-            if let Remains::Segments { key, below } = remains {
+            if let PendingDeletion::Segments { key, below } = remains {
                 let known = segments.entry(*key).or_insert(*below);
                 *known = (*known).max(*below);
             }
@@ -57,22 +57,22 @@ impl Doomed {
         segments
     }
 
-    fn take_due(&self, now: Duration) -> Vec<Remains> {
-        let mut doomed = self.0.borrow_mut();
-        let due = doomed.extract_if(.., |(due, _)| *due <= now);
+    fn take_due(&self, now: Duration) -> Vec<PendingDeletion> {
+        let mut pending_deletions = self.0.borrow_mut();
+        let due = pending_deletions.extract_if(.., |(due, _)| *due <= now);
         due.map(|(_, remains)| remains).collect()
     }
 }
 
-/// Applies retention periodically until the task is dropped. It may wait for writes, which [`ReplicaManager::keep_up`]
+/// Applies retention periodically until the task is dropped. It may wait for writes, which [`ReplicaManager::run_maintenance`]
 /// drives.
-pub(crate) async fn keep_short<R: Runtime>(partitions: ReplicaManager<R>) {
-    partitions.keep_each_store(keep_store_short).await;
+pub(crate) async fn run_retention<R: Runtime>(partitions: ReplicaManager<R>) {
+    partitions.run_on_each_store(run_store_retention).await;
 }
 
-async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<Store<R>>) {
+async fn run_store_retention<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<Store<R>>) {
     let interval_ms = partitions.config().retention_check_interval_ms;
-    let mut wait_ms = interval_ms.min(FIRST_LOOK_MS);
+    let mut wait_ms = interval_ms.min(INITIAL_DELAY_MS);
     let mut files_due_ms: u64 = 0;
     loop {
         let step_ms = wait_ms.min(STEP_MS);
@@ -103,7 +103,7 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
             true => Duration::MAX,
             false => R::now(),
         };
-        partitions.remove_doomed(&store, now).await;
+        partitions.delete_pending_files(&store, now).await;
     }
 }
 
@@ -111,7 +111,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// # Errors
     /// The checkpoint could not be written, so no file may be deleted.
     async fn apply_retention(&self, store: &Store<R>, now: TimestampMs) -> io::Result<()> {
-        let known = store.doomed.segments();
+        let known = store.pending_deletions.segments();
         let (mut due, access) = (Vec::new(), self.0.tiered.access());
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
@@ -137,7 +137,7 @@ impl<R: Runtime> ReplicaManager<R> {
             }
             R::yield_if_needed().await;
         }
-        store.give_up_segments(&due).await
+        store.schedule_segment_deletion(&due).await
     }
 
     /// Schedules the deletion of segments that are entirely below the partitions' log starts. When it resolves, those
@@ -145,20 +145,20 @@ impl<R: Runtime> ReplicaManager<R> {
     ///
     /// # Errors
     /// The checkpoint could not be written, so no file may be deleted.
-    pub async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
+    pub async fn schedule_segment_deletion(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let given_up = self.for_each_store(|_, store, _| {
             let keys = keys.to_vec();
-            async move { store.give_up_segments(&keys).await }
+            async move { store.schedule_segment_deletion(&keys).await }
         });
         given_up.await.into_iter().collect()
     }
 
     /// Deletes the files whose delay has expired at `now`, by the monotonic clock.
-    async fn remove_doomed(&self, store: &Store<R>, now: Duration) {
-        for remains in store.doomed.take_due(now) {
+    async fn delete_pending_files(&self, store: &Store<R>, now: Duration) {
+        for remains in store.pending_deletions.take_due(now) {
             match remains {
-                Remains::Segments { key, below } => self.remove_segments(key, below).await,
-                Remains::Folder(dir) => {
+                PendingDeletion::Segments { key, below } => self.remove_segments(key, below).await,
+                PendingDeletion::Folder(dir) => {
                     if let Err(error) = store.disk().remove_dir_all(&dir).await {
                         warn!(%error, dir = %dir.display(),
                             "cannot remove the files of a deleted partition; they go at the next start");
@@ -189,8 +189,8 @@ impl<R: Runtime> ReplicaManager<R> {
 }
 
 impl<R: Runtime> Store<R> {
-    /// [`ReplicaManager::give_up_segments`] for the partitions in this log store.
-    async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
+    /// [`ReplicaManager::schedule_segment_deletion`] for the partitions in this log store.
+    async fn schedule_segment_deletion(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let (mut is_any_here, mut starts) = (false, Vec::new());
         let mut stuck_bytes = None;
         for key in keys {
@@ -211,14 +211,14 @@ impl<R: Runtime> Store<R> {
             }
         }
         if let Some(bytes) = stuck_bytes {
-            self.make_room_for_pending(bytes).await?;
+            self.free_space_for_pending(bytes).await?;
         }
         if is_any_here {
             self.using_ballast(|| self.logs.write_checkpoint()).await?;
         }
         for (key, below, delay_ms) in starts {
-            self.doomed
-                .add::<R>(Remains::Segments { key, below }, delay_ms);
+            self.pending_deletions
+                .add::<R>(PendingDeletion::Segments { key, below }, delay_ms);
         }
         Ok(())
     }

@@ -76,7 +76,7 @@ impl<R: Runtime> ReplicaManager<R> {
             self.config().retention_check_interval_ms,
         ))
         .await;
-        self.keep_each_store(async |_, store: Rc<Store<R>>| {
+        self.run_on_each_store(async |_, store: Rc<Store<R>>| {
             let keys: Vec<_> = store.logs.online().into_iter().map(|it| it.0).collect();
             for key in keys {
                 if let Some(Slot::Online(replica)) = store.logs.get(key) {
@@ -90,8 +90,8 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs on a standalone node, which can only detect damage and hide it from readers. Runs until it is dropped.
-    pub(crate) async fn keep_verifying(&self) {
-        self.keep_each_store(async |this: Self, store: Rc<Store<R>>| {
+    pub(crate) async fn run_verification(&self) {
+        self.run_on_each_store(async |this: Self, store: Rc<Store<R>>| {
             let verifying = async {
                 loop {
                     let pace = paced::<R>(SUSPECT_BYTES_PER_SECOND);
@@ -101,18 +101,18 @@ impl<R: Runtime> ReplicaManager<R> {
                     R::tick(SINGLE_NODE_INTERVAL).await;
                 }
             };
-            zip(verifying, this.keep_scrubbing(&store)).await;
+            zip(verifying, this.run_scrubber(&store)).await;
         })
         .await;
     }
 
     /// For a registered node of a cluster. Runs until it is dropped.
-    pub async fn keep_repairing<C: Core>(&self, core: &Rc<C>) {
-        self.keep_each_store(|this, store| this.keep_store_repaired(store, Rc::clone(core)))
+    pub async fn run_repairs<C: Core>(&self, core: &Rc<C>) {
+        self.run_on_each_store(|this, store| this.run_store_repairs(store, Rc::clone(core)))
             .await;
     }
 
-    async fn keep_store_repaired<C: Core>(self, store: Rc<Store<R>>, core: Rc<C>) {
+    async fn run_store_repairs<C: Core>(self, store: Rc<Store<R>>, core: Rc<C>) {
         let (repairs, gaps_found) = (&store.repairs, Notify::new());
         repairs.resume().await;
         let repairing = async {
@@ -131,19 +131,19 @@ impl<R: Runtime> ReplicaManager<R> {
             }
         };
         let filling = async {
-            let ask = async |peer, request| core.ask_about_gap(peer, request).await;
+            let query_peer = async |peer, request| core.query_gap(peer, request).await;
             loop {
                 gaps_found.notified().await;
                 let began_at = R::now();
-                let repaired = Box::pin(repairs.fill_gaps(&ask)).await;
+                let repaired = Box::pin(repairs.fill_gaps(&query_peer)).await;
                 self.0.metrics.count_repairs(repaired);
                 R::sleep(R::now().saturating_sub(began_at).min(FILL_PAUSE_MAX)).await;
             }
         };
-        zip(filling, zip(repairing, self.keep_scrubbing(&store))).await;
+        zip(filling, zip(repairing, self.run_scrubber(&store))).await;
     }
 
-    async fn keep_scrubbing(&self, store: &Store<R>) {
+    async fn run_scrubber(&self, store: &Store<R>) {
         let config = self.config();
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
         let rate = config.disks.scrub_bytes_per_second as f64 / stores as f64;

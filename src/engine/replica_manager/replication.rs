@@ -70,7 +70,7 @@ impl<R: Runtime> ReplicaManager<R> {
             isr_changes.extend(replica.tick(image, config.replica_lag_max, R::now()));
             match replica.is_idle(image) {
                 true => replica.pause_ticks(),
-                false => self.keep_changed(Reader::Replication, key),
+                false => self.mark_changed(Reader::Replication, key),
             }
             if leader.is_some() {
                 log_starts.extend(replica.follow_log_start().map(|start| (replica, start)));
@@ -122,7 +122,7 @@ impl<R: Runtime> ReplicaManager<R> {
             .iter()
             .map(|(partition, _)| partition.key())
             .collect();
-        match self.give_up_segments(&keys).await {
+        match self.schedule_segment_deletion(&keys).await {
             Ok(()) => starts
                 .iter()
                 .for_each(|(partition, start)| partition.log_start_saved(*start)),

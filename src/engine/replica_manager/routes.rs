@@ -23,7 +23,7 @@ pub struct Routes {
     released: Notify,
     sending: RefCell<Rc<Sending>>,
     /// Only one hold at a time waits for the active senders.
-    turn: Semaphore,
+    hold_lock: Semaphore,
 }
 
 /// A caller holds a clone from looking up the owners until it has sent all its calls.
@@ -51,7 +51,7 @@ impl Routes {
             holds: Cell::new(0),
             released: Notify::new(),
             sending: RefCell::new(Sending::begin()),
-            turn: Semaphore::new(1),
+            hold_lock: Semaphore::new(1),
         }
     }
 
@@ -119,7 +119,7 @@ impl Routes {
         self.holds.set(self.holds.get() + 1);
         let this = Rc::clone(self);
         async move {
-            let _turn = this.turn.acquire(1).await;
+            let _permit = this.hold_lock.acquire(1).await;
             let former = this.sending.replace(Sending::begin());
             let ended = former.0.clone();
             drop(former);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_waits_for_those_who_are_sending_and_not_for_later_ones() {
+    fn a_hold_waits_for_active_senders_but_not_for_later_ones() {
         block_on(async {
             let routes = Rc::new(Routes::new(2));
             let before = routes.send(|_| true).await;

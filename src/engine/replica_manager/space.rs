@@ -82,7 +82,7 @@ impl<R: Runtime> Store<R> {
     }
 
     /// Frees space for a log whose old segments can be deleted only once its pending batches are written.
-    pub(crate) async fn make_room_for_pending(&self, pending_bytes: u64) -> io::Result<()> {
+    pub(crate) async fn free_space_for_pending(&self, pending_bytes: u64) -> io::Result<()> {
         let ballast = Arc::clone(&self.ballast);
         let release = move || ballast.release(pending_bytes + SMALL_FILES_BYTES);
         R::resize_ballast(self.disk(), release).await?;
@@ -93,7 +93,7 @@ impl<R: Runtime> Store<R> {
 
     /// Whether each core of the disk may create `count` replicas. They may use the ballast's working space, but not the
     /// space that a startup has released for itself.
-    pub(super) async fn has_room_for_replicas(&self, count: usize, cores: u16) -> bool {
+    pub(super) async fn has_space_for_replicas(&self, count: usize, cores: u16) -> bool {
         self.adjust_ballast().await;
         let space = self.disk().space(&self.path).await.ok();
         space.is_none_or(|space| {

@@ -19,7 +19,7 @@ use ringmain_io::error::with_path;
 use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::CoreStorage;
-use ringmain_storage::log_manager::{Found, StartupReader};
+use ringmain_storage::log_manager::{StartupReader, StartupScan};
 
 /// A commit log entry has 24 bits for the generation. A clean shutdown writes its run's generation plus one.
 const GENERATION_MAX: u64 = (1 << 24) - 1;
@@ -63,7 +63,7 @@ impl DirReaders {
     async fn open_stores<R: Runtime>(
         self,
         setup: StoreSetup,
-    ) -> Result<(Vec<Rc<Store<R>>>, Vec<Found>), String> {
+    ) -> Result<(Vec<Rc<Store<R>>>, Vec<StartupScan>), String> {
         let own = self
             .dirs
             .iter()
@@ -94,7 +94,7 @@ impl StoreSetup {
         position: ShardId,
         reader: Arc<StartupReader>,
         store_count: usize,
-    ) -> Result<(Rc<Store<R>>, Found), String> {
+    ) -> Result<(Rc<Store<R>>, StartupScan), String> {
         let (config, disk) = (&self.config, dirs.disk::<R>(dir));
         let replicas = config.cluster.is_clustered().then(|| {
             let (homes, mut replicas) = (dirs.homes(), folders_of(&self.image, config.node_id));
@@ -109,7 +109,7 @@ impl StoreSetup {
         let found = match (found, dirs.device(dir)) {
             (Err(reason), Some(device)) => {
                 device.fail(&reason);
-                Found::default()
+                StartupScan::default()
             }
             (found, _) => found?,
         };
@@ -125,7 +125,7 @@ impl StoreSetup {
         drop(reader);
         storage.set_noted_keys_bytes_max(self.budgets.noted_keys / store_count);
         storage.set_direct_bytes_min(self.core_config.direct_bytes);
-        storage.set_compaction_pace(self.compaction_share.pace_on::<R>());
+        storage.set_compaction_throttle(self.compaction_share.pace_on::<R>());
         let store = Store::new(
             dirs,
             dir,
@@ -166,7 +166,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Restores the high watermarks, and saves the data that only the old commit logs hold. `found` has one entry per
     /// log store.
-    async fn finish_recovery(&self, mut found: Vec<Found>) -> Result<(), String> {
+    async fn finish_recovery(&self, mut found: Vec<StartupScan>) -> Result<(), String> {
         let finished = self.for_each_store(|this, store, index| {
             let mut found = std::mem::take(&mut found[index]);
             async move {
@@ -224,7 +224,7 @@ impl<R: Runtime> ReplicaManager<R> {
             Ok(())
         })
         .await?;
-        self.give_up_failed_stores();
+        self.close_failed_stores();
         self.find_failed_replicas();
         Ok(())
     }

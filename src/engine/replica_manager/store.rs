@@ -12,7 +12,7 @@ use ringmain_base::log::warn;
 
 use super::offsets_file::OffsetsFile;
 use super::postponed::Postponed;
-use super::removal::Doomed;
+use super::removal::PendingDeletions;
 use super::{OTHER_RESERVE_BYTES, Replica, ReplicaManager};
 use crate::partition::repair::Repairs;
 use ringmain_base::{PartitionKey, ShardId, TimestampMs};
@@ -47,7 +47,7 @@ pub struct Store<R: Runtime> {
     pub repairs: Repairs<R::Disk>,
     /// `None` with one data directory.
     pub(super) device: Option<Arc<Device>>,
-    pub(super) doomed: Doomed,
+    pub(super) pending_deletions: PendingDeletions,
     /// Open while the disk does not respond.
     pub(super) stalled: Gate,
     /// Opens when the shard has dropped the log store's partitions.
@@ -127,7 +127,7 @@ impl<R: Runtime> Store<R> {
             ),
             logs,
             device: dirs.device(dir),
-            doomed: Doomed::default(),
+            pending_deletions: PendingDeletions::default(),
             stalled: Gate::closed(),
             failed: Gate::closed(),
             postponed: Postponed::new(Arc::clone(&dirs.get(dir).late_changes)),
@@ -199,11 +199,11 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Adds a started log store, replacing a failed one of the same directory.
     pub(crate) fn insert_store(&self, store: Rc<Store<R>>) {
-        self.give_up_failed_stores();
+        self.close_failed_stores();
         let list = self.0.stores.latest();
         (list.stores.iter()).for_each(|it| store.logs.inherit_former(&it.logs));
         if let Some(failed) = list.stores.iter().find(|it| it.dir == store.dir) {
-            store.storage.changed.succeed(&failed.storage.changed);
+            store.storage.changed.inherit_marks(&failed.storage.changed);
         }
         let others = list.stores.iter().filter(|it| it.dir != store.dir);
         let mut stores: Vec<_> = others.cloned().collect();
@@ -253,8 +253,12 @@ impl<R: Runtime> ReplicaManager<R> {
         results
     }
 
-    /// One log store's part of [`Self::keep_up`].
-    pub(super) async fn keep_store_up(self, store: Rc<Store<R>>, checkpoint_interval_ms: u64) {
+    /// One log store's part of [`Self::run_maintenance`].
+    pub(super) async fn run_store_maintenance(
+        self,
+        store: Rc<Store<R>>,
+        checkpoint_interval_ms: u64,
+    ) {
         let mut since_checkpoint_ms = 0;
         let mut unrefreshed = Vec::new();
         loop {
@@ -295,7 +299,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Publishes the free space of a log store's directory until the task is dropped.
-    pub(crate) async fn keep_measuring_space(self, store: Rc<Store<R>>) {
+    pub(crate) async fn run_space_monitor(self, store: Rc<Store<R>>) {
         let dirs = self.log_dirs();
         while store.is_first() {
             store.check_presence().await;

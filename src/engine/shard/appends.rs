@@ -279,7 +279,7 @@ impl Shard {
             schema_validation: validation,
             ..partition.ingest(item.produce_version, now)
         };
-        let can_judge = |ids: &BatchIds| {
+        let can_validate = |ids: &BatchIds| {
             self.can_judge_ids(IdCheck {
                 topic,
                 validation,
@@ -289,7 +289,7 @@ impl Shard {
         let is_overdue = deadline(CALL_TIME_MAX);
         let header = BatchHeader::parse(&item.records).ok();
         Ok(
-            match ingest.run_within(Effort::INLINE, &is_overdue, &can_judge, item.records) {
+            match ingest.run_within(Effort::INLINE, &is_overdue, &can_validate, item.records) {
                 Err(error) => Outcome::Appended(self.invalid_batch(
                     item.key,
                     header,
@@ -405,9 +405,14 @@ impl Shard {
         now: TimestampMs,
     ) -> Appended {
         let header = ingested.valid.header;
-        let make_room = || self.replicas().make_room_for_producers(now);
+        let evict_producers = || self.replicas().free_producer_budget(now);
         let produced = partition
-            .append_admitted(ingested, self.replicas().admission_cell(), make_room, now)
+            .append_admitted(
+                ingested,
+                self.replicas().admission_cell(),
+                evict_producers,
+                now,
+            )
             .map_err(|error| self.refuse_batch(key, &header, error, now))?;
         partition.count_cost(produced.bytes);
         self.metrics()

@@ -39,14 +39,14 @@ pub(super) use session::Established;
 
 /// The limit on the process's connections, across all shards. Clones share their state.
 #[derive(Clone)]
-pub struct Places {
+pub struct ConnectionSlots {
     taken: Arc<AtomicUsize>,
     count: usize,
     pub(super) connection_quotas: Arc<ConnectionQuotas>,
     request_quotas: RequestQuotas,
 }
 
-impl Places {
+impl ConnectionSlots {
     /// Enforces the configured limits in addition to `count`. Blocks to resolve host names.
     pub(super) fn with_settings(count: usize, settings: &BrokerSettings) -> Self {
         let limits = ConnectionLimits::from_settings(settings);
@@ -63,20 +63,20 @@ impl Places {
         }
     }
 
-    fn are_taken(&self) -> bool {
+    fn is_reached(&self) -> bool {
         self.taken.load(Ordering::Relaxed) >= self.count
     }
 
-    fn take(&self) -> Place {
+    fn take(&self) -> ConnectionSlot {
         self.taken.fetch_add(1, Ordering::Relaxed);
-        Place(Arc::clone(&self.taken))
+        ConnectionSlot(Arc::clone(&self.taken))
     }
 }
 
 /// One connection's permit, released on drop.
-struct Place(Arc<AtomicUsize>);
+struct ConnectionSlot(Arc<AtomicUsize>);
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -90,7 +90,7 @@ struct Connection {
 
 /// A connection's permits from the node's limits.
 struct Slot {
-    _place: Place,
+    _place: ConnectionSlot,
     /// `None` for a console's connection.
     _permit: Option<ConnectionPermit>,
 }
@@ -101,7 +101,7 @@ pub struct Connections<S> {
     frame_bytes_max: usize,
     may_move: bool,
     budget: RequestBudget,
-    places: Places,
+    connection_limit: ConnectionSlots,
     /// Excludes connections that have been told to close.
     open: RefCell<BTreeMap<u64, Connection>>,
     /// Keyed by the ids of `open`. Empty on a node without a secret for delegation tokens.
@@ -111,13 +111,19 @@ pub struct Connections<S> {
 }
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
-    pub fn new(shard: Rc<Shard>, config: &BrokerConfig, places: Places) -> Rc<Self> {
+    pub fn new(
+        shard: Rc<Shard>,
+        config: &BrokerConfig,
+        connection_limit: ConnectionSlots,
+    ) -> Rc<Self> {
         Rc::new(Self {
-            budget: shard.request_budget().within(places.request_quotas.clone()),
+            budget: shard
+                .request_budget()
+                .within(connection_limit.request_quotas.clone()),
             shard,
             frame_bytes_max: config.socket_request_max_bytes,
             may_move: config.placement.moves_connections,
-            places,
+            connection_limit,
             open: RefCell::default(),
             sasl_sessions: RefCell::default(),
             next_id: Cell::new(0),
@@ -130,7 +136,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     fn pending_connections_max(&self) -> usize {
         const BYTES_PER_CONNECTION: usize = 32 << 10;
         let by_memory = (self.budget.capacity_bytes() / BYTES_PER_CONNECTION).clamp(1024, 4096);
-        let by_files = self.places.count / 2 / usize::from(self.shard.shard_count());
+        let by_files = self.connection_limit.count / 2 / usize::from(self.shard.shard_count());
         by_memory.min(by_files.max(32))
     }
 
@@ -140,16 +146,16 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         socket: &Rc<Socket>,
         permit: Option<ConnectionPermit>,
     ) -> (u64, Rc<ConnectionUnsent>) {
-        if self.places.are_taken() {
+        if self.connection_limit.is_reached() {
             self.warn_of_open_files("all places are taken");
-            self.close_most_silent();
+            self.close_idlest();
         }
         let unsent = ConnectionUnsent::new(Rc::clone(self.shard.unsent()));
         let id = self.insert(Connection {
             socket: Rc::clone(socket),
             unsent: Rc::clone(&unsent),
             slot: Slot {
-                _place: self.places.take(),
+                _place: self.connection_limit.take(),
                 _permit: permit,
             },
         });
@@ -176,7 +182,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
 
     /// Closes the connections that have been idle longest; clients reconnect when they need to. Closes several at a
     /// time, because finding them requires a full scan.
-    fn close_most_silent(&self) {
+    fn close_idlest(&self) {
         const SHARE_DIVISOR: usize = 64;
         let mut open = self.open.borrow_mut();
         let mut silent: Vec<(Instant, u64)> = open
@@ -196,10 +202,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
 
     /// Closes connections that have been idle for `idle_max`.
     pub async fn close_idle(self: Rc<Self>, idle_max: Duration) {
-        const LOOKS: u32 = 10;
+        const CHECKS: u32 = 10;
         const PAUSE_MIN: Duration = Duration::from_millis(10);
         loop {
-            executor::sleep((idle_max / LOOKS).max(PAUSE_MIN)).await;
+            executor::sleep((idle_max / CHECKS).max(PAUSE_MIN)).await;
             let is_idle = |it: &mut Connection| it.socket.moved_at().elapsed() > idle_max;
             let mut open = self.open.borrow_mut();
             for (_, idle) in open.extract_if(.., |_, connection| is_idle(connection)) {
@@ -212,12 +218,12 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     /// Closes connections that have stalled partway through a large request, while other connections wait for its
     /// memory.
     pub async fn free_requests(self: Rc<Self>) {
-        const LOOK_EVERY: Duration = Duration::from_secs(1);
+        const CHECK_INTERVAL: Duration = Duration::from_secs(1);
         /// Short enough that waiting connections get the memory before they time out.
         const SILENCE_MAX: Duration = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX / 2);
         let budget = self.budget.clone();
         loop {
-            executor::tick(LOOK_EVERY).await;
+            executor::tick(CHECK_INTERVAL).await;
             if !budget.is_short() {
                 continue;
             }
@@ -236,7 +242,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         if self.open_files_warnings.allows() {
             warn!(
                 reason,
-                connections_max = self.places.count,
+                connections_max = self.connection_limit.count,
                 "too many connections: those that were silent for the longest time are closed; raise the limit of open files (ulimit -n)"
             );
         }

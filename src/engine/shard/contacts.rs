@@ -70,7 +70,7 @@ impl Shard {
     }
 
     /// Takes no lock if this core itself has had contact with the follower.
-    pub(super) fn hears_follower(&self, node: NodeId, age: Duration) -> bool {
+    pub(super) fn has_follower_contact(&self, node: NodeId, age: Duration) -> bool {
         self.peers().follower_contacts.is_within(node, age)
             || self.node_contacts().is_within(node, age, monotonic_now())
     }

@@ -10,5 +10,5 @@ pub use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 pub use crate::replica_manager::coordinators::partition_of_group;
 pub use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 pub(super) use lag::publish_lag;
-pub(super) use rewinds::{ReadLeaderStarts, keep_rewinding};
+pub(super) use rewinds::{ReadLeaderStarts, run_rewinds};
 pub(crate) use subscriptions::{Sender, TakeHeartbeat};

@@ -15,7 +15,7 @@ use super::coordinators::{
 use super::layout::Layout;
 use super::mailbox::Router;
 use super::messages::{PartitionKey, Replicas, ShardCosts};
-use super::openings::Openings;
+use super::openings::PendingVerifications;
 use super::produce::Produces;
 use super::registry_link::RegistryLink;
 use super::replication::Peers;
@@ -38,7 +38,7 @@ use ringmain_observability::ShardMetrics;
 use ringmain_observability::request_trace::RequestObserver;
 use ringmain_security::image::SecurityImage;
 use ringmain_security::node::NodeSecurity;
-use ringmain_storage::log_manager::Found;
+use ringmain_storage::log_manager::StartupScan;
 
 /// Passes a request to its coordinator, on the coordinator's core.
 pub(super) type TakeRequest = fn(&GroupCoordinators, PartitionKey, Caller, Request);
@@ -53,7 +53,7 @@ pub struct Shard {
     replicas: Replicas,
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
-    openings: Openings,
+    pending_verifications: PendingVerifications,
     shares: Shares,
     append_queues: AppendQueues,
     produces: Produces,
@@ -108,7 +108,7 @@ impl Shard {
             this: this.clone(),
             coordinators,
             transactions,
-            openings: Openings::default(),
+            pending_verifications: PendingVerifications::default(),
             shares: Shares::new(Rc::clone(&budget)),
             append_queues: AppendQueues::new(budgets.queued_batches),
             produces: Produces::default(),
@@ -196,8 +196,8 @@ impl Shard {
         &self.shares
     }
 
-    pub(super) fn openings(&self) -> &Openings {
-        &self.openings
+    pub(super) fn pending_verifications(&self) -> &PendingVerifications {
+        &self.pending_verifications
     }
 
     pub(super) fn append_queues(&self) -> &AppendQueues {
@@ -277,7 +277,9 @@ impl Shard {
     /// Opens and closes partitions according to a new metadata image.
     pub async fn open_partitions(&self, image: &Arc<MetadataImage>) {
         let former = self.replicas().core_config();
-        self.replicas.apply(image, &mut [Found::default()]).await;
+        self.replicas
+            .apply(image, &mut [StartupScan::default()])
+            .await;
         let config = self.replicas().core_config();
         if config.poll != former.poll {
             executor::set_polling_time(config.poll);
@@ -304,7 +306,7 @@ impl Shard {
 
     /// Publishes the new image to requests. **Invariant:** all shards have opened their partitions. A producer that
     /// learned of a partition too early would send several batches, of which only the first might be refused.
-    pub fn show_image(&self, image: &Arc<MetadataImage>) {
+    pub fn publish_image(&self, image: &Arc<MetadataImage>) {
         let former = self.image.replace(own_copy(image));
         self.recent_changes.borrow_mut().follow(&former, image);
         self.router.routes().forget_deleted(&former, image);
@@ -403,12 +405,12 @@ impl Shard {
 
     /// Sends the request to the coordinator of its transactional id.
     pub async fn transact(&self, request: transaction::Request) -> transaction::Reply {
-        self.transact_knowing(request, Vec::new()).await
+        self.transact_with_topic_ids(request, Vec::new()).await
     }
 
     /// Like [`Self::transact`], but a coordinator that does not know all `topic_ids` neither adds nor verifies
     /// partitions.
-    pub(super) async fn transact_knowing(
+    pub(super) async fn transact_with_topic_ids(
         &self,
         request: transaction::Request,
         topic_ids: Vec<TopicId>,

@@ -19,7 +19,7 @@ use ringmain_base::time::monotonic_now;
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 impl Shard {
-    pub(super) fn hears_leader(&self, leader: NodeId) -> bool {
+    pub(super) fn has_leader_contact(&self, leader: NodeId) -> bool {
         // A follower that has just moved to this core has no connection yet.
         let of_node = |it: &NodeContacts| lock(it).is_within(leader, SILENCE_MAX, monotonic_now());
         self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
@@ -52,7 +52,7 @@ impl PartitionCall for SelectReplica {
 
     fn start(mut self, shard: &Rc<Shard>, items: Vec<ReadItem>) -> Replies<Self::Reply> {
         self.0
-            .retain(|node| shard.hears_follower(*node, SILENCE_MAX));
+            .retain(|node| shard.has_follower_contact(*node, SILENCE_MAX));
         let select = |item: &ReadItem| {
             shard.replicas().get(item.key).ok()?.preferred_read_replica(
                 item.offset,

@@ -14,7 +14,7 @@ use super::core::Shard;
 use super::mailbox::Address;
 use super::messages::{Request, ShardCosts};
 use super::replication::status::ReplicaStatus;
-use crate::replica_manager::core_moves::{Handover, MAINTENANCE_PATIENCE, Owners, move_to_cores};
+use crate::replica_manager::core_moves::{Handover, MAINTENANCE_TIMEOUT, Owners, move_to_cores};
 use ringmain_base::ShardId;
 use ringmain_base::compact::SortCompact;
 use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
@@ -33,7 +33,7 @@ impl ShardsHandle {
 
     /// Sends a new image to all shards. Resolves when all have applied it.
     pub async fn publish(&self, image: Arc<MetadataImage>) {
-        let (applied, heard) = flume::bounded(self.0.len());
+        let (applied, acks) = flume::bounded(self.0.len());
         let (opened, opening) = flume::bounded(1);
         let (waiting, others) = flume::bounded(1);
         for address in &self.0 {
@@ -49,24 +49,24 @@ impl ShardsHandle {
         drop((opened, applied));
         let _ = opening.recv_async().await;
         drop(waiting);
-        while heard.recv_async().await.is_ok() {}
+        while acks.recv_async().await.is_ok() {}
     }
 
     /// Makes all shards accept connections. Resolves when they do, or with false if a shard has stopped.
     pub async fn start(&self) -> bool {
-        self.ask_all(|saved| Request::Save { saved }).await
-            && self.ask_all(|started| Request::Start { started }).await
+        self.request_all(|saved| Request::Save { saved }).await
+            && self.request_all(|started| Request::Start { started }).await
     }
 
     /// Sends a request to all shards. Returns true if all responded.
-    async fn ask_all(&self, request: impl Fn(flume::Sender<ShardId>) -> Request) -> bool {
-        let (answers, heard) = flume::bounded(self.0.len());
+    async fn request_all(&self, request: impl Fn(flume::Sender<ShardId>) -> Request) -> bool {
+        let (answers, acks) = flume::bounded(self.0.len());
         for address in &self.0 {
             let _ = address.send_control(request(answers.clone())).await;
         }
         drop(answers);
         let mut count = 0;
-        while heard.recv_async().await.is_ok() {
+        while acks.recv_async().await.is_ok() {
             count += 1;
         }
         count == self.0.len()
@@ -79,12 +79,12 @@ impl ShardsHandle {
         moves: Owners,
         awaits_maintenance: bool,
     ) -> Option<Handover> {
-        let patience = if awaits_maintenance {
-            MAINTENANCE_PATIENCE
+        let maintenance_timeout = if awaits_maintenance {
+            MAINTENANCE_TIMEOUT
         } else {
             Duration::ZERO
         };
-        let handover = self.start_moves(from, moves, patience);
+        let handover = self.start_moves(from, moves, maintenance_timeout);
         handover.recv_async().await.ok()
     }
 
@@ -93,12 +93,12 @@ impl ShardsHandle {
         &self,
         from: ShardId,
         moves: Owners,
-        patience: Duration,
+        maintenance_timeout: Duration,
     ) -> flume::Receiver<Handover> {
         self.spawn_on(from, move |shard| {
             Box::pin(async move {
                 let _lock = shard.replicas().image_lock().acquire(1).await;
-                move_to_cores(&*shard, moves, patience).await
+                move_to_cores(&*shard, moves, maintenance_timeout).await
             })
         })
     }

@@ -36,7 +36,7 @@ pub struct ProduceItem {
 
 /// One partition of a ListOffsets request.
 #[derive(Debug, Clone, Copy)]
-pub struct OffsetQuestion {
+pub struct ListOffsetsQuery {
     pub key: PartitionKey,
     /// Milliseconds, or one of the special values.
     pub timestamp: i64,
@@ -47,10 +47,10 @@ pub struct OffsetQuestion {
 
 /// One partition of an OffsetForLeaderEpoch request.
 #[derive(Debug, Clone, Copy)]
-pub struct EpochQuestion {
+pub struct EpochEndQuery {
     pub key: PartitionKey,
     pub current_epoch: LeaderEpoch,
-    pub asked_epoch: LeaderEpoch,
+    pub requested_epoch: LeaderEpoch,
 }
 
 /// A coordinator's reply to a caller on another shard.

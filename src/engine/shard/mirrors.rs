@@ -14,7 +14,7 @@ use super::messages::{PartitionKey, ShardDisk};
 use super::offsets::Inspect;
 use super::replication::messages::{PeerRequest, PeerResponse};
 use super::runtime::ShardsHandle;
-use super::watermarks::ask_leaders;
+use super::watermarks::query_leaders;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
@@ -117,7 +117,7 @@ impl MirrorPort {
                     }
                 }
                 let mut found = BTreeMap::new();
-                let ranges = ask_leaders(&shard, by_leader).await.into_iter();
+                let ranges = query_leaders(&shard, by_leader).await.into_iter();
                 found.extend(ranges.map(|(key, range)| (key, range.high_watermark)));
                 found
             })
@@ -294,7 +294,7 @@ impl Shard {
     }
 
     /// Returns the partition unless it is moving, because a moving partition accepts no appends.
-    fn resting(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
+    fn unless_moving(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         match self.replicas().is_moving(key) {
             true => Err(PartitionError::NotLeader),
             false => self.writable(key, false),
@@ -304,9 +304,13 @@ impl Shard {
     /// Checkpoints the log start, which a skip may be waiting for. If the checkpoint fails, the skip is refused again,
     /// which retries it.
     async fn save_log_start(&self, key: PartitionKey) {
-        if let Ok(partition) = self.resting(key)
+        if let Ok(partition) = self.unless_moving(key)
             && let Some(start) = partition.unsaved_log_start()
-            && self.replicas().give_up_segments(&[key]).await.is_ok()
+            && self
+                .replicas()
+                .schedule_segment_deletion(&[key])
+                .await
+                .is_ok()
         {
             partition.log_start_saved(start);
         }
@@ -354,7 +358,7 @@ impl PartitionCall for ReadPositions {
         Box::pin(async move {
             let mut replies = Vec::with_capacity(keys.len());
             for key in keys {
-                replies.push(async { shard.resting(key)?.mirror_position().await }.await);
+                replies.push(async { shard.unless_moving(key)?.mirror_position().await }.await);
                 executor::yield_if_needed().await;
             }
             replies
@@ -416,7 +420,7 @@ impl PartitionCall for AppendMirrored {
             let dirs: Vec<_> = items.iter().filter_map(dir_of).collect();
             for (key, append) in items {
                 let (from, bytes) = (append.from, append.batches.len() as u64);
-                let partition = shard.resting(key).map_err(MirrorError::from);
+                let partition = shard.unless_moving(key).map_err(MirrorError::from);
                 replies.push(partition.and_then(|partition| {
                     let records = partition.append_mirrored(append, TimestampMs::now())?;
                     shard.metrics().count_append(records, bytes);
@@ -444,7 +448,9 @@ impl PartitionCall for AppendMirrored {
             };
             let _ = executor::timeout(COMMIT_WAIT_MAX, committed).await;
             let replicas = shard.replicas();
-            replicas.wait_for_room(|it| dirs.contains(&it.dir)).await;
+            replicas
+                .wait_for_capacity(|it| dirs.contains(&it.dir))
+                .await;
             replies
         })
     }
@@ -468,7 +474,7 @@ impl PartitionCall for SealMirrors {
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
         let seal = |key| {
-            let partition = shard.resting(key)?;
+            let partition = shard.unless_moving(key)?;
             let (seal, wait) = partition.seal_mirror(TimestampMs::now())?;
             let committed = executor::spawn_local(async move {
                 executor::timeout(COMMIT_WAIT_MAX, partition.wait_for(wait)).await
@@ -479,7 +485,7 @@ impl PartitionCall for SealMirrors {
         let partitions = shard.replicas().clone();
         Box::pin(async move {
             // After the promotion, nothing would restore a log start that a crash has undone.
-            let saved = partitions.give_up_segments(&keys).await;
+            let saved = partitions.schedule_segment_deletion(&keys).await;
             let saved = saved.map_err(|error| StorageError::Checkpoint(error.to_string()));
             let mut replies = Vec::with_capacity(sealed.len());
             for sealed in sealed {

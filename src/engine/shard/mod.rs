@@ -3,7 +3,7 @@
 //!
 //! Reading order: `calls` (how shards call each other), [`messages`] (their other messages), [`mailbox`] (the
 //! channels), [`coordinators`] (the groups and transactions of this shard), [`core`] (the shard itself, which runs a
-//! replica manager), `appends` (produced batches), [`openings`] (transactional batches), `offsets` (lookups and
+//! replica manager), `appends` (produced batches), [`pending_verifications`] (transactional batches), `offsets` (lookups and
 //! DeleteRecords), [`markers`] (transaction markers), `layout` (core pools), [`connections`], [`runtime`] (all shards
 //! of the process). In a cluster also: `commits` (requests that wait for the ISR), `replication` (connections between
 //! brokers), `contacts` (peer liveness), `verification` (of transactions). Consumers are served by `reads` and share

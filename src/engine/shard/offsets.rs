@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Replies, replies_now};
 use super::core::Shard;
-use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
+use super::messages::{EpochEndQuery, ListOffsetsQuery, PartitionKey, ShardDisk};
 use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError, StorageError};
 use crate::replica_manager::events;
@@ -18,7 +18,7 @@ pub struct ListOffsets;
 
 impl PartitionCall for ListOffsets {
     const LANE: Lane = Lane::Request;
-    type Item = OffsetQuestion;
+    type Item = ListOffsetsQuery;
     type Reply = Result<ListedOffset, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
@@ -62,7 +62,7 @@ pub(crate) struct SearchTiers(pub Duration);
 
 impl PartitionCall for SearchTiers {
     const LANE: Lane = Lane::Tier;
-    type Item = OffsetQuestion;
+    type Item = ListOffsetsQuery;
     type Reply = Result<Option<ListedOffset>, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
@@ -71,7 +71,7 @@ impl PartitionCall for SearchTiers {
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         let deadline = monotonic_now().saturating_add(self.0);
-        let search = |it: OffsetQuestion| {
+        let search = |it: ListOffsetsQuery| {
             let (shard, partition) = (Rc::clone(shard), shard.replicas().get(it.key));
             let request = OffsetRequest {
                 timestamp: it.timestamp,
@@ -108,7 +108,7 @@ pub struct EndOfEpochs;
 
 impl PartitionCall for EndOfEpochs {
     const LANE: Lane = Lane::Request;
-    type Item = EpochQuestion;
+    type Item = EpochEndQuery;
     type Reply = Result<EpochEnd, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
@@ -118,7 +118,7 @@ impl PartitionCall for EndOfEpochs {
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         replies_now(items.into_iter().map(|it| {
             let partition = shard.replicas().get(it.key)?;
-            partition.end_of_epoch(it.current_epoch, it.asked_epoch)
+            partition.end_of_epoch(it.current_epoch, it.requested_epoch)
         }))
     }
 
@@ -133,7 +133,7 @@ pub(crate) struct EndOfRemoteEpochs(pub Duration);
 
 impl PartitionCall for EndOfRemoteEpochs {
     const LANE: Lane = Lane::Tier;
-    type Item = EpochQuestion;
+    type Item = EpochEndQuery;
     type Reply = Result<EpochEnd, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
@@ -142,7 +142,7 @@ impl PartitionCall for EndOfRemoteEpochs {
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         let deadline = monotonic_now().saturating_add(self.0);
-        let find = |it: EpochQuestion| {
+        let find = |it: EpochEndQuery| {
             let shard = Rc::clone(shard);
             executor::spawn_local(async move {
                 if let Some(tiering) = shard.tiering() {
@@ -151,7 +151,7 @@ impl PartitionCall for EndOfRemoteEpochs {
                 }
                 // The partition may have moved to another core meanwhile.
                 let partition = shard.replicas().get(it.key)?;
-                partition.end_of_epoch(it.current_epoch, it.asked_epoch)
+                partition.end_of_epoch(it.current_epoch, it.requested_epoch)
             })
         };
         all_of(items.into_iter().map(find).collect())
@@ -209,11 +209,11 @@ impl PartitionCall for DeleteRecords {
 
 async fn delete_records(
     shard: Rc<Shard>,
-    questions: Vec<(PartitionKey, Option<Offset>)>,
+    requests: Vec<(PartitionKey, Option<Offset>)>,
 ) -> Vec<Result<Offset, PartitionError>> {
     // Concurrently, so that tiered partitions share a commit.
-    let mut deletions = Vec::with_capacity(questions.len());
-    for &(key, before) in &questions {
+    let mut deletions = Vec::with_capacity(requests.len());
+    for &(key, before) in &requests {
         let shard = Rc::clone(&shard);
         deletions.push(executor::spawn_local(async move {
             let partition = shard.replicas().get(key)?;
@@ -227,12 +227,12 @@ async fn delete_records(
         executor::yield_if_needed().await;
     }
     let (answers, partitions) = (all_of(deletions).await, shard.replicas());
-    let moved = questions.iter().zip(&answers).filter(|(_, it)| it.is_ok());
+    let moved = requests.iter().zip(&answers).filter(|(_, it)| it.is_ok());
     let moved: Vec<_> = moved.map(|((key, _), _)| *key).collect();
     if moved.is_empty() {
         return answers;
     }
-    if let Err(error) = partitions.give_up_segments(&moved).await {
+    if let Err(error) = partitions.schedule_segment_deletion(&moved).await {
         let failed = PartitionError::Storage(StorageError::Checkpoint(error.to_string()));
         return answers
             .into_iter()

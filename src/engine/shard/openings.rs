@@ -13,7 +13,7 @@ use super::core::Shard;
 
 use super::messages::{PartitionKey, ProduceItem};
 use crate::partition::PartitionError;
-use crate::partition::producers::verification::{Guard, Opening};
+use crate::partition::producers::verification::{Guard, TransactionStart};
 use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
 use ringmain_coordinator::Text;
 use ringmain_coordinator::transaction::TransactionError;
@@ -36,14 +36,14 @@ struct Waiting {
 
 /// The batches that wait for verification, by transactional id. An id has an entry as long as a task drains its queue.
 #[derive(Default)]
-pub struct Openings {
+pub struct PendingVerifications {
     queues: RefCell<HashMap<Text, VecDeque<Waiting>>>,
     /// For each partition, the number of batches that will be appended once a coordinator has responded.
     expected: RefCell<HashMap<PartitionKey, usize>>,
     pub(super) settled: Notify,
 }
 
-impl Openings {
+impl PendingVerifications {
     /// Whether a batch of the partition waits for a coordinator.
     pub fn is_expected(&self, key: PartitionKey) -> bool {
         self.expected.borrow().contains_key(&key)
@@ -72,19 +72,19 @@ impl Openings {
 
 impl Shard {
     /// Appends the batches now, or queues them to be appended in order.
-    pub(super) fn place_transactional(
+    pub(super) fn append_transactional(
         &self,
         transactional_id: Text,
         items: &mut Vec<ProduceItem>,
     ) -> Appending {
         let now = TimestampMs::now();
-        let mut queues = self.openings().queues.borrow_mut();
+        let mut queues = self.pending_verifications().queues.borrow_mut();
         let queue = queues.get_mut(&transactional_id);
         if queue.is_none() && !items.iter().any(|item| self.guard(item, now).is_some()) {
             drop(queues);
             return self.append_all(items.drain(..).map(Ok));
         }
-        self.openings().expect(items);
+        self.pending_verifications().expect(items);
         let (sender, receiver) = oneshot();
         let waiting = Waiting {
             items: std::mem::take(items),
@@ -96,7 +96,7 @@ impl Shard {
                 queues.insert(transactional_id.clone(), VecDeque::from([waiting]));
                 drop(queues); // the task may begin at once
                 let shard = self.weak();
-                executor::spawn_local(work_off(shard, transactional_id)).detach();
+                executor::spawn_local(drain_queue(shard, transactional_id)).detach();
             }
         }
         Appending::Later(receiver)
@@ -109,7 +109,7 @@ impl Shard {
         if !header.attributes.is_transactional() {
             return None;
         }
-        let opening = Opening {
+        let opening = TransactionStart {
             producer: header.producer(),
             first_sequence: header.base_sequence,
             has_own_epoch: item.produce_version >= OWN_EPOCHS_FROM,
@@ -232,10 +232,10 @@ impl Shard {
 }
 
 /// Drains the queue of one transactional id, call by call.
-async fn work_off(shard: Weak<Shard>, transactional_id: Text) {
+async fn drain_queue(shard: Weak<Shard>, transactional_id: Text) {
     while let Some(shard) = shard.upgrade() {
         let next = {
-            let mut queues = shard.openings().queues.borrow_mut();
+            let mut queues = shard.pending_verifications().queues.borrow_mut();
             let next = queues
                 .get_mut(&transactional_id)
                 .and_then(VecDeque::pop_front);
@@ -249,7 +249,7 @@ async fn work_off(shard: Weak<Shard>, transactional_id: Text) {
         };
         let keys: Vec<PartitionKey> = items.iter().map(|item| item.key).collect();
         let placed = shard.append_verified(&transactional_id, items).await;
-        shard.openings().settle(&keys);
+        shard.pending_verifications().settle(&keys);
         if let Ok(result) = placed.appended().await {
             // The connection may have closed; the batches are in the log regardless.
             let _ = appended.send(result);

@@ -25,7 +25,7 @@ pub struct Hosting {
     /// The host core of each packed core, to which its connections belong.
     pub hosts: BTreeMap<ShardId, ShardId>,
     /// The number of packed cores of each host core, including former ones whose partitions have yet to leave.
-    pub guest_counts: BTreeMap<ShardId, usize>,
+    pub packed_counts: BTreeMap<ShardId, usize>,
     /// For each packed core in `hosts`, the percentage of its partitions that have left.
     pub moved_percent: BTreeMap<ShardId, usize>,
 }
@@ -135,14 +135,14 @@ impl Shard {
 
     fn follow_hosting(&self, hosting: Hosting) {
         let (replicas, id) = (self.replicas(), self.id());
-        let with_partitions = hosting.guest_counts.get(&id).copied().unwrap_or(0);
-        let guests = || hosting.hosts.iter().filter(|it| *it.1 == id).map(|it| it.0);
+        let with_partitions = hosting.packed_counts.get(&id).copied().unwrap_or(0);
+        let packed_cores = || hosting.hosts.iter().filter(|it| *it.1 == id).map(|it| it.0);
         let moved_percent = |it: &ShardId| hosting.moved_percent.get(it).copied().unwrap_or(0);
         let former = replicas.budgets();
         replicas.set_lending(Lending {
-            is_guest: hosting.hosts.contains_key(&id),
-            guests: guests().count(),
-            moved_percent: moved_percent(&id) + guests().map(moved_percent).sum::<usize>(),
+            is_packed: hosting.hosts.contains_key(&id),
+            packed_cores: packed_cores().count(),
+            moved_percent: moved_percent(&id) + packed_cores().map(moved_percent).sum::<usize>(),
             with_partitions,
             with_connections: with_partitions.max(replicas.lending().with_connections),
         });
@@ -205,14 +205,14 @@ impl ShardsHandle {
     }
 
     pub async fn publish_hosting(&self, hosting: &Hosting) {
-        let mut told = Vec::new();
+        let mut updates = Vec::new();
         for shard in 0..self.shard_count() {
             let hosting = hosting.clone();
-            told.push(self.spawn_on(ShardId(shard), |it| {
+            updates.push(self.spawn_on(ShardId(shard), |it| {
                 Box::pin(async move { it.follow_hosting(hosting) })
             }));
         }
-        for done in told {
+        for done in updates {
             // A stopped shard needs no update.
             let _ = done.recv_async().await;
         }

@@ -23,7 +23,7 @@ use crate::partition::replica::commit::AppendFailure;
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{PartitionError, Produced};
 use crate::replica_manager::Store;
-use ringmain_base::spares::{Spares, capacity_bytes};
+use ringmain_base::spares::{FreeList, capacity_bytes};
 use ringmain_base::{PartitionKey, ShardId, TimestampMs};
 use ringmain_coordinator::Text;
 use ringmain_io::executor;
@@ -97,10 +97,10 @@ pub(super) struct Produces {
     /// The parts queued for [`await_commits`], and that task's waker.
     started: RefCell<(Vec<Started>, Option<Waker>)>,
     task: OnceCell<executor::Task<()>>,
-    spare_requests: Spares<Request>,
-    spare_parts: Spares<Box<Part>>,
-    pub spare_batches: Spares<Vec<Appended>>,
-    pub spare_flush_times: Spares<FlushTime>,
+    spare_requests: FreeList<Request>,
+    spare_parts: FreeList<Box<Part>>,
+    pub spare_batches: FreeList<Vec<Appended>>,
+    pub spare_flush_times: FreeList<FlushTime>,
 }
 
 /// A request in progress. Dropping it cancels no append.
@@ -292,7 +292,7 @@ impl Shard {
         let requires_all = part.items.iter().any(|item| item.requires_all);
         let appending = match part.call.transactional_id.take() {
             None => self.append_all(part.items.drain(..).map(Ok)),
-            Some(id) => self.place_transactional(id, &mut part.items),
+            Some(id) => self.append_transactional(id, &mut part.items),
         };
         Started {
             part,
@@ -349,7 +349,7 @@ impl Started {
         // budget. With several disks, a slow disk delays only the requests that write to it.
         let is_used =
             |store: &Store<RealRuntime>| part.keys.iter().any(|it| store.logs.get(it.0).is_some());
-        shard.replicas().wait_for_room(is_used).await;
+        shard.replicas().wait_for_capacity(is_used).await;
         part.times = has_appended.then(|| AppendTimes {
             started_ns: self.at_ns,
             ended_ns: now_ns(),

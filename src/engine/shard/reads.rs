@@ -146,30 +146,32 @@ impl Read {
         // The future is large, so reads from memory reuse one allocation.
         let mut spare = None;
         while reads.peek().is_some() {
-            let (mut lookups, mut kept_bytes) = (Vec::new(), 0);
+            let (mut lookups, mut reserved_bytes) = (Vec::new(), 0);
             while lookups.len() < LOOKUPS_AT_A_TIME {
                 // Until the first partition has records, its grant is kept for it or for its successor.
                 let empty_first = replies.first().filter(|it| bytes_of(it) == 0);
                 let withheld_bytes = empty_first.map_or(0, |_| first_grant);
-                let room = limit.saturating_sub(read_bytes + kept_bytes + withheld_bytes);
+                let remaining_bytes =
+                    limit.saturating_sub(read_bytes + reserved_bytes + withheld_bytes);
                 // If the first partition waits for the object store, a limit of one byte starts the other partitions'
                 // loads too.
-                let room_min = usize::from(
+                let bytes_min = usize::from(
                     matches!(empty_first, Some(Ok(it)) if it.is_loading) && empty_lookups == 0,
                 );
                 let may_start = |it: &GrantedRead| {
                     lookups.is_empty()
-                        || (it.item.bytes_max <= room && lookups.len() < FETCH_LOOKUPS_AT_A_TIME)
+                        || (it.item.bytes_max <= remaining_bytes
+                            && lookups.len() < FETCH_LOOKUPS_AT_A_TIME)
                 };
                 let Some(read) = reads.next_if(may_start) else {
                     break;
                 };
-                let is_read = is_worth_reading(read.item.bytes_max, room, limit)
+                let is_read = is_worth_reading(read.item.bytes_max, remaining_bytes, limit)
                     && empty_lookups < EMPTY_LOOKUPS_MAX;
-                let bytes_max = read
-                    .item
-                    .bytes_max
-                    .min(if is_read { room } else { room_min });
+                let bytes_max =
+                    read.item
+                        .bytes_max
+                        .min(if is_read { remaining_bytes } else { bytes_min });
                 let is_first = read.at_least_one;
                 let future = self.read(shard, read, bytes_max);
                 let mut reading = match spare.take() {
@@ -184,7 +186,7 @@ impl Read {
                     replies.push(reply);
                     spare = Some(reading);
                 } else {
-                    kept_bytes += if is_first { 0 } else { bytes_max };
+                    reserved_bytes += if is_first { 0 } else { bytes_max };
                     let index = replies.len();
                     lookups.push(async move { (index, reading.await) });
                     replies.push(Self::stopping());

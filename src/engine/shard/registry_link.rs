@@ -10,7 +10,7 @@ pub use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
 
 /// The shards' ends of their channels with the registry, and the state that they share with it.
 pub struct RegistryLink {
-    pub questions: flume::Sender<IdQuestion>,
+    pub queries: flume::Sender<SchemaIdQuery>,
     /// Requests that the registries of other nodes forward to this node's registry.
     pub forwarded: flume::Sender<StatsQuery>,
     /// The registry increments this after each change that may invalidate an id that it has allowed.
@@ -21,16 +21,16 @@ pub struct RegistryLink {
 
 /// A query whether the keys or the values of a topic may have these ids.
 #[derive(Debug)]
-pub struct IdQuestion {
+pub struct SchemaIdQuery {
     pub topic: String,
     pub is_key: bool,
     pub strategy: SubjectStrategy,
     pub ids: Vec<SchemaId>,
-    pub answer: flume::Sender<IdAnswer>,
+    pub answer: flume::Sender<SchemaIdVerdict>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum IdAnswer {
+pub enum SchemaIdVerdict {
     Allowed,
     /// Carries the complete error message for the client.
     Refused(SchemaId, String),

@@ -23,8 +23,8 @@ impl Core for Shard {
         self.tiering().map(Rc::as_ref)
     }
 
-    fn hears_leader(&self, leader: NodeId) -> bool {
-        self.hears_leader(leader)
+    fn has_leader_contact(&self, leader: NodeId) -> bool {
+        self.has_leader_contact(leader)
     }
 
     fn replicas(&self) -> &Replicas {
@@ -39,8 +39,8 @@ impl Core for Shard {
         self.open_partitions(image).await;
     }
 
-    fn show_image(&self, image: &Arc<MetadataImage>) {
-        self.show_image(image);
+    fn publish_image(&self, image: &Arc<MetadataImage>) {
+        self.publish_image(image);
     }
 
     fn host_coordinators(&self) {
@@ -56,16 +56,12 @@ impl Core for Shard {
     }
 
     async fn verifications_ended(&self, key: PartitionKey) {
-        while self.openings().is_expected(key) {
-            self.openings().settled.notified().await;
+        while self.pending_verifications().is_expected(key) {
+            self.pending_verifications().settled.notified().await;
         }
     }
 
-    async fn ask_about_gap(
-        self: &Rc<Self>,
-        peer: NodeId,
-        request: GapRequest,
-    ) -> Option<GapResponse> {
+    async fn query_gap(self: &Rc<Self>, peer: NodeId, request: GapRequest) -> Option<GapResponse> {
         match self.request_peer(peer, PeerRequest::Gap(request)).await? {
             PeerResponse::Gap(response) => response,
             _ => None,

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
 
-use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
-use super::coordinators::{keep_rewinding, publish_lag};
+use super::connections::{
+    Acceptor, ConnectionSlots, Connections, ConsoleServer, refuse_until_registered,
+};
+use super::coordinators::{publish_lag, run_rewinds};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
@@ -15,7 +17,7 @@ use super::markers::send_markers;
 use super::messages::{CoordinatorReply, Replicas, Request, ShardDisk};
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
-use super::tiering::keep_tiering;
+use super::tiering::run_shard_tiering;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::replica_manager::ManagerParts;
@@ -73,7 +75,8 @@ impl Shards {
         let (ready_sender, ready) = flume::bounded(cores.len());
         let in_force = super::broker_config(&setup.image, &setup.config);
         let settings = &in_force.as_ref().unwrap_or(&setup.config).settings;
-        let places = Places::with_settings(setup.open_files.connections_max, settings);
+        let connection_limit =
+            ConnectionSlots::with_settings(setup.open_files.connections_max, settings);
         let compaction_share = Arc::new(DiskShare::default());
         let log_dirs = Arc::clone(&link.log_dirs);
         let readers = DirReaders::new(Arc::clone(&log_dirs));
@@ -104,7 +107,7 @@ impl Shards {
                 })),
                 on_stall: Some(Box::new(move |stall| report_stall(&stalling, &stall))),
             };
-            let seed = ShardSeed {
+            let params = ShardParams {
                 shard: ShardId(shard),
                 link: link.clone(),
                 config: Arc::clone(&setup.config),
@@ -115,14 +118,14 @@ impl Shards {
                 listeners,
                 open_segments_max: (setup.open_files.cached_segments_max() / addresses.len())
                     .max(1),
-                places: places.clone(),
+                connection_limit: connection_limit.clone(),
                 compaction_share: Arc::clone(&compaction_share),
                 metrics,
                 ready: ready_sender.clone(),
             };
             let (make_services, ending) = (make_services.clone(), ending.clone());
             handles.push(executor::spawn(settings, is_pinned, move || async move {
-                let result = seed.run(make_services).await;
+                let result = params.run(make_services).await;
                 let _ = ending.send(result.clone());
                 result
             })?);
@@ -133,7 +136,7 @@ impl Shards {
             ready,
             ended,
             log_dirs,
-            connection_quotas: places.connection_quotas,
+            connection_quotas: connection_limit.connection_quotas,
         })
     }
 
@@ -205,7 +208,7 @@ fn report_stall(metrics: &ShardMetrics, stall: &Stall) {
 }
 
 /// The parameters that are sent to a shard's executor to build the shard.
-struct ShardSeed {
+struct ShardParams {
     shard: ShardId,
     link: ClusterLink,
     config: Arc<BrokerConfig>,
@@ -215,13 +218,13 @@ struct ShardSeed {
     inbox: Inbox,
     listeners: Vec<BoundListener>,
     open_segments_max: usize,
-    places: Places,
+    connection_limit: ConnectionSlots,
     compaction_share: Arc<DiskShare>,
     metrics: Arc<ShardMetrics>,
     ready: flume::Sender<()>,
 }
 
-impl ShardSeed {
+impl ShardParams {
     async fn run<S: Service<<ShardDisk as Disk>::File>>(
         self,
         make_services: impl Fn(Rc<Shard>) -> Vec<S>,
@@ -271,7 +274,8 @@ impl ShardSeed {
         }
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
-        let answers = executor::spawn_local(take_answers(Rc::clone(&shard), self.inbox.answers));
+        let answers =
+            executor::spawn_local(receive_notifications(Rc::clone(&shard), self.inbox.answers));
         let watched = Rc::clone(&shard);
         let watching = executor::spawn_local(async move {
             let unload = || watched.host_coordinators(&watched.image());
@@ -280,8 +284,8 @@ impl ShardSeed {
         let giving_way = executor::spawn_local(close_files_on_demand(Rc::clone(&shard)));
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
-        let mut host = Host {
-            connections: Connections::new(Rc::clone(&shard), &config, self.places),
+        let mut runner = ShardRunner {
+            connections: Connections::new(Rc::clone(&shard), &config, self.connection_limit),
             shard,
             config,
             compaction_share: self.compaction_share,
@@ -289,8 +293,8 @@ impl ShardSeed {
             background: Vec::new(),
             link: self.link,
         };
-        let ended = host.take_requests(self.inbox.requests).await;
-        let is_clean = partitions.failing_stalled_disks(host.stop()).await;
+        let ended = runner.take_requests(self.inbox.requests).await;
+        let is_clean = partitions.failing_stalled_disks(runner.stop()).await;
         giving_way.cancel().await;
         watching.cancel().await;
         answers.cancel().await;
@@ -308,7 +312,7 @@ async fn close_files_on_demand(shard: Rc<Shard>) {
     }
 }
 
-async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorReply>) {
+async fn receive_notifications(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorReply>) {
     while let Ok(first) = across_threads(answers.recv_async()).await {
         // Also drain the messages that have arrived meanwhile, without sleeping in between.
         for answer in std::iter::once(first).chain(answers.try_iter()) {
@@ -320,7 +324,7 @@ async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorRepl
 }
 
 /// Handles the shard's control messages.
-struct Host<S> {
+struct ShardRunner<S> {
     shard: Rc<Shard>,
     link: ClusterLink,
     config: Arc<BrokerConfig>,
@@ -331,7 +335,7 @@ struct Host<S> {
     background: Vec<Task<()>>,
 }
 
-impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
+impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
     async fn take_requests(&mut self, requests: flume::Receiver<Request>) -> Result<(), String> {
         while let Ok(request) = across_threads(requests.recv_async()).await {
             match request {
@@ -395,10 +399,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         let (shard, has_peers) = (Rc::clone(&self.shard), peer_listener.is_some());
         self.background.push(executor::spawn_local(async move {
             if !has_peers {
-                return shard.replicas().keep_verifying().await;
+                return shard.replicas().run_verification().await;
             }
             shard.peers().registered.pass().await;
-            shard.replicas().keep_repairing(&shard).await;
+            shard.replicas().run_repairs(&shard).await;
         }));
         for (index, (listener, service)) in self.listeners.drain(..).enumerate() {
             let listener = listener
@@ -445,10 +449,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.background.push(executor::spawn_local(snapshots));
         let lag = publish_lag(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(lag));
-        let rewinds = keep_rewinding(Rc::clone(&self.shard));
+        let rewinds = run_rewinds(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(rewinds));
         if let Some(tiering) = self.shard.tiering() {
-            let tiering = keep_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
+            let tiering = run_shard_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
             self.background.push(executor::spawn_local(tiering));
         }
         Ok(())

@@ -12,10 +12,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::core::Shard;
-use super::registry_link::{IdAnswer, IdQuestion, RegistryLink};
+use super::registry_link::{RegistryLink, SchemaIdQuery, SchemaIdVerdict};
 use crate::partition::{Busy, PartitionError};
 use ringmain_base::TopicId;
-use ringmain_base::limits::{ALLOWED_SCHEMA_IDS_PER_CORE_MAX, SCHEMA_ANSWER_WAIT_MAX};
+use ringmain_base::limits::{ALLOWED_SCHEMA_IDS_PER_CORE_MAX, SCHEMA_REGISTRY_TIMEOUT};
 use ringmain_base::schema_ids::{SchemaId, SchemaValidation, SubjectStrategy};
 use ringmain_config::schema_registry;
 use ringmain_io::executor;
@@ -112,9 +112,9 @@ impl Shard {
             .topic_by_id(check.topic)
             .map(|it| it.name.clone());
         let topic = topic.ok_or(PartitionError::NotHere)?;
-        let confirmed = self
-            .allowed_ids()
-            .confirm(registry, &topic, check, SCHEMA_ANSWER_WAIT_MAX);
+        let confirmed =
+            self.allowed_ids()
+                .confirm(registry, &topic, check, SCHEMA_REGISTRY_TIMEOUT);
         confirmed.await.inspect_err(|error| {
             if !matches!(error, PartitionError::Busy(_)) {
                 self.metrics().count_schema_refusal();
@@ -138,7 +138,7 @@ impl AllowedIds {
                 if (self.timed_out_at.get()).is_some_and(|it| it.elapsed() < PAUSE_AFTER_TIMEOUT) {
                     return Err(silent());
                 }
-                self.ask(registry, topic, scope, ids).await?;
+                self.query_registry(registry, topic, scope, ids).await?;
             }
             Ok(())
         };
@@ -160,7 +160,7 @@ impl AllowedIds {
         scopes.find(|(scope, ids)| ids.iter().any(|it| !self.contains(*scope, it.id)))
     }
 
-    async fn ask(
+    async fn query_registry(
         &self,
         registry: &RegistryLink,
         topic: &str,
@@ -171,7 +171,7 @@ impl AllowedIds {
         let ids = found.iter().map(|it| it.id);
         let ids: Vec<SchemaId> = ids.filter(|id| !self.contains(scope, *id)).collect();
         let (sender, answer) = flume::bounded(1);
-        let question = IdQuestion {
+        let query = SchemaIdQuery {
             topic: topic.to_owned(),
             is_key: scope.is_key,
             strategy: scope.strategy,
@@ -180,8 +180,8 @@ impl AllowedIds {
         };
         let stopped = || unavailable("it has stopped".to_owned());
         registry
-            .questions
-            .try_send(question)
+            .queries
+            .try_send(query)
             .map_err(|error| match error {
                 flume::TrySendError::Full(_) => {
                     unavailable("too many batches wait for it".to_owned())
@@ -189,15 +189,15 @@ impl AllowedIds {
                 flume::TrySendError::Disconnected(_) => stopped(),
             })?;
         match across_threads(answer.recv_async()).await {
-            Ok(IdAnswer::Allowed) => {
+            Ok(SchemaIdVerdict::Allowed) => {
                 self.follow_deletions(registry);
                 if self.deletions.get() == deletions {
                     self.remember(scope, ids);
                 }
                 Ok(())
             }
-            Ok(IdAnswer::Refused(id, message)) => Err(refusal(found, id, message).into()),
-            Ok(IdAnswer::Unavailable(reason)) => Err(unavailable(reason)),
+            Ok(SchemaIdVerdict::Refused(id, message)) => Err(refusal(found, id, message).into()),
+            Ok(SchemaIdVerdict::Unavailable(reason)) => Err(unavailable(reason)),
             Err(_) => Err(stopped()),
         }
     }

@@ -156,7 +156,7 @@ impl TierHost for ShardHost {
 }
 
 /// Runs until the task is dropped.
-pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost>>) {
+pub(super) async fn run_shard_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost>>) {
     let poll = shard.replicas().run_tiering(&tiering);
     let host = &tiering.host;
     zip(poll, zip(host.send_commits(), save_progress(&shard, host))).await;

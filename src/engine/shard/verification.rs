@@ -78,7 +78,7 @@ impl Shard {
 
     async fn add_partitions(&self, request: AddPartitions, topic_ids: Vec<TopicId>) -> Verdicts {
         let request = Request::AddPartitions(request);
-        match self.transact_knowing(request, topic_ids).await {
+        match self.transact_with_topic_ids(request, topic_ids).await {
             Reply::AddPartitions(verdicts) => verdicts,
             _ => Err(TransactionError::NotAvailable),
         }

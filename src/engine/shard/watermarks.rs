@@ -48,11 +48,12 @@ impl PartitionCall for ReadWatermarks {
 }
 
 /// Queries all leaders concurrently. Partitions whose leader does not respond in time are omitted.
-pub(crate) async fn ask_leaders(
+pub(crate) async fn query_leaders(
     shard: &Rc<Shard>,
     by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
 ) -> Vec<(PartitionKey, ReadableRange)> {
-    let start = |(leader, keys)| executor::spawn_local(ask_leader(Rc::clone(shard), leader, keys));
+    let start =
+        |(leader, keys)| executor::spawn_local(query_leader(Rc::clone(shard), leader, keys));
     let tasks: Vec<_> = by_leader.into_iter().map(start).collect();
     let mut ranges = Vec::new();
     for task in tasks {
@@ -61,7 +62,7 @@ pub(crate) async fn ask_leaders(
     ranges
 }
 
-async fn ask_leader(
+async fn query_leader(
     shard: Rc<Shard>,
     leader: NodeId,
     keys: Vec<PartitionKey>,

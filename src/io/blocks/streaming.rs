@@ -52,12 +52,12 @@ pub unsafe fn copy(source: &[u8], target: *mut u8) {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_byte_comes_to_its_place_and_none_beside() {
-        const ROOM: usize = 400;
-        let source: Vec<u8> = (0..ROOM).map(|at| (at % 251) as u8 + 1).collect();
+    fn a_copy_writes_exactly_its_target_range() {
+        const CAPACITY: usize = 400;
+        let source: Vec<u8> = (0..CAPACITY).map(|at| (at % 251) as u8 + 1).collect();
         for skip in 0..65 {
             for len in [0, 1, 15, 63, 64, 65, 127, 128, 300] {
-                let mut target = vec![0; ROOM];
+                let mut target = vec![0; CAPACITY];
                 let piece = &source[skip / 2..skip / 2 + len];
                 // SAFETY: the target is large enough for `skip` and the piece.
                 unsafe { super::copy(piece, target.as_mut_ptr().add(skip)) };

@@ -10,7 +10,7 @@ fn resident_pages(pool: &BlockPool) -> usize {
     let retired = pool.retired.borrow();
     let regions = retired.iter().filter_map(Weak::upgrade).chain(current);
     let count = |it: Arc<Region>| {
-        it.places()
+        it.allocations()
             .pages
             .iter()
             .filter(|page| page.is_resident)
@@ -25,7 +25,7 @@ fn filled(pool: &BlockPool, bytes: &[u8]) -> Bytes {
 }
 
 #[test]
-fn what_was_put_in_is_shared_while_more_comes() {
+fn appended_bytes_can_be_shared_during_further_appends() {
     let pool = BlockPool::new(PAGE);
     for (skip, capacity) in [(0, 4096), (1, 9_000), (4_095, 2 * POOLED_BYTES_MIN)] {
         let mut buffer = pool.buffer(skip, capacity);
@@ -38,7 +38,7 @@ fn what_was_put_in_is_shared_while_more_comes() {
         {
             let piece = vec![(all.len() % 251) as u8; len];
             if !buffer.push(&piece) {
-                assert!(len > buffer.room());
+                assert!(len > buffer.remaining());
                 continue;
             }
             all.extend(piece);
@@ -72,7 +72,7 @@ fn a_copy_is_padded_to_whole_blocks() {
 }
 
 #[test]
-fn what_is_held_keeps_its_bytes_whatever_comes_and_goes() {
+fn live_buffers_are_unaffected_by_other_allocations() {
     let pool = BlockPool::new(4 * PAGE);
     let mut random = SimRandom::new(1);
     let mut held: VecDeque<(u8, Bytes)> = VecDeque::new();
@@ -100,7 +100,7 @@ fn what_is_held_keeps_its_bytes_whatever_comes_and_goes() {
 }
 
 #[test]
-fn unused_pages_go_back_once_nothing_more_is_taken() {
+fn unused_pages_are_released_once_allocations_stop() {
     let pool = BlockPool::new(4 * PAGE);
     let long = vec![1; 3 * PAGE / 2];
     let kept = filled(&pool, &long);

@@ -51,7 +51,7 @@ struct Queue {
     ticks: Cell<u32>,
     is_watched: Cell<bool>,
     /// Notified at each tick while the device is stalled or failed.
-    troubled: Notify,
+    stalled_or_failed: Notify,
 }
 
 #[derive(Clone, Copy)]
@@ -185,7 +185,7 @@ impl Queue {
             in_flight: RefCell::default(),
             ticks: Cell::new(0),
             is_watched: Cell::new(false),
-            troubled: Notify::new(),
+            stalled_or_failed: Notify::new(),
         });
         QUEUES.with_borrow_mut(|all| all.push(Rc::clone(&queue)));
         Ok(queue)
@@ -204,7 +204,7 @@ impl Queue {
                     let reason = "the disk does not respond";
                     return Err::<T, _>(io::Error::new(io::ErrorKind::TimedOut, reason));
                 }
-                self.troubled.notified().await;
+                self.stalled_or_failed.notified().await;
             }
         };
         // In this order, nothing that completes after a failure is acknowledged.
@@ -287,11 +287,11 @@ impl Queue {
                 probe.start();
             }
             if device.is_stalled() {
-                self.troubled.notify_all();
+                self.stalled_or_failed.notify_all();
             }
         }
         self.is_watched.set(false);
-        self.troubled.notify_all();
+        self.stalled_or_failed.notify_all();
     }
 
     fn oldest(&self, counts: impl Fn(&Started) -> bool) -> Duration {

@@ -4,7 +4,7 @@ use futures_lite::future::{poll_once, zip};
 
 use super::*;
 use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::executor::testing::{PATIENCE, on_an_executor, run, run_on};
+use crate::executor::testing::{TEST_TIMEOUT, on_an_executor, run, run_on};
 use crate::executor::{sleep, spawn_local, timeout};
 use crate::real_disk::{RealDisk, RealFile};
 use ringmain_config::io::IoBackend;
@@ -31,7 +31,10 @@ async fn write_and_flush(disk: &RealDisk, path: &Path) -> io::Result<()> {
 #[test]
 fn a_hung_device_stalls_and_fails_while_another_works() {
     on_an_executor(|dir| async move {
-        let (hung, healthy) = (Device::new(Duration::from_secs(1)), Device::new(PATIENCE));
+        let (hung, healthy) = (
+            Device::new(Duration::from_secs(1)),
+            Device::new(TEST_TIMEOUT),
+        );
         let (reader, _writer) = rustix::pipe::pipe().unwrap();
         let (_release, held) = mpsc::channel::<()>();
         let call = blocking(Some(&hung), Kind::Change, move || Ok(held.recv().is_ok()));
@@ -41,7 +44,7 @@ fn a_hung_device_stalls_and_fails_while_another_works() {
             disk.create_dir_all(&dir.join("a")).await.unwrap();
             write_and_flush(&disk, &dir.join("a/file")).await.unwrap();
         };
-        let ((read, call), ()) = timeout(PATIENCE, zip(hanging, working)).await.unwrap();
+        let ((read, call), ()) = timeout(TEST_TIMEOUT, zip(hanging, working)).await.unwrap();
         let expected = "the disk has failed (it has not responded for 1 s)";
         assert_eq!(read.unwrap_err().to_string(), expected);
         assert_eq!(call.unwrap_err().to_string(), expected);
@@ -59,7 +62,7 @@ fn on_epoll_hung_reads_hold_up_neither_writes_nor_another_device() {
     let home = crate::test_dir();
     let dir = home.path().to_owned();
     run_on(IoBackend::Epoll, move || async move {
-        let (hung, healthy) = (Device::new(PATIENCE), Device::new(PATIENCE));
+        let (hung, healthy) = (Device::new(TEST_TIMEOUT), Device::new(TEST_TIMEOUT));
         let (reader, writer) = rustix::pipe::pipe().unwrap();
         let start_read = |_| {
             let (hung, reader) = (hung.clone(), reader.try_clone().unwrap());
@@ -133,7 +136,7 @@ fn only_a_change_that_the_device_refuses_fails_it() {
             (Kind::Change, Errno::NOENT, false),
             (Kind::Lookup, Errno::IO, false),
         ] {
-            let device = Device::new(PATIENCE);
+            let device = Device::new(TEST_TIMEOUT);
             let failing = move || Err::<(), _>(io::Error::from(errno));
             assert!(blocking(Some(&device), kind, failing).await.is_err());
             assert_eq!(device.failure().is_some(), fails, "{kind:?} {errno}");
@@ -146,8 +149,8 @@ fn long_work_fails_the_device_only_if_a_probe_hangs_too() {
     let dir = crate::test_dir();
     let (file, fifo) = (dir.path().join("file"), dir.path().join("fifo"));
     std::fs::write(&file, "").unwrap();
-    let slow = || thread::sleep(PATIENCE / 80);
-    Device::new(PATIENCE).run(&file, slow).unwrap();
+    let slow = || thread::sleep(TEST_TIMEOUT / 80);
+    Device::new(TEST_TIMEOUT).run(&file, slow).unwrap();
 
     // Opening it waits for a reader.
     rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU).unwrap();
@@ -160,7 +163,7 @@ fn long_work_fails_the_device_only_if_a_probe_hangs_too() {
 #[test]
 fn a_failure_closes_the_files_that_responses_still_hold() {
     on_an_executor(|dir| async move {
-        let device = Device::new(PATIENCE);
+        let device = Device::new(TEST_TIMEOUT);
         let (disk, path) = (RealDisk::on(Some(device.clone())), dir.join("held"));
         let file = disk.open(&path, OpenMode::Create).await.unwrap();
         let _spliced = RealFile::splice_source(&file.share().unwrap());
@@ -174,7 +177,7 @@ fn a_failure_closes_the_files_that_responses_still_hold() {
         device.fail("a test says so");
         let started = std::time::Instant::now();
         while count() > 0 {
-            assert!(started.elapsed() < PATIENCE);
+            assert!(started.elapsed() < TEST_TIMEOUT);
             sleep(Duration::from_millis(1)).await;
         }
         assert!(file.read_at(0, 1).await.is_err());

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::*;
 
 /// Longer than anything takes on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn settings(name: &str, core: usize) -> ExecutorSettings {
     ExecutorSettings {
@@ -62,9 +62,9 @@ pub fn on_an_executor<F: Future<Output = ()> + 'static>(
 
 /// Lets the executor's other tasks run until `condition` holds.
 pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TEST_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
+        assert!(Instant::now() < end, "{what}: not within {TEST_TIMEOUT:?}");
         sleep(Duration::from_millis(5)).await;
     }
 }

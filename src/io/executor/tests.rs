@@ -79,7 +79,7 @@ fn on_epoll_no_wakeup_from_another_thread_is_lost() {
         false,
         work,
     );
-    is_done.recv_timeout(PATIENCE).unwrap();
+    is_done.recv_timeout(TEST_TIMEOUT).unwrap();
     executor.and_then(ExecutorHandle::join).unwrap();
 }
 
@@ -196,7 +196,7 @@ fn a_task_that_stalls_its_executor_is_named_while_it_does_and_after() {
         reported.recv().expect("the watchdog lives");
     }
 
-    let (stalls, told) = mpsc::channel();
+    let (stalls, reports) = mpsc::channel();
     let (report, reported) = mpsc::channel();
     let mut watched = settings("stalled", cores()[0]);
     watched.on_stall = Some(Box::new(move |stall: Stall| {
@@ -206,9 +206,9 @@ fn a_task_that_stalls_its_executor_is_named_while_it_does_and_after() {
     spawn_pinned(watched, move || async move {
         spawn_local(wait_for_the_report(reported)).await;
         // The watchdog's next check may be late, and find the executor in another task.
-        while told.recv().expect("the executor is watched").is_over {}
+        while reports.recv().expect("the executor is watched").is_over {}
         let after = loop {
-            match told.try_recv() {
+            match reports.try_recv() {
                 Ok(stall) => break stall,
                 Err(_) => sleep(Duration::from_millis(10)).await,
             }
@@ -222,7 +222,7 @@ fn a_task_that_stalls_its_executor_is_named_while_it_does_and_after() {
 }
 
 #[test]
-fn the_heart_beats_quickly_only_while_there_is_work() {
+fn the_heartbeat_is_fast_only_while_there_is_work() {
     let start = Instant::now();
     let mut pace = HeartbeatPace::new(start);
     let mut now = start;

@@ -142,8 +142,8 @@ fn part(from: &Reading, to: &Reading) -> CoreTime {
     let busy = grown(|it| it.busy).min(all);
     let idle = all - busy;
     let on_core = grown(|it| it.on_core);
-    let looked = grown(|it| it.active).saturating_sub(grown(|it| it.busy));
-    let polling = on_core.saturating_sub(busy).max(looked).min(idle);
+    let between_tasks = grown(|it| it.active).saturating_sub(grown(|it| it.busy));
+    let polling = on_core.saturating_sub(busy).max(between_tasks).min(idle);
     // A thread that is neither running nor runnable is asleep. A wait in the middle of a task counts as busy.
     let awake = on_core + grown(|it| it.delayed);
     let delayed = awake.saturating_sub(busy + polling).min(idle - polling);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_tells_how_long_a_thread_ran() {
+    fn the_kernel_reports_how_long_a_thread_ran() {
         // The kernel updates the figure when the thread is descheduled.
         std::thread::sleep(Duration::from_millis(1));
         assert!(ThreadTimes::of_this_thread().read().on_core > Duration::ZERO);

@@ -16,13 +16,13 @@ use super::running::{Running, TaskName};
 use super::times::{Scheduled, ThreadTimes};
 
 /// Twice the heartbeat period of an idle executor. A task that runs through two checks without yielding is a stall.
-const LOOK_PERIOD: Duration = Duration::from_millis(200);
+const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
 /// This many checks last longer than a dormant executor's heartbeat period.
-const DORMANT_LOOKS: u32 = 8;
+const DORMANT_CHECKS: u32 = 8;
 
 /// The time of the last check, and of the last check that was late because the whole process was paused.
-static LOOKS: Mutex<Option<(Instant, Option<Instant>)>> = Mutex::new(None);
+static LAST_CHECK: Mutex<Option<(Instant, Option<Instant>)>> = Mutex::new(None);
 
 static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
 
@@ -36,8 +36,8 @@ struct Watched {
     beats: Arc<Beats>,
     /// The heartbeat count at the last check.
     beats_seen: u64,
-    looks_without_beat: u32,
-    heart: Waker,
+    checks_without_beat: u32,
+    task_waker: Waker,
     running: &'static Running,
     thread: ThreadTimes,
     stalls: StallWatch,
@@ -75,10 +75,10 @@ pub fn start() {
 
 /// Whether the process was paused within the last `window`. Pauses under 400 ms may go unnoticed.
 pub fn was_paused_within(window: Duration) -> bool {
-    let looks = *LOOKS.lock().unwrap_or_else(PoisonError::into_inner);
+    let looks = *LAST_CHECK.lock().unwrap_or_else(PoisonError::into_inner);
     looks.is_some_and(|(last, late)| {
         // The caller may have resumed before the watchdog thread.
-        last.elapsed() > 2 * LOOK_PERIOD || late.is_some_and(|at| at.elapsed() < window)
+        last.elapsed() > 2 * CHECK_PERIOD || late.is_some_and(|at| at.elapsed() < window)
     })
 }
 
@@ -86,20 +86,20 @@ fn watch_forever() {
     let mut late = None;
     let mut last = Instant::now();
     loop {
-        thread::sleep(LOOK_PERIOD);
+        thread::sleep(CHECK_PERIOD);
         let now = Instant::now();
         let elapsed = now.duration_since(last);
         last = now;
-        if elapsed > 2 * LOOK_PERIOD {
+        if elapsed > 2 * CHECK_PERIOD {
             late = Some(now);
         }
-        *LOOKS.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, late));
+        *LAST_CHECK.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, late));
         for watched in &mut *WATCHED.lock().unwrap_or_else(PoisonError::into_inner) {
             let beats = watched.beats.count.load(Ordering::Relaxed);
             let is_dormant = watched.beats.is_dormant.load(Ordering::Relaxed);
-            watched.looks_without_beat =
+            watched.checks_without_beat =
                 match std::mem::replace(&mut watched.beats_seen, beats) == beats {
-                    true => watched.looks_without_beat.saturating_add(1),
+                    true => watched.checks_without_beat.saturating_add(1),
                     false => 0,
                 };
             let running = watched.running.now();
@@ -112,14 +112,15 @@ fn watch_forever() {
                 .saturating_sub(watched.stalls.scheduled.delayed);
             let may_be_parked = match is_dormant {
                 true => {
-                    watched.looks_without_beat > DORMANT_LOOKS || delay >= super::PREEMPT_PERIOD / 2
+                    watched.checks_without_beat > DORMANT_CHECKS
+                        || delay >= super::PREEMPT_PERIOD / 2
                 }
-                false => watched.looks_without_beat > 0,
+                false => watched.checks_without_beat > 0,
             };
             if may_be_parked {
-                watched.heart.wake_by_ref();
+                watched.task_waker.wake_by_ref();
             }
-            let stall = watched.stalls.look(elapsed, running, scheduled);
+            let stall = watched.stalls.check(elapsed, running, scheduled);
             if let Some((stall, on_stall)) = stall.zip(watched.on_stall.as_mut()) {
                 on_stall(stall);
             }
@@ -138,7 +139,7 @@ struct StallWatch {
 
 impl StallWatch {
     /// `elapsed` is the time since the last check. Returns a stall that has just begun or ended.
-    fn look(
+    fn check(
         &mut self,
         elapsed: Duration,
         running: Option<(u64, &TaskName)>,
@@ -155,7 +156,7 @@ impl StallWatch {
             });
         };
         // If the watchdog itself was delayed, with the whole process or machine, the sample proves nothing.
-        if elapsed > 2 * LOOK_PERIOD {
+        if elapsed > 2 * CHECK_PERIOD {
             return None;
         }
         let is_new = self.stall.is_none();
@@ -174,18 +175,18 @@ impl StallWatch {
 }
 
 /// Keeps an executor registered with the watchdog until it is dropped.
-pub struct Pulse(Arc<Beats>);
+pub struct WatchdogHandle(Arc<Beats>);
 
-impl Pulse {
-    /// Must be called on the executor's thread. `heart` wakes any of its tasks. Any task may call [`beat`](Self::beat),
+impl WatchdogHandle {
+    /// Must be called on the executor's thread. `task_waker` wakes any of its tasks. Any task may call [`beat`](Self::beat),
     /// at least twice per check.
-    pub fn new(heart: Waker, on_stall: Option<OnStall>) -> Self {
+    pub fn new(task_waker: Waker, on_stall: Option<OnStall>) -> Self {
         let beats = Arc::<Beats>::default();
         let watched = Watched {
             beats: Arc::clone(&beats),
             beats_seen: 0,
-            looks_without_beat: 0,
-            heart,
+            checks_without_beat: 0,
+            task_waker,
             running: Running::of_this_thread(),
             thread: ThreadTimes::of_this_thread(),
             stalls: StallWatch::default(),
@@ -205,12 +206,12 @@ impl Pulse {
     }
 }
 
-impl Drop for Pulse {
+impl Drop for WatchdogHandle {
     fn drop(&mut self) {
         let mut all = WATCHED.lock().unwrap_or_else(PoisonError::into_inner);
         let place = all.iter().position(|it| Arc::ptr_eq(&it.beats, &self.0));
         let watched = place.map(|place| all.swap_remove(place));
-        // Dropped outside the lock, because dropping the waker may drop a task that has a `Pulse` too.
+        // Dropped outside the lock, because dropping the waker may drop a task that has a `WatchdogHandle` too.
         drop(all);
         drop(watched);
     }
@@ -224,45 +225,45 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Heart(AtomicU64);
+    struct CountingWaker(AtomicU64);
 
-    impl Wake for Heart {
+    impl Wake for CountingWaker {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     #[test]
-    fn a_heart_that_stands_still_is_woken_until_it_is_gone() {
+    fn an_executor_without_heartbeats_is_woken_until_it_unregisters() {
         start();
-        let heart = Arc::new(Heart::default());
-        let pulse = Pulse::new(Waker::from(Arc::clone(&heart)), None);
+        let task_waker = Arc::new(CountingWaker::default());
+        let watchdog_handle = WatchdogHandle::new(Waker::from(Arc::clone(&task_waker)), None);
         let end = Instant::now() + Duration::from_secs(30);
-        while heart.0.load(Ordering::Relaxed) < 2 {
+        while task_waker.0.load(Ordering::Relaxed) < 2 {
             assert!(Instant::now() < end, "nobody woke it");
-            thread::sleep(LOOK_PERIOD / 4);
+            thread::sleep(CHECK_PERIOD / 4);
         }
-        drop(pulse);
-        assert_eq!(Arc::strong_count(&heart), 1);
+        drop(watchdog_handle);
+        assert_eq!(Arc::strong_count(&task_waker), 1);
     }
 
     #[test]
-    fn who_runs_at_two_looks_without_a_pause_stalls_until_it_pauses() {
+    fn a_task_that_runs_through_two_checks_is_a_stall_until_it_yields() {
         let name = TaskName::Text("a request Metadata".into());
         let ms = Duration::from_millis;
         let mut watch = StallWatch::default();
         let mut on_core = Duration::ZERO;
-        let mut look = |elapsed, run: Option<u64>| {
+        let mut check = |elapsed, run: Option<u64>| {
             on_core += ms(50);
             let scheduled = Scheduled {
                 on_core,
                 delayed: on_core / 5,
             };
-            watch.look(elapsed, run.map(|run| (run, &name)), scheduled)
+            watch.check(elapsed, run.map(|run| (run, &name)), scheduled)
         };
         let stall = |looks: u32, is_over| Stall {
             task: "a request Metadata".to_owned(),
-            lasted: looks * LOOK_PERIOD,
+            lasted: looks * CHECK_PERIOD,
             on_core: looks * ms(50),
             delayed: looks * ms(10),
             is_over,
@@ -280,10 +281,10 @@ mod tests {
             (None, None),
             (Some(9), None),
         ];
-        for (step, (run, told)) in table.into_iter().enumerate() {
-            assert_eq!(look(LOOK_PERIOD, run), told, "step {step}");
+        for (step, (run, expected_report)) in table.into_iter().enumerate() {
+            assert_eq!(check(CHECK_PERIOD, run), expected_report, "step {step}");
         }
-        assert_eq!(look(ms(30_000), Some(9)), None, "all was stopped");
-        assert_eq!(look(LOOK_PERIOD, Some(9)), Some(stall(1, false)));
+        assert_eq!(check(ms(30_000), Some(9)), None, "all was stopped");
+        assert_eq!(check(CHECK_PERIOD, Some(9)), Some(stall(1, false)));
     }
 }

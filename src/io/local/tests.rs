@@ -44,7 +44,7 @@ impl Sleeper {
 }
 
 #[test]
-fn a_semaphore_that_shrinks_below_what_is_held_and_wanted_strands_nobody() {
+fn a_semaphore_that_shrinks_below_held_and_wanted_permits_starves_no_waiter() {
     let (sleeper, semaphore) = (Sleeper::new(), Semaphore::new(10));
     let held = semaphore.try_acquire(8);
     let mut large = pin!(semaphore.acquire(6));
@@ -77,7 +77,7 @@ fn oneshot_delivers_to_a_waiting_receiver() {
 }
 
 #[test]
-fn oneshot_tells_the_receiver_that_the_sender_was_dropped() {
+fn oneshot_notifies_the_receiver_that_the_sender_was_dropped() {
     let sleeper = Sleeper::new();
     let (sender, receiver) = oneshot::<u8>();
     let mut receiver = pin!(receiver);
@@ -100,7 +100,7 @@ fn oneshot_gives_the_value_back_when_the_receiver_is_gone_and_keeps_no_waker() {
 }
 
 #[test]
-fn a_ring_between_creation_and_first_poll_is_not_missed() {
+fn a_notification_between_creation_and_first_poll_is_not_missed() {
     let sleeper = Sleeper::new();
     let notify = Notify::new();
     let mut before = pin!(notify.notified());
@@ -111,7 +111,7 @@ fn a_ring_between_creation_and_first_poll_is_not_missed() {
 }
 
 #[test]
-fn a_ring_wakes_every_waiter_once() {
+fn a_notification_wakes_every_waiter_once() {
     let notify = Notify::new();
     let sleepers: Vec<_> = (0..100).map(|_| Sleeper::new()).collect();
     let mut waits: Vec<_> = sleepers
@@ -135,13 +135,13 @@ fn a_ring_wakes_every_waiter_once() {
 fn a_dropped_wait_takes_its_own_waker_and_no_other() {
     let notify = Notify::new();
     let (early, late) = (Sleeper::new(), Sleeper::new());
-    let mut rung = Box::pin(notify.notified());
-    assert_eq!(early.poll(rung.as_mut()), Poll::Pending);
+    let mut first_wait = Box::pin(notify.notified());
+    assert_eq!(early.poll(first_wait.as_mut()), Poll::Pending);
     notify.notify_all();
     // The next waiter gets the slot that the first waiter had before the notification.
     let mut waiting = Box::pin(notify.notified());
     assert_eq!(late.poll(waiting.as_mut()), Poll::Pending);
-    drop(rung);
+    drop(first_wait);
     assert_eq!(notify.waiters(), 1);
     assert_eq!(late.wakers_held(), 1);
     drop(waiting);
@@ -166,7 +166,7 @@ fn a_gate_that_closes_before_the_waiter_runs_keeps_it_waiting() {
 }
 
 #[test]
-fn permits_are_handed_out_in_the_order_of_asking() {
+fn permits_are_granted_in_fifo_order() {
     let semaphore = Semaphore::new(10);
     let sleeper = Sleeper::new();
     let held = semaphore.try_acquire(8).expect("8 of 10 are free");
@@ -184,7 +184,7 @@ fn permits_are_handed_out_in_the_order_of_asking() {
 }
 
 #[test]
-fn a_wish_beyond_the_capacity_is_granted_when_all_is_free() {
+fn a_request_beyond_the_capacity_is_granted_when_all_permits_are_free() {
     let semaphore = Semaphore::new(10);
     let sleeper = Sleeper::new();
     let held = semaphore.try_acquire(1).expect("10 are free");
@@ -240,7 +240,7 @@ proptest! {
             }
             // The first pending waiter blocks all later ones.
             let mut barred = false;
-            let mut still_asking = Vec::new();
+            let mut still_waiting = Vec::new();
             for mut request in asking {
                 match sleeper.poll(request.as_mut()) {
                     Poll::Ready(permit) => {
@@ -249,11 +249,11 @@ proptest! {
                     }
                     Poll::Pending => {
                         barred = true;
-                        still_asking.push(request);
+                        still_waiting.push(request);
                     }
                 }
             }
-            asking = still_asking;
+            asking = still_waiting;
             let out: usize = held.iter().map(Permit::count).sum();
             prop_assert_eq!(out + semaphore.free(), 10);
             if let Some(first) = asking.first() {

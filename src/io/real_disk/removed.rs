@@ -51,7 +51,7 @@ fn next_size(size_bytes: u64, unsynced_bytes: u64, has_small_commits: bool) -> O
 const FREE_PART_MIN: u64 = 10;
 
 /// How long to wait before rechecking a file that still has a reader.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// For files that belong to no [device](crate::device). Each device has its own thread, because a close hangs if its
 /// device does.
@@ -145,20 +145,20 @@ impl Removed {
             && let Some(rest) =
                 next_size(size_bytes, *unsynced_bytes, account.piece_bytes().is_some())
         {
-            let _turn = account.write_blocking((size_bytes - rest) as usize);
+            let _permit = account.write_blocking((size_bytes - rest) as usize);
             self.file.set_len(rest)?;
             // Otherwise the next commit of the journal would discard many steps at once.
             self.file.sync_data()?;
             (size_bytes, *unsynced_bytes) = (rest, 0);
         }
-        let _turn = account.write_blocking(size_bytes as usize);
+        let _permit = account.write_blocking(size_bytes as usize);
         drop(self);
         *unsynced_bytes += size_bytes;
         Ok(())
     }
 
     /// Whether the file has another hard link. Returns true if that cannot be determined.
-    fn has_a_name(&self) -> bool {
+    fn is_linked(&self) -> bool {
         let metadata = self.file.metadata();
         metadata.map_or(true, |file| file.nlink() > 0)
     }
@@ -186,9 +186,9 @@ fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
     let mut unsynced_bytes = 0;
     for (file, scheduler) in removed {
         queue.len.fetch_sub(1, Relaxed);
-        match (!file.has_a_name()).then(|| file.is_in_use()) {
+        match (!file.is_linked()).then(|| file.is_in_use()) {
             Some(Ok(true)) => {
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(RECHECK_INTERVAL);
                 // If the queue is full, the space is freed when the last reader closes the file.
                 let _ = queue.push(file, scheduler);
             }

@@ -136,7 +136,7 @@ fn removed_descriptors(dir: &Path) -> usize {
 }
 
 #[test]
-fn a_removed_file_keeps_its_bytes_while_somebody_reads_it() {
+fn a_removed_file_keeps_its_bytes_while_it_has_a_reader() {
     const LEN: usize = 12 << 20;
     on_an_executor(|dir| async move {
         let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
@@ -173,7 +173,7 @@ fn a_removed_file_keeps_its_bytes_under_another_name() {
 }
 
 #[test]
-fn a_folder_goes_with_more_large_files_than_may_wait() {
+fn a_folder_with_more_large_files_than_the_queue_holds_is_removed() {
     on_an_executor(|dir| async move {
         let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
         let folder = dir.join("folder");

@@ -22,7 +22,7 @@ use ringmain_base::sync::lock;
 
 /// An executor's queue of cross-thread wakeups.
 #[derive(Debug)]
-pub struct Bell {
+pub struct CrossThreadWaker {
     /// Writing to it completes a ring operation, which wakes the driver.
     eventfd: OwnedFd,
     shared: Mutex<Shared>,
@@ -45,7 +45,7 @@ enum Driver {
     InRuntime(Waker),
 }
 
-impl Bell {
+impl CrossThreadWaker {
     pub fn new() -> io::Result<Self> {
         Ok(Self {
             eventfd: rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
@@ -80,7 +80,7 @@ impl Bell {
     }
 
     /// Resolves when a waker is queued. For a driver that sleeps in the runtime.
-    pub async fn rung(&self) {
+    pub async fn notified(&self) {
         poll_fn(
             |context| match self.may_sleep(Driver::InRuntime(context.waker().clone())) {
                 true => Poll::Pending,
@@ -134,19 +134,19 @@ impl Bell {
 }
 
 /// Wakes only the driver.
-impl Wake for Bell {
+impl Wake for CrossThreadWaker {
     fn wake(self: Arc<Self>) {
         self.ring(Waker::noop());
     }
 }
 
 /// Wakes a task from any thread.
-struct Caller {
+struct TaskWaker {
     task: Mutex<Waker>,
-    bell: Arc<Bell>,
+    bell: Arc<CrossThreadWaker>,
 }
 
-impl Wake for Caller {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -168,7 +168,7 @@ impl Wake for Caller {
 /// took wakes each new waker at once, so its task would spin until the next message.
 pub async fn across_threads<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
-    let mut cached: Option<(Arc<Caller>, Waker)> = None;
+    let mut cached: Option<(Arc<TaskWaker>, Waker)> = None;
     poll_fn(|context| {
         let ring = super::CURRENT.with_borrow(Clone::clone);
         let Some(ring) = ring else {
@@ -180,7 +180,7 @@ pub async fn across_threads<F: Future>(future: F) -> F::Output {
                 waker
             }
             _ => {
-                let caller = Arc::new(Caller {
+                let caller = Arc::new(TaskWaker {
                     task: Mutex::new(context.waker().clone()),
                     bell: Arc::clone(&ring.bell),
                 });
@@ -219,13 +219,13 @@ mod tests {
         (waker, move || wakes.0.load(Ordering::Relaxed))
     }
 
-    fn signals(bell: &Bell) -> u64 {
+    fn signals(bell: &CrossThreadWaker) -> u64 {
         let mut count = [0; 8];
         let read = rustix::io::read(&bell.eventfd, &mut count);
         read.map_or(0, |_| u64::from_ne_bytes(count))
     }
 
-    fn take(bell: &Bell) -> usize {
+    fn take(bell: &CrossThreadWaker) -> usize {
         let mut wakers = Vec::new();
         bell.take_woken(&mut wakers);
         wakers.len()
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn only_a_driver_that_waits_in_the_ring_is_signalled_and_once() {
-        let (bell, (task, wakes)) = (Bell::new().unwrap(), counted());
+        let (bell, (task, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
         bell.ring(&task);
         assert!(!bell.may_wait_in_ring());
         assert_eq!((take(&bell), signals(&bell)), (1, 0));
@@ -252,19 +252,19 @@ mod tests {
 
     #[test]
     fn a_driver_that_sleeps_in_the_runtime_is_woken_once() {
-        let (bell, (driver, wakes)) = (Bell::new().unwrap(), counted());
+        let (bell, (driver, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
         let mut context = Context::from_waker(&driver);
-        let mut rung = pin!(bell.rung());
-        assert!(rung.as_mut().poll(&mut context).is_pending());
+        let mut notified = pin!(bell.notified());
+        assert!(notified.as_mut().poll(&mut context).is_pending());
         bell.ring(Waker::noop());
         bell.ring(Waker::noop());
-        assert!(rung.poll(&mut context).is_ready());
+        assert!(notified.poll(&mut context).is_ready());
         assert_eq!((wakes(), take(&bell), signals(&bell)), (1, 2, 0));
     }
 
     #[test]
     fn tasks_are_woken_directly_once_the_driver_has_ended() {
-        let (bell, (task, wakes)) = (Bell::new().unwrap(), counted());
+        let (bell, (task, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
         bell.ring(&task);
         bell.close();
         assert_eq!(wakes(), 1);
@@ -274,9 +274,9 @@ mod tests {
 
     #[test]
     fn a_wake_from_the_same_thread_is_not_queued() {
-        let bell = Arc::new(Bell::new().unwrap());
+        let bell = Arc::new(CrossThreadWaker::new().unwrap());
         let (task, wakes) = counted();
-        let caller = Caller {
+        let caller = TaskWaker {
             task: Mutex::new(task),
             bell: Arc::clone(&bell),
         };

@@ -14,11 +14,11 @@ use rustix::event::EventfdFlags;
 
 use super::epoll::Epoll;
 use super::uring::Uring;
-use super::{Bell, CURRENT, Ring, WAIT_MAX, Watch};
+use super::{CURRENT, CrossThreadWaker, Ring, WAIT_MAX, Watch};
 use crate::executor::{self, Timers};
 
 /// How often a busy executor lets the runtime poll for its own completions.
-const RUNTIME_LOOK_PERIOD: Duration = Duration::from_micros(200);
+const RUNTIME_POLL_PERIOD: Duration = Duration::from_micros(200);
 
 /// On epoll every event wakes the executor, so this only keeps the timeout in range.
 const EPOLL_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -27,19 +27,19 @@ const EPOLL_WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct EpollDriver {
     ring: Rc<Ring>,
     timers: Timers,
-    _bell: Watch,
+    _wakeup_watch: Watch,
 }
 
 impl EpollDriver {
     pub fn new() -> io::Result<Self> {
-        let bell = Arc::new(Bell::new()?);
+        let bell = Arc::new(CrossThreadWaker::new()?);
         let ring = Ring::new(Box::new(Epoll::new(Arc::clone(&bell))?), bell);
         let bell = Watch::new(Rc::clone(&ring), Rc::new(ring.bell.descriptor()?));
         CURRENT.set(Some(Rc::clone(&ring)));
         Ok(Self {
             ring,
             timers: Timers::take_over(),
-            _bell: bell,
+            _wakeup_watch: bell,
         })
     }
 
@@ -71,7 +71,10 @@ impl Drop for EpollDriver {
 pub(super) fn start_on_glommio() -> io::Result<Rc<Ring>> {
     // Blocking, so that the runtime's read waits in the kernel instead of failing.
     let eventfd = rustix::event::eventfd(0, EventfdFlags::CLOEXEC)?;
-    let ring = Ring::new(Box::new(Uring::new(&eventfd)?), Arc::new(Bell::new()?));
+    let ring = Ring::new(
+        Box::new(Uring::new(&eventfd)?),
+        Arc::new(CrossThreadWaker::new()?),
+    );
     let (reader, bell) = (eventfd.try_clone()?, ring.bell.descriptor()?);
     executor::spawn_local(drive(Rc::clone(&ring), eventfd, reader, bell)).detach();
     Ok(ring)
@@ -93,16 +96,16 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
     let file = Rc::new(unsafe { BufferedFile::from_raw_fd(reader.into_raw_fd()) });
     let bell = Watch::new(Rc::clone(ring), Rc::new(bell));
     let mut signal = executor::poll_when_woken(read_signal(Rc::clone(&file)));
-    let mut looked_at = Instant::now();
+    let mut polled_at = Instant::now();
     let mut is_idle = false;
     // After housekeeping alone, a wait in the ring would only end in another wakeup.
     let mut expects_work = true;
     let timers = Timers::take_over();
     while !ring.ends.get() {
         let now = Instant::now();
-        if executor::uses_runtime() && (is_idle || now - looked_at > RUNTIME_LOOK_PERIOD) {
+        if executor::uses_runtime() && (is_idle || now - polled_at > RUNTIME_POLL_PERIOD) {
             executor::yield_to_runtime().await;
-            looked_at = now;
+            polled_at = now;
         }
         let has_work = ring.turn();
         expects_work |= has_work;
@@ -119,13 +122,13 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         ring.driver_sleeps.set(true);
         // Rechecks before sleeping: earlier completions send no signal, and a wakeup has no effect while the driver is
         // awake.
-        if ring.ends.get() || ring.state.borrow_mut().ask_for_signal() {
+        if ring.ends.get() || ring.state.borrow_mut().arm_signal() {
             ring.driver_sleeps.set(false);
             continue;
         }
         let signalled = async { Some((&mut signal).await) };
         let woken = or(signalled, async {
-            or(or(entered, ring.bell.rung()), timers.fire_when_due()).await;
+            or(or(entered, ring.bell.notified()), timers.fire_when_due()).await;
             None
         });
         match woken.await {

@@ -15,8 +15,8 @@ use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
 use super::Call;
-use super::bell::Bell;
-use super::reactor::{Completion, DiskQueue, HandedOver, Reactor};
+use super::bell::CrossThreadWaker;
+use super::reactor::{Completion, DiskQueue, Reactor, SubmitStats};
 use crate::memlock;
 use crate::thread_pool::ThreadPool;
 use ringmain_base::limits::{
@@ -66,7 +66,7 @@ pub(super) struct Epoll {
     returned: Arc<Returned>,
     /// Completions that needed no thread and no event.
     immediate: Vec<Completion>,
-    handed_over: HandedOver,
+    submit_stats: SubmitStats,
 }
 
 struct CallQueue {
@@ -79,12 +79,12 @@ struct CallQueue {
 struct Returned {
     /// Completions with the index of their queue.
     calls: Mutex<Vec<(usize, Completion)>>,
-    bell: Arc<Bell>,
+    bell: Arc<CrossThreadWaker>,
 }
 
 impl Epoll {
     /// The caller must watch the descriptor of `bell`.
-    pub fn new(bell: Arc<Bell>) -> io::Result<Self> {
+    pub fn new(bell: Arc<CrossThreadWaker>) -> io::Result<Self> {
         let threads = DISK_THREADS_PER_PROCESS / memlock::planned_executors();
         let mut this = Self {
             descriptor: epoll::create(CreateFlags::CLOEXEC)?,
@@ -97,7 +97,7 @@ impl Epoll {
                 bell,
             }),
             immediate: Vec::new(),
-            handed_over: HandedOver::default(),
+            submit_stats: SubmitStats::default(),
         };
         this.add_disk(0);
         Ok(this)
@@ -122,7 +122,7 @@ impl Epoll {
                 count += 1;
             }
         }
-        self.handed_over.add(count);
+        self.submit_stats.add(count);
         count > 0
     }
 
@@ -210,7 +210,7 @@ impl Reactor for Epoll {
         self.submit()
     }
 
-    fn has_news(&mut self) -> bool {
+    fn has_pending_work(&mut self) -> bool {
         if self.queues.iter().any(|it| it.running > 0) {
             // The threads need this core.
             std::thread::yield_now();
@@ -225,7 +225,7 @@ impl Reactor for Epoll {
         has_returned || !self.immediate.is_empty() || self.poll(time_max)
     }
 
-    fn handed_over(&self) -> HandedOver {
-        self.handed_over
+    fn submit_stats(&self) -> SubmitStats {
+        self.submit_stats
     }
 }

@@ -45,13 +45,13 @@ impl Completion {
 
 /// Submission counters since startup.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct HandedOver {
+pub(super) struct SubmitStats {
     /// Batches of operations.
     pub submissions: u64,
     pub operations: u64,
 }
 
-impl HandedOver {
+impl SubmitStats {
     pub fn add(&mut self, operations: usize) {
         self.submissions += u64::from(operations > 0);
         self.operations += operations as u64;
@@ -81,7 +81,7 @@ pub(super) trait Reactor {
     fn turn(&mut self, completions: &mut Vec<Completion>) -> bool;
 
     /// Whether a turn would do something.
-    fn has_news(&mut self) -> bool;
+    fn has_pending_work(&mut self) -> bool;
 
     /// Submits what is queued, and sleeps until there is a completion. False if none came in time.
     fn sleep(&mut self, time_max: Duration) -> bool;
@@ -89,5 +89,5 @@ pub(super) trait Reactor {
     /// Sets whether completions signal the eventfd on which the runtime parks, if it has one.
     fn set_signal(&mut self, _is_wanted: bool) {}
 
-    fn handed_over(&self) -> HandedOver;
+    fn submit_stats(&self) -> SubmitStats;
 }

@@ -32,7 +32,7 @@ enum Slot {
 
 /// The results of one turn.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct TurnResult {
     pub wakers: Vec<Waker>,
     /// The resources of abandoned operations that have completed.
     pub garbage: Vec<Box<dyn Any>>,
@@ -87,12 +87,12 @@ impl State {
     }
 
     /// See [`Ring::abandon`](super::Ring::abandon).
-    pub fn abandon(&mut self, key: usize, kept: Box<dyn Any>) {
+    pub fn abandon(&mut self, key: usize, resources: Box<dyn Any>) {
         match self.slots.get_mut(key) {
             Some(Slot::Done(_)) => {
                 self.slots.remove(key);
             }
-            Some(slot) => match std::mem::replace(slot, Slot::Abandoned(kept)) {
+            Some(slot) => match std::mem::replace(slot, Slot::Abandoned(resources)) {
                 Slot::Watching(watched) => self.reactor.unwatch(key, watched.descriptor.as_fd()),
                 _ => self.reactor.cancel(key),
             },
@@ -101,11 +101,11 @@ impl State {
     }
 
     /// Submits the entries and reaps the completions.
-    pub fn turn(&mut self) -> Found {
-        let mut found = Found {
+    pub fn turn(&mut self) -> TurnResult {
+        let mut found = TurnResult {
             has_submitted: self.reactor.turn(&mut self.completions),
             wakers: std::mem::take(&mut self.spare_wakers),
-            ..Found::default()
+            ..TurnResult::default()
         };
         for Completion {
             key,
@@ -129,8 +129,8 @@ impl State {
                     }
                 }
                 Slot::Abandoned(_) if is_last => {
-                    if let Slot::Abandoned(kept) = self.slots.remove(key) {
-                        found.garbage.push(kept);
+                    if let Slot::Abandoned(resources) = self.slots.remove(key) {
+                        found.garbage.push(resources);
                     }
                 }
                 Slot::Done(_) | Slot::Abandoned(_) => {}
@@ -143,7 +143,7 @@ impl State {
     pub fn wait(&mut self, polling: Duration, time_max: Duration) -> bool {
         let began = Instant::now();
         while began.elapsed() < polling.min(time_max) {
-            if self.reactor.has_news() {
+            if self.reactor.has_pending_work() {
                 return true;
             }
             std::hint::spin_loop();
@@ -153,11 +153,11 @@ impl State {
 
     /// Requests an eventfd signal at the next completion. Returns true if work is already pending, for which no signal
     /// may come.
-    pub fn ask_for_signal(&mut self) -> bool {
+    pub fn arm_signal(&mut self) -> bool {
         self.reactor.set_signal(true);
         // The kernel posts a completion before it checks whether a signal is wanted.
         std::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
-        self.reactor.has_news()
+        self.reactor.has_pending_work()
     }
 
     pub fn take_wakers(&mut self) -> Vec<Waker> {

@@ -65,7 +65,7 @@ fn an_error_of_the_kernel_is_the_operations_error() {
 }
 
 #[test]
-fn a_watch_tells_of_each_arrival_and_of_the_end() {
+fn a_watch_reports_each_arrival_and_eof() {
     run(|| async {
         let (here, mut there) = UnixStream::pair().unwrap();
         here.set_nonblocking(true).unwrap();
@@ -187,7 +187,7 @@ fn on_epoll_a_dropped_call_never_starts_or_keeps_what_it_owns_until_it_returns()
 }
 
 #[test]
-fn more_operations_than_the_ring_holds_take_turns() {
+fn operations_beyond_the_ring_capacity_are_queued() {
     run(|| async {
         let ring = current().unwrap();
         let file = file();

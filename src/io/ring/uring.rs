@@ -10,7 +10,7 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 use rustix::event::PollFlags;
 
 use super::Call;
-use super::reactor::{Completion, DiskQueue, HandedOver, Reactor};
+use super::reactor::{Completion, DiskQueue, Reactor, SubmitStats};
 use crate::memlock::{self, RingSize};
 
 /// The key of completions that belong to no operation: those of cancellations.
@@ -25,7 +25,7 @@ const WORKERS_PER_CPU: u32 = 4;
 pub(super) struct Uring {
     ring: IoUring,
     devices: usize,
-    handed_over: HandedOver,
+    submit_stats: SubmitStats,
 }
 
 /// A ring with the flags that executors need.
@@ -49,7 +49,7 @@ impl Uring {
         let this = Self {
             ring,
             devices: 0,
-            handed_over: HandedOver::default(),
+            submit_stats: SubmitStats::default(),
         };
         // SAFETY: the call has no preconditions.
         let cpus = unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) };
@@ -82,7 +82,7 @@ impl Uring {
         loop {
             match self.ring.submit() {
                 Ok(operations) => {
-                    self.handed_over.add(operations);
+                    self.submit_stats.add(operations);
                     return self.ring.submission().is_empty();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -152,7 +152,7 @@ impl Reactor for Uring {
         }
     }
 
-    fn has_news(&mut self) -> bool {
+    fn has_pending_work(&mut self) -> bool {
         let has_completions = !self.ring.completion().is_empty();
         has_completions || self.needs_kernel()
     }
@@ -173,7 +173,7 @@ impl Reactor for Uring {
         }
     }
 
-    fn handed_over(&self) -> HandedOver {
-        self.handed_over
+    fn submit_stats(&self) -> SubmitStats {
+        self.submit_stats
     }
 }

@@ -116,7 +116,7 @@ pub(super) struct Rules {
     /// When a piece of any kind last ended.
     last_end: Duration,
     /// The piece that has already been notified that it is next.
-    told: Option<Ticket>,
+    notified: Option<Ticket>,
 }
 
 impl Rules {
@@ -176,17 +176,17 @@ impl Rules {
     pub(super) fn start(&mut self, now: Duration, ticket: Ticket) -> Start {
         let is_contended = self.is_contended(now);
         if is_contended && self.next(now) != Some(ticket) {
-            self.told.take_if(|it| *it == ticket);
+            self.notified.take_if(|it| *it == ticket);
             return Start::Behind;
         }
         if is_contended && now < self.resume_at {
-            (self.told, self.window.interval.was_limiting) = (Some(ticket), true);
+            (self.notified, self.window.interval.was_limiting) = (Some(ticket), true);
             return Start::After(self.resume_at - now);
         }
         let first = self.classes[ticket.0 as usize].waiting.front();
         let is_paced = is_contended && first.is_some_and(|it| it.1.is_write_back());
         if is_paced && now < self.write_back_at {
-            self.told = Some(ticket);
+            self.notified = Some(ticket);
             return Start::After(self.write_back_at - now);
         }
         let Some(piece) = self.dequeue(now, ticket) else {
@@ -260,7 +260,7 @@ impl Rules {
     /// Returns the next piece to wake, unless it was already notified.
     pub(super) fn take_next(&mut self, now: Duration) -> Option<Ticket> {
         let next = self.next(now);
-        next.filter(|_| std::mem::replace(&mut self.told, next) != next)
+        next.filter(|_| std::mem::replace(&mut self.notified, next) != next)
     }
 
     /// Smaller pieces do not overtake one that does not fit, except that reads overtake a write that waits for other

@@ -45,11 +45,11 @@ struct Job {
 enum Event {
     Commit,
     Committed { since: Duration },
-    Ask(usize),
+    RequestPermit(usize),
     Done(usize),
 }
 
-struct Scene {
+struct Simulation {
     model: Model,
     rules: Rules,
     shares: Shares,
@@ -61,10 +61,10 @@ struct Scene {
     latencies: Vec<Duration>,
 }
 
-impl Scene {
+impl Simulation {
     /// Commits of `commits` bytes follow each other, with a short pause.
     fn new(model: Model, commits: Option<usize>) -> Self {
-        let mut scene = Self {
+        let mut simulation = Self {
             model,
             rules: Rules::default(),
             shares: Shares::default(),
@@ -75,13 +75,13 @@ impl Scene {
             commits,
             latencies: Vec::new(),
         };
-        scene.run(SECOND / 4);
-        scene
+        simulation.run(SECOND / 4);
+        simulation
     }
 
     fn add(&mut self, class: IoClass, is_write: bool, count: usize) {
         for _ in 0..count {
-            self.at(self.now, Event::Ask(self.jobs.len()));
+            self.at(self.now, Event::RequestPermit(self.jobs.len()));
             self.jobs.push(Job {
                 class,
                 is_write,
@@ -117,7 +117,7 @@ impl Scene {
             self.handle(&event);
             if let Some(next) = self.rules.take_next(self.now) {
                 let job = self.jobs.iter().position(|it| it.ticket == Some(next));
-                self.at(self.now, Event::Ask(job.unwrap()));
+                self.at(self.now, Event::RequestPermit(job.unwrap()));
             }
         }
         self.now = end;
@@ -139,17 +139,17 @@ impl Scene {
                 self.latencies.push(now - *since);
                 self.at(now + Duration::from_micros(300), Event::Commit);
             }
-            (Event::Ask(nth), _) if self.jobs[*nth].running.is_some() => {}
-            (Event::Ask(nth), _) => self.ask(*nth),
+            (Event::RequestPermit(nth), _) if self.jobs[*nth].running.is_some() => {}
+            (Event::RequestPermit(nth), _) => self.request_permit(*nth),
             (Event::Done(nth), _) => {
                 self.rules
                     .finish(now, &self.jobs[*nth].running.take().unwrap());
-                self.at(now + Duration::from_micros(5), Event::Ask(*nth));
+                self.at(now + Duration::from_micros(5), Event::RequestPermit(*nth));
             }
         }
     }
 
-    fn ask(&mut self, nth: usize) {
+    fn request_permit(&mut self, nth: usize) {
         let (now, job) = (self.now, &mut self.jobs[nth]);
         let bytes = match job.is_write {
             true => self.rules.is_contended(now).then_some(PIECE_BYTES),
@@ -170,7 +170,7 @@ impl Scene {
                     .note_written(piece.bytes * usize::from(piece.is_write));
                 self.submit(piece.bytes, Event::Done(nth));
             }
-            Start::After(pause) => self.at(now + pause, Event::Ask(nth)),
+            Start::After(pause) => self.at(now + pause, Event::RequestPermit(nth)),
             Start::Behind => {}
         }
     }
@@ -191,22 +191,22 @@ fn small_commits_stay_fast_and_no_class_starves_on_any_disk() {
         (CLOUD_VOLUME, 3.0, 20.0),
         (HARD_DISK, 3.0, 1.0),
     ] {
-        let mut scene = Scene::new(model, Some(4096));
-        let alone = scene.latency(0.99);
+        let mut simulation = Simulation::new(model, Some(4096));
+        let alone = simulation.latency(0.99);
         for class in IoClass::ALL {
             let is_read = matches!(
                 class,
                 IoClass::Scrubbing | IoClass::Uploads | IoClass::CatchUp
             );
-            scene.add(class, !is_read, 4);
+            simulation.add(class, !is_read, 4);
         }
-        scene.run(4 * SECOND);
-        let rates = scene.run(8 * SECOND);
-        let (growth, rate) = (scene.latency(0.99) / alone, rates.iter().sum::<f64>());
+        simulation.run(4 * SECOND);
+        let rates = simulation.run(8 * SECOND);
+        let (growth, rate) = (simulation.latency(0.99) / alone, rates.iter().sum::<f64>());
         println!("p99 {growth:.1} times, {:.1} MB/s: {rates:.0?}", rate / 1e6);
         is_met &= growth <= growth_max && rate >= rate_min * 1e6;
         assert!(rates.iter().all(|it| *it > rate / 20.0));
-        assert!(scene.rules.peak_write_bytes() <= 256 << 10);
+        assert!(simulation.rules.peak_write_bytes() <= 256 << 10);
     }
     assert!(is_met);
 }
@@ -214,23 +214,23 @@ fn small_commits_stay_fast_and_no_class_starves_on_any_disk() {
 #[test]
 fn background_work_has_the_whole_disk_without_small_commits() {
     for model in [NVME, CLOUD_VOLUME, HARD_DISK] {
-        let mut scene = Scene::new(model, Some(4096));
-        scene.add(IoClass::WriteBack, true, 8);
-        scene.run(SECOND);
-        scene.commits = None;
-        scene.run(2 * SECOND);
-        let rate: f64 = scene.run(4 * SECOND).iter().sum();
+        let mut simulation = Simulation::new(model, Some(4096));
+        simulation.add(IoClass::WriteBack, true, 8);
+        simulation.run(SECOND);
+        simulation.commits = None;
+        simulation.run(2 * SECOND);
+        let rate: f64 = simulation.run(4 * SECOND).iter().sum();
         assert!(rate > 0.85e6 * model.bytes_per_us, "{rate}");
     }
 }
 
 #[test]
 fn classes_get_the_time_by_their_shares_however_many_pieces_they_queue() {
-    let mut scene = Scene::new(HARD_DISK, Some(4096));
-    scene.shares.0[IoClass::Compaction as usize] = 300;
-    scene.add(IoClass::WriteBack, true, 64);
-    scene.add(IoClass::Compaction, true, 2);
-    let rates = scene.run(60 * SECOND);
+    let mut simulation = Simulation::new(HARD_DISK, Some(4096));
+    simulation.shares.0[IoClass::Compaction as usize] = 300;
+    simulation.add(IoClass::WriteBack, true, 64);
+    simulation.add(IoClass::Compaction, true, 2);
+    let rates = simulation.run(60 * SECOND);
     let ratio = rates[IoClass::Compaction as usize] / rates[IoClass::WriteBack as usize];
     assert!((2.5..3.5).contains(&ratio), "{ratio}");
 }
@@ -250,21 +250,24 @@ fn commits_that_are_late_beside_no_read_do_not_throttle_readers() {
 
 #[test]
 fn a_reader_keeps_up_with_appends_even_if_that_delays_them() {
-    let mut scene = Scene::new(CLOUD_VOLUME, Some(64 << 10));
-    scene.add(IoClass::CatchUp, false, 4);
-    scene.run(10 * SECOND);
-    let read = scene.run(10 * SECOND)[IoClass::CatchUp as usize];
-    let appended = (scene.latencies.len() << 16) as f64 / 10.0;
+    let mut simulation = Simulation::new(CLOUD_VOLUME, Some(64 << 10));
+    simulation.add(IoClass::CatchUp, false, 4);
+    simulation.run(10 * SECOND);
+    let read = simulation.run(10 * SECOND)[IoClass::CatchUp as usize];
+    let appended = (simulation.latencies.len() << 16) as f64 / 10.0;
     assert!(read > appended, "{read} and {appended}");
 }
 
 #[test]
 fn write_back_takes_what_a_known_limit_leaves_and_holds_no_other_class_up() {
-    let mut scene = Scene::new(NVME, Some(4096));
-    scene.rules.volume.state_limits([Some(10_000_000), None]);
-    scene.add(IoClass::WriteBack, true, 4);
-    scene.add(IoClass::Recycling, true, 4);
-    let rates = scene.run(4 * SECOND);
+    let mut simulation = Simulation::new(NVME, Some(4096));
+    simulation
+        .rules
+        .volume
+        .state_limits([Some(10_000_000), None]);
+    simulation.add(IoClass::WriteBack, true, 4);
+    simulation.add(IoClass::Recycling, true, 4);
+    let rates = simulation.run(4 * SECOND);
     assert!(
         (7e6..9e6).contains(&rates[IoClass::WriteBack as usize]),
         "{rates:?}"
@@ -315,8 +318,9 @@ fn a_piece_passes_a_hung_one_when_it_becomes_urgent_and_on_other_disks() {
     let (busy, other) = (beside_commits(Clone::clone), beside_commits(Clone::clone));
     executor::testing::run(async move || {
         let is_urgent = std::cell::Cell::new(false);
-        let ask = || is_urgent.get();
-        let [account, other] = [&busy, &other].map(|it| it.account(IoClass::Recycling, &ask));
+        let request_permit = || is_urgent.get();
+        let [account, other] =
+            [&busy, &other].map(|it| it.account(IoClass::Recycling, &request_permit));
         let _hung = account.write(PIECE_BYTES).await;
         drop(other.write(PIECE_BYTES).await);
         let mut cancelled = Box::pin(account.read(4096));
@@ -334,6 +338,6 @@ fn a_piece_passes_a_hung_one_when_it_becomes_urgent_and_on_other_disks() {
         );
         is_urgent.set(true);
         drop(waiting.await);
-        assert!(busy.shared().unwrap().lock().bells.is_empty());
+        assert!(busy.shared().unwrap().lock().notifiers.is_empty());
     });
 }

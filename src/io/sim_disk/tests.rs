@@ -256,7 +256,7 @@ fn a_kill_loses_nothing_that_was_complete() {
 }
 
 #[test]
-fn a_write_that_is_called_complete_too_early_is_not_covered_by_the_next_flush() {
+fn a_write_reported_complete_too_early_is_not_covered_by_the_next_flush() {
     let written = |is_early: bool| {
         let disk = SimDisk::new(1);
         run(async {

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_is_lone_while_it_is_fast_and_nobody_reads_its_partitions() {
+    fn a_reader_is_lone_while_it_is_fast_and_shares_no_partition() {
         let [fast, slow] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let (mut readers, start) = (LoneReaders::default(), Instant::now());
         let mut read = |windows: u32, sharing: Option<SocketAddr>| {

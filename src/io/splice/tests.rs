@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::executor::testing::{PATIENCE, wait_until};
+use crate::executor::testing::{TEST_TIMEOUT, wait_until};
 use crate::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn_local, spawn_pinned};
 use crate::pipe::open_pipes;
 use crate::real_disk::{RealDisk, RealFile};
@@ -107,7 +107,7 @@ fn whole_contents_arrive_whatever_the_offsets_and_lengths() {
 }
 
 #[test]
-fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
+fn a_peer_that_does_not_read_delays_no_other_task_and_holds_two_pipes() {
     const LEN: u64 = 32 << 20;
     let contents = pattern(LEN as usize);
     let expected = contents.clone();
@@ -139,7 +139,7 @@ fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
         },
         move |stream| {
             may_read
-                .recv_timeout(PATIENCE)
+                .recv_timeout(TEST_TIMEOUT)
                 .expect("the executor is not blocked");
             read_to_end(stream)
         },
@@ -213,7 +213,7 @@ fn a_file_that_is_shorter_than_claimed_is_an_error() {
 }
 
 #[test]
-fn without_a_pipe_nothing_is_sent_and_the_plan_goes_on_behind() {
+fn without_a_pipe_nothing_is_sent_and_the_plan_continues_with_the_next_range() {
     let contents = pattern(3 << 20);
     let expected = contents[2 << 20..].to_vec();
     let ((), received) = with_peer(

@@ -87,18 +87,18 @@ impl Guard {
             operation == Operation::Describe && !node.admin().is_some_and(|it| it.authenticates());
         if self.has_rules() && !node.is_current() {
             let message = "the node does not have the current users and ACLs yet; see /readyz";
-            return (has_totals_for_all.then_some(Audience::STRANGER))
+            return (has_totals_for_all.then_some(Audience::UNPRIVILEGED))
                 .ok_or_else(|| ApiError::unavailable(message));
         }
         let address = peer.address.ip().to_canonical();
         let is_local = is_local(address, &head.headers);
         let principal = match self.logged_in(peer, head, is_local).await {
             Some(principal) => principal,
-            None if !self.has_strangers() => {
+            None if !self.requires_authentication() => {
                 self.admit_anonymous(operation, is_local, head)?;
                 ANONYMOUS.into()
             }
-            None if has_totals_for_all => return Ok(Audience::STRANGER),
+            None if has_totals_for_all => return Ok(Audience::UNPRIVILEGED),
             None => return Err(self.needs_login(is_local)),
         };
         let caller = Caller {
@@ -113,12 +113,12 @@ impl Guard {
     }
 
     fn has_rules(&self) -> bool {
-        self.has_strangers() || self.node.authorizer().is_some()
+        self.requires_authentication() || self.node.authorizer().is_some()
     }
 
     /// Whether an unauthenticated caller has no principal. Otherwise it is `User:ANONYMOUS`, like every client. On a
     /// dedicated controller, that principal's rights are meant for the other nodes.
-    fn has_strangers(&self) -> bool {
+    fn requires_authentication(&self) -> bool {
         let node = &self.node;
         match self.state.has_broker_role() {
             true => node.authenticates_clients(),

@@ -47,7 +47,7 @@ const CONTENDED_TRANSFER_TIME_MAX: Duration = Duration::from_secs(3);
 const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A connection is closed if the server has sent nothing on it for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The other end of a connection.
@@ -169,7 +169,7 @@ impl Peer {
                 // response.
                 let mut chunks = body.into_data_stream();
                 let discarded = async { while let Some(Ok(_)) = chunks.next().await {} };
-                let _ = self.receiving(timeout(SILENCE_MAX, discarded)).await;
+                let _ = self.receiving(timeout(IDLE_TIMEOUT, discarded)).await;
                 Err(shortage)
             }
         }
@@ -214,7 +214,7 @@ impl Peer {
     }
 }
 
-pub(super) async fn keep_open(
+pub(super) async fn serve_with_slot(
     ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
     next: Next,
@@ -393,7 +393,7 @@ impl Connection {
             slots,
             silent_since: Instant::now(),
             received_bytes: 0,
-            next_check: Box::pin(sleep(SILENCE_MAX)),
+            next_check: Box::pin(sleep(IDLE_TIMEOUT)),
             evicted: Some(Box::pin(async move { eviction.wait().await })),
         }
     }
@@ -427,10 +427,10 @@ impl Connection {
     /// Returns `None` if the client has timed out.
     fn next_check_at(&self, now: Instant) -> Option<Instant> {
         if self.slots.is_busy() {
-            return Some(now + SILENCE_MAX);
+            return Some(now + IDLE_TIMEOUT);
         }
         let transfer = lock(&self.slots.transfer);
-        let deadline = self.silent_since.max(transfer.since) + SILENCE_MAX;
+        let deadline = self.silent_since.max(transfer.since) + IDLE_TIMEOUT;
         if transfer.lease.strong_count() == 0 {
             return (now < deadline).then_some(deadline);
         }
@@ -447,10 +447,10 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // Lease twice the size, because the buffer doubles as it grows.
-        let has_room = self.received_bytes <= READ_BYTES_MAX
+        let fits = self.received_bytes <= READ_BYTES_MAX
             || self.received_bytes <= HEAD_BYTES_MAX
                 && self.headers.try_hold(2 * self.received_bytes);
-        if !has_room {
+        if !fits {
             return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
         }
         let length = buffer.remaining().min(READ_BYTES_MAX);

@@ -12,7 +12,7 @@ use axum::{Extension, Router, middleware};
 use tokio::sync::{Semaphore, watch};
 
 use super::guard::{self, Guard};
-use super::listener::{HttpListener, Peer, keep_open};
+use super::listener::{HttpListener, Peer, serve_with_slot};
 use super::login::{self, VIA};
 use super::{diagnostics, listings, negotiate, stop_permit};
 use ringmain_observability::audience::Audience;
@@ -78,7 +78,7 @@ async fn run(
         .merge(more.layer(middleware::from_fn(guard::require_tls)))
         .layer(reserve)
         .layer(negotiation)
-        .layer(middleware::from_fn(keep_open))
+        .layer(middleware::from_fn(serve_with_slot))
         .into_make_service_with_connect_info::<Peer>();
     let served = async {
         axum::serve(

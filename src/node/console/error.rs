@@ -18,13 +18,13 @@ impl From<ClientError> for ApiError {
                 Self::new(StatusCode::NOT_FOUND, "unknown_topic_or_partition", error)
             }
             ClientError::Encode { .. } => Self::bad_request(error),
-            ClientError::NoAnswer { address, .. } => Self::new(
+            ClientError::Timeout { address, .. } => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "timeout",
                 format!("{address} did not respond in time; try again"),
             ),
             ClientError::Connect { source, .. } => Self::unavailable(source),
-            _ if error.is_passing() => Self::unavailable(error),
+            _ if error.is_transient() => Self::unavailable(error),
             _ => Self::new(StatusCode::BAD_GATEWAY, "bad_response", error),
         }
     }

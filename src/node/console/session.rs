@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::access::{Admission, Visitor};
-use super::registry::{self, Patience};
+use super::registry::{self, RegistryTimeout};
 use super::{ApiError, Console};
 use ringmain_base::NodeId;
 use ringmain_client::Cluster;
@@ -121,11 +121,11 @@ impl Session {
         need: Need,
         call: impl FnOnce(&RegistryClient) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let client = self.registry_client(Patience::Long)?;
+        let client = self.registry_client(RegistryTimeout::Long)?;
         let work: Work = Box::new(move |this, need| {
             let output = call(&client)?;
             if let (Need::Change(what), Some(registry)) = (need, &this.console.registry)
-                && registry.is_outside()
+                && registry.is_external()
             {
                 this.log_change(&what);
             }
@@ -136,13 +136,16 @@ impl Session {
     }
 
     /// For reads within a call of [`Self::kafka`].
-    pub fn registry_client(&self, patience: Patience) -> Result<RegistryClient, ApiError> {
+    pub fn registry_client(
+        &self,
+        registry_timeout: RegistryTimeout,
+    ) -> Result<RegistryClient, ApiError> {
         let registry = self
             .console
             .registry
             .as_ref()
             .ok_or_else(registry::absent)?;
-        Ok(registry.client(self, patience))
+        Ok(registry.client(self, registry_timeout))
     }
 
     async fn run(&self, need: Need, work: Work) -> Result<AnyOutput, ApiError> {
@@ -210,11 +213,11 @@ impl Session {
     }
 
     /// The response of every registered node, by id. ACLs are not applied: filter with [`Self::may`].
-    pub async fn ask_nodes(
+    pub async fn query_nodes(
         &self,
         query: stats::Query,
-    ) -> Vec<(NodeId, Result<stats::Answer, String>)> {
-        self.console.nodes.ask_all(query).await
+    ) -> Vec<(NodeId, Result<stats::QueryResponse, String>)> {
+        self.console.nodes.query_all(query).await
     }
 
     /// Checks the ACLs without writing to the audit log.

@@ -23,7 +23,7 @@ use ringmain_io::shortage::retry_blocking;
 use ringmain_storage::names::parse_partition_folder;
 
 /// The contents found at a path.
-enum Seen {
+enum DirContents {
     Blank,
     Unreadable(String),
     Ours {
@@ -67,21 +67,21 @@ fn needs_metadata_log_dir(config: &BrokerConfig, log_dir: &Path) -> bool {
 
 fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<HeldDirs, String> {
     let count = paths.len();
-    let look_at = |path: &PathBuf| {
+    let start_inspection = |path: &PathBuf| {
         let (path, config) = (path.clone(), config.clone());
         within(config.disks.io_timeout, move || look(&path, &config))
     };
     // First, so that nothing else touches a disk that hangs.
-    let looks: Vec<_> = paths.iter().map(look_at).collect();
+    let inspections: Vec<_> = paths.iter().map(start_inspection).collect();
     let responsive = |paths: &[PathBuf]| -> Vec<PathBuf> {
         let all = paths.iter().enumerate();
-        let responds = |at: usize| looks.get(at).is_none_or(Result::is_ok);
+        let responds = |at: usize| inspections.get(at).is_none_or(Result::is_ok);
         all.filter(|(at, _)| responds(*at))
             .map(|(_, it)| it.clone())
             .collect()
     };
     let wanted = config.disks.metadata_dir.clone().map(|wanted| {
-        let mut listed = paths.iter().zip(&looks);
+        let mut listed = paths.iter().zip(&inspections);
         let listed =
             listed.position(|(it, look)| *it == wanted || (look.is_ok() && is_same(it, &wanted)));
         listed.unwrap_or_else(|| {
@@ -91,15 +91,15 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
     });
     check_apart(&responsive(&paths[..count]))?;
     let all_responsive = responsive(&paths);
-    let mut looks = looks.into_iter();
+    let mut inspections = inspections.into_iter();
     let mut seen = Vec::new();
     for (index, path) in paths.iter().enumerate() {
         // Unless it is needed, `metadata.log.dir` may be anything, such as Kafka's.
-        if index == count && seen.iter().any(Seen::has_metadata) {
+        if index == count && seen.iter().any(DirContents::has_metadata) {
             break;
         }
-        let look = looks.next().unwrap_or_else(|| look_at(path));
-        seen.push(look.unwrap_or_else(|error| Ok(Seen::Unreadable(error.to_string())))?);
+        let look = inspections.next().unwrap_or_else(|| start_inspection(path));
+        seen.push(look.unwrap_or_else(|error| Ok(DirContents::Unreadable(error.to_string())))?);
     }
     let at = find_metadata(&paths, &seen, wanted)?;
     if at == count {
@@ -110,17 +110,17 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
         warn!(dir = %metadata_dir.display(), "`metadata.log.dir` has no effect: the metadata stays where it is");
     }
     let stored = match &seen[at] {
-        Seen::Ours {
+        DirContents::Ours {
             is_one_of_several: true,
             ..
         } => Some(file::read(&RealFiles, &metadata_dir)?),
         _ => None,
     };
-    let content_of = |(index, seen): (usize, &Seen)| match seen {
+    let content_of = |(index, seen): (usize, &DirContents)| match seen {
         _ if index == at => Content::Metadata,
-        Seen::Blank => Content::Blank,
-        Seen::Unreadable(reason) => Content::Unreadable(reason.clone()),
-        Seen::Ours {
+        DirContents::Blank => Content::Blank,
+        DirContents::Unreadable(reason) => Content::Unreadable(reason.clone()),
+        DirContents::Ours {
             identity,
             has_replicas,
             ..
@@ -134,13 +134,13 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
     let texts = texts.map(|it| it.to_string_lossy().into_owned());
     let contents: Vec<_> = texts.zip(contents).collect();
     let roles = match (&stored, &seen[at]) {
-        (Some(stored), Seen::Ours { identity, .. }) => {
+        (Some(stored), DirContents::Ours { identity, .. }) => {
             let counts = replica_counts(stored, &metadata_dir, identity);
             survey(&contents, &stored.directories, &counts)?
         }
         (
             _,
-            Seen::Ours {
+            DirContents::Ours {
                 identity,
                 has_replicas: true,
                 ..
@@ -170,7 +170,7 @@ fn inspect_several(config: &BrokerConfig, mut paths: Vec<PathBuf>) -> Result<Hel
     })
 }
 
-impl Seen {
+impl DirContents {
     fn has_metadata(&self) -> bool {
         matches!(self, Self::Ours { has_metadata, .. } if *has_metadata)
     }
@@ -209,7 +209,7 @@ pub fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
 }
 
 /// An I/O error does not prevent startup, because the disk may have failed.
-fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
+fn look(path: &Path, config: &BrokerConfig) -> Result<DirContents, String> {
     let names = retry_blocking(|| fs::read_dir(path)).and_then(|entries| {
         let names = entries.map(|entry| Ok(entry?.file_name()));
         names.collect::<std::io::Result<Vec<_>>>()
@@ -217,15 +217,15 @@ fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
     let names = match names {
         Ok(names) => names,
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Ok(Seen::Unreadable(error.to_string())),
+        Err(error) => return Ok(DirContents::Unreadable(error.to_string())),
     };
     let found = match read_identity_file(&RealFiles, path) {
         Ok(found) => found,
         Err(DataDirectoryError::Io { error, .. }) => {
-            return Ok(Seen::Unreadable(error.to_string()));
+            return Ok(DirContents::Unreadable(error.to_string()));
         }
         Err(DataDirectoryError::Unreadable { reason, .. }) => {
-            return Ok(Seen::Unreadable(format!(
+            return Ok(DirContents::Unreadable(format!(
                 "its ringmain.json is damaged ({reason}), and `ringmain cluster rebuild-metadata` can rewrite it"
             )));
         }
@@ -233,7 +233,7 @@ fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
     };
     check_further_directory(path).map_err(|error| for_log_dirs(&error))?;
     let Some((identity, format)) = found else {
-        return Ok(Seen::Blank);
+        return Ok(DirContents::Blank);
     };
     if identity.node_id != config.node_id {
         return Err(format!(
@@ -246,7 +246,7 @@ fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
     let mut names = names.iter().filter_map(|it| it.to_str());
     let has_replicas = names.any(|name| parse_partition_folder(name).is_some());
     let is_one_of_several = format == SEVERAL_DIRS_FORMAT_VERSION;
-    Ok(Seen::Ours {
+    Ok(DirContents::Ours {
         identity,
         is_one_of_several,
         has_metadata: !is_one_of_several || has_records(path).unwrap_or(false),
@@ -255,10 +255,14 @@ fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
 }
 
 /// Returns the index of the directory that has the metadata, or will get it.
-fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Result<usize, String> {
+fn find_metadata(
+    paths: &[PathBuf],
+    seen: &[DirContents],
+    wanted: Option<usize>,
+) -> Result<usize, String> {
     let ours = || {
         seen.iter().enumerate().filter_map(|(at, seen)| match seen {
-            Seen::Ours { identity, .. } => Some((at, identity)),
+            DirContents::Ours { identity, .. } => Some((at, identity)),
             _ => None,
         })
     };
@@ -269,7 +273,7 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
         }
         if let Some((at, _)) = ours().next() {
             let unreadable = paths.iter().zip(seen).find_map(|(path, seen)| match seen {
-                Seen::Unreadable(reason) => Some(format!(" ({}: {reason})", path.display())),
+                DirContents::Unreadable(reason) => Some(format!(" ({}: {reason})", path.display())),
                 _ => None,
             });
             return Err(format!(
@@ -284,7 +288,7 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
         }
         let at = wanted.unwrap_or(0);
         return match &seen[at] {
-            Seen::Unreadable(reason) => Err(format!(
+            DirContents::Unreadable(reason) => Err(format!(
                 "the directory {} cannot be used: {reason}; correct that, or choose another",
                 paths[at].display()
             )),

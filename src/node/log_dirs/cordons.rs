@@ -32,5 +32,5 @@ pub(crate) async fn report_cordons(
         state,
         control,
     };
-    flag.keep_published().await;
+    flag.run_publisher().await;
 }

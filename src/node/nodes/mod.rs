@@ -2,7 +2,7 @@
 //! inter-broker listeners with this node's credentials.
 //!
 //! This file distinguishes hung nodes from slow ones. [`handshake`] opens a connection, [`clients`], [`queries`] and
-//! [`forwarding`] use it, and [`pool`] keeps it for the next request. Everything except [`Nodes::ask_all`] blocks.
+//! [`forwarding`] use it, and [`pool`] keeps it for the next request. Everything except [`Nodes::query_all`] blocks.
 
 mod clients;
 mod forwarding;
@@ -34,9 +34,9 @@ use ringmain_services::admin::AdminState;
 /// A node that takes longer to respond is probed on a new connection.
 const PROBE_AFTER: Duration = Duration::from_millis(500);
 /// After a node fails a probe, requests to it fail immediately for this long.
-const SILENCE_KEPT: Duration = Duration::from_secs(3);
+const FAILED_PROBE_TTL: Duration = Duration::from_secs(3);
 /// After a node passes a probe, it is not probed again for this long.
-const LIVENESS_KEPT: Duration = Duration::from_secs(1);
+const PASSED_PROBE_TTL: Duration = Duration::from_secs(1);
 /// The capacity of each channel between the shards and the console.
 const CHANNEL_CAPACITY: usize = 64;
 
@@ -109,7 +109,7 @@ impl Nodes {
                 "node {node} is down or cut off from the controller; start it, or read its log"
             ));
         };
-        match self.last_probe(node, SILENCE_KEPT) {
+        match self.last_probe(node, FAILED_PROBE_TTL) {
             Some(false) => Err(silent(node)),
             _ => Ok(registration.inter_broker.clone()),
         }
@@ -148,7 +148,7 @@ impl Nodes {
 
     fn probe(&self, node: NodeId) -> Result<(), String> {
         let endpoint = self.endpoint(node)?;
-        if self.last_probe(node, LIVENESS_KEPT).is_none() {
+        if self.last_probe(node, PASSED_PROBE_TTL).is_none() {
             handshake::greet(&endpoint, &self.security).map_err(|it| self.failed(node, &it))?;
             lock(&self.probes).insert(node, (Instant::now(), true));
         }

@@ -14,7 +14,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_engine::net::console_link::{Purpose, REQUEST_BYTES_MAX};
 use ringmain_engine::shard::connections::StatsQuery;
 use ringmain_services::admin::AdminState;
-use ringmain_services::admin::stats::{self, Answer, Query};
+use ringmain_services::admin::stats::{self, Query, QueryResponse};
 
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The response timeout for a live node.
@@ -24,7 +24,10 @@ const RESPONSE_TIME_MAX: Duration = Duration::from_secs(5);
 static ROUNDS: Semaphore = Semaphore::const_new(8);
 
 impl Nodes {
-    pub async fn ask_all(self: &Arc<Self>, query: Query) -> Vec<(NodeId, Result<Answer, String>)> {
+    pub async fn query_all(
+        self: &Arc<Self>,
+        query: Query,
+    ) -> Vec<(NodeId, Result<QueryResponse, String>)> {
         let mut nodes: BTreeSet<NodeId> = self
             .state
             .image()
@@ -49,7 +52,7 @@ impl Nodes {
         answers
     }
 
-    fn ask(&self, node: NodeId, query: &Query) -> Result<Answer, String> {
+    fn ask(&self, node: NodeId, query: &Query) -> Result<QueryResponse, String> {
         if node == self.own_id {
             return Ok(stats::answer(&self.state, query));
         }

@@ -46,7 +46,7 @@ pub(super) struct NodeHost {
 }
 
 impl NodeHost {
-    fn ask_controller<T>(
+    fn call_controller<T>(
         &self,
         time_max: Duration,
         call: impl Future<Output = Result<T, ControllerError>>,
@@ -97,13 +97,13 @@ impl Host for NodeHost {
     }
 
     fn await_current_metadata(&self) -> Result<(), String> {
-        self.ask_controller(BARRIER_TIME_MAX, self.control.await_current_image())
+        self.call_controller(BARRIER_TIME_MAX, self.control.await_current_image())
     }
 
     fn create_topic(&self) -> Result<(), String> {
         let topic = schemas::new_topic(&self.state.image(), 0);
         let created = self.control.submit(Command::create_topics(vec![topic]));
-        let error = match self.ask_controller(CREATION_TIME_MAX, created)? {
+        let error = match self.call_controller(CREATION_TIME_MAX, created)? {
             Reply::TopicsCreated(mut results) => results.pop().and_then(|it| it.result.err()),
             _ => None,
         };
@@ -115,7 +115,7 @@ impl Host for NodeHost {
 
     fn count_used_ids(&self, count: i64) -> Result<(), String> {
         let counted = (self.control).alter_configs(vec![schemas::count_used_ids(count)], false);
-        let mut results = self.ask_controller(BARRIER_TIME_MAX, counted)?.into_iter();
+        let mut results = self.call_controller(BARRIER_TIME_MAX, counted)?.into_iter();
         results.try_for_each(|it| it.result.map_err(|error| error.message))
     }
 

@@ -30,7 +30,7 @@ use ringmain_cluster::ControlHandle;
 use ringmain_config::BrokerConfig;
 use ringmain_engine::shard::ShardsHandle;
 use ringmain_engine::shard::connections::StatsQuery;
-use ringmain_engine::shard::registry_link::{IdAnswer, IdQuestion, RegistryLink};
+use ringmain_engine::shard::registry_link::{RegistryLink, SchemaIdQuery, SchemaIdVerdict};
 use ringmain_registry::RegistryError;
 use ringmain_registry::api::{IdCheck, Request};
 use ringmain_registry::service::{Caller, IdRefusal, Registry, Response};
@@ -53,7 +53,7 @@ static KNOWN_IDS: Semaphore = Semaphore::const_new(1);
 static READS: Semaphore = Semaphore::const_new(4);
 static CHANGES: Semaphore = Semaphore::const_new(4);
 static FORWARDED: Semaphore = Semaphore::const_new(2);
-static QUESTIONS: Semaphore = Semaphore::const_new(2);
+static ID_QUERIES: Semaphore = Semaphore::const_new(2);
 
 /// Clones share their state.
 #[derive(Clone)]
@@ -95,10 +95,10 @@ impl SchemaRegistry {
     }
 
     fn spawn(setup: RegistrySetup) -> io::Result<(Self, Arc<RegistryLink>)> {
-        let (questions, asked) = flume::bounded(CHANNEL_CAPACITY);
+        let (queries, asked) = flume::bounded(CHANNEL_CAPACITY);
         let (forwarded, received) = flume::bounded(CHANNEL_CAPACITY);
         let link = Arc::new(RegistryLink {
-            questions,
+            queries,
             forwarded,
             deletions: AtomicU64::new(0),
             last_writer: Mutex::default(),
@@ -138,9 +138,9 @@ impl SchemaRegistry {
         this.report(&setup.state, &url);
         http::serve(setup.socket, this.clone(), access, setup.hosts)?;
         saving::start(Arc::clone(&this.registry), setup.state.clone())?;
-        spawn(this.clone().answer_questions(asked));
+        spawn(this.clone().serve_id_queries(asked));
         spawn(this.clone().serve_forwarded(received, setup.state.clone()));
-        spawn(this.clone().keep_up(setup.state, url));
+        spawn(this.clone().run_maintenance(setup.state, url));
         Ok((this, link))
     }
 
@@ -199,43 +199,43 @@ impl SchemaRegistry {
             .map_err(|_| RegistryError::new(500, "The request has failed; the node's log says why"))
     }
 
-    async fn answer_questions(self, questions: flume::Receiver<IdQuestion>) {
-        while let Ok(question) = questions.recv_async().await {
-            let (this, question) = (self.clone(), Arc::new(question));
+    async fn serve_id_queries(self, queries: flume::Receiver<SchemaIdQuery>) {
+        while let Ok(query) = queries.recv_async().await {
+            let (this, query) = (self.clone(), Arc::new(query));
             spawn(async move {
-                let answer = this.answer(&question).await;
-                let _ = question
+                let answer = this.answer(&query).await;
+                let _ = query
                     .answer
-                    .try_send(answer.unwrap_or_else(|it| IdAnswer::Unavailable(it.message)));
+                    .try_send(answer.unwrap_or_else(|it| SchemaIdVerdict::Unavailable(it.message)));
             });
         }
     }
 
-    async fn answer(&self, question: &Arc<IdQuestion>) -> Result<IdAnswer, RegistryError> {
-        fn check(question: &IdQuestion) -> IdCheck<'_> {
+    async fn answer(&self, query: &Arc<SchemaIdQuery>) -> Result<SchemaIdVerdict, RegistryError> {
+        fn check(query: &SchemaIdQuery) -> IdCheck<'_> {
             IdCheck {
-                topic: &question.topic,
-                is_key: question.is_key,
-                strategy: question.strategy,
+                topic: &query.topic,
+                is_key: query.is_key,
+                strategy: query.strategy,
             }
         }
-        let [first, second] = [question; 2].map(Arc::clone);
+        let [first, second] = [query; 2].map(Arc::clone);
         if self
             .work(&KNOWN_IDS, move |it| {
                 it.knows_ids(check(&first), &first.ids)
             })
             .await?
         {
-            return Ok(IdAnswer::Allowed);
+            return Ok(SchemaIdVerdict::Allowed);
         }
         self.await_link().await;
-        let checked = self.work(&QUESTIONS, move |it| {
+        let checked = self.work(&ID_QUERIES, move |it| {
             it.check_ids(check(&second), &second.ids)
         });
         Ok(match checked.await? {
-            Ok(()) => IdAnswer::Allowed,
-            Err(IdRefusal::Foreign(id, message)) => IdAnswer::Refused(id, message),
-            Err(IdRefusal::Unavailable(reason)) => IdAnswer::Unavailable(reason),
+            Ok(()) => SchemaIdVerdict::Allowed,
+            Err(IdRefusal::Foreign(id, message)) => SchemaIdVerdict::Refused(id, message),
+            Err(IdRefusal::Unavailable(reason)) => SchemaIdVerdict::Unavailable(reason),
         })
     }
 
@@ -257,7 +257,7 @@ impl SchemaRegistry {
         }
     }
 
-    async fn keep_up(self, state: AdminState, url: String) {
+    async fn run_maintenance(self, state: AdminState, url: String) {
         loop {
             sleep(UPKEEP_INTERVAL).await;
             let (this, state, url) = (self.clone(), state.clone(), url.clone());

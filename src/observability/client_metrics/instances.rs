@@ -29,17 +29,17 @@ const INSTANCE_SHARE_DIVISOR: usize = 32;
 const SERIES_OVERHEAD_BYTES: usize = 64;
 
 /// An instance is retained for this many push intervals after its last request, as in Kafka, but at least for
-/// [`KEPT_MIN`]. Its series are retained equally long after its last stored push.
-const KEPT_INTERVALS: u32 = 3;
+/// [`RETENTION_MIN`]. Its series are retained equally long after its last stored push.
+const RETENTION_INTERVALS: u32 = 3;
 /// Also how long a terminating client's last push can be scraped.
-const KEPT_MIN: Duration = Duration::from_secs(60);
+const RETENTION_MIN: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Instances {
     by_key: BTreeMap<InstanceKey, Instance>,
     /// By source and port; least recent first.
     by_connection: BTreeMap<(Source, u16), Vec<InstanceKey>>,
-    places: Shares,
+    slots: Shares,
     bytes: Shares,
     /// How many instances have had an id that another source was using.
     duplicates: u64,
@@ -86,7 +86,7 @@ impl Instances {
         now: Instant,
     ) -> Result<(), ResponseError> {
         self.update(client, assignment, now, |instance| {
-            if !instance.is_due(now) && !instance.may_subscribe_early {
+            if !instance.has_interval_elapsed(now) && !instance.may_subscribe_early {
                 return Err(ResponseError::ThrottlingQuotaExceeded);
             }
             instance.admitted_at = Some(now);
@@ -122,8 +122,10 @@ impl Instances {
         self.dropped.client_limit += push.dropped.client_limit;
         let key = client.key();
         let Some(mut instance) = self.remove(&key) else {
-            self.dropped.node_limit +=
-                push.apply(&Pushed::default(), now, KEPT_MIN).series.len() as u64;
+            self.dropped.node_limit += push
+                .apply(&Pushed::default(), now, RETENTION_MIN)
+                .series
+                .len() as u64;
             return;
         };
         let mut pushed = push.apply(&instance.pushed, now, instance.kept());
@@ -202,7 +204,7 @@ impl Instances {
             instance.continue_from(known, assignment);
         }
         let verdict = decide(&mut instance);
-        if self.free_place(&key, &instance) {
+        if self.free_slot(&key, &instance) {
             self.insert(key, instance);
         }
         verdict
@@ -223,14 +225,14 @@ impl Instances {
     }
 
     /// Evicts another instance if necessary. Returns false if the new instance does not fit.
-    fn free_place(&mut self, key: &InstanceKey, new: &Instance) -> bool {
+    fn free_slot(&mut self, key: &InstanceKey, new: &Instance) -> bool {
         let of_connection = self.by_connection.get(&new.connection(key));
         let victim = if let Some(keys) =
             of_connection.filter(|it| it.len() >= INSTANCES_PER_CONNECTION_MAX)
         {
             keys.first().cloned()
-        } else if self.places.total() >= INSTANCES_MAX {
-            self.places.victim(&key.source, 1)
+        } else if self.slots.total() >= INSTANCES_MAX {
+            self.slots.victim(&key.source, 1)
         } else {
             return true;
         };
@@ -257,7 +259,7 @@ impl Instances {
     }
 
     fn insert(&mut self, key: InstanceKey, instance: Instance) {
-        self.places.add(&key, instance.seen_at, 1);
+        self.slots.add(&key, instance.seen_at, 1);
         self.bytes.add(&key, instance.seen_at, instance.bytes);
         self.by_connection
             .entry(instance.connection(&key))
@@ -268,7 +270,7 @@ impl Instances {
 
     fn remove(&mut self, key: &InstanceKey) -> Option<Instance> {
         let instance = self.by_key.remove(key)?;
-        self.places.remove(key, instance.seen_at, 1);
+        self.slots.remove(key, instance.seen_at, 1);
         self.bytes.remove(key, instance.seen_at, instance.bytes);
         let connection = instance.connection(key);
         let keys = self.by_connection.entry(connection.clone()).or_default();
@@ -319,7 +321,7 @@ impl Instance {
         if self.is_terminating {
             return Err(ResponseError::InvalidRequest);
         }
-        if self.may_push_early || self.is_due(now) {
+        if self.may_push_early || self.has_interval_elapsed(now) {
             (self.admitted_at, self.may_push_early) = (Some(now), false);
         } else if !push.is_terminating {
             return Err(ResponseError::ThrottlingQuotaExceeded);
@@ -336,7 +338,7 @@ impl Instance {
     }
 
     /// Clients count the interval in whole milliseconds, so they may be up to 1 ms early.
-    fn is_due(&self, now: Instant) -> bool {
+    fn has_interval_elapsed(&self, now: Instant) -> bool {
         let rounding = Duration::from_millis(1);
         self.admitted_at
             .is_none_or(|at| now + rounding >= at + self.interval)
@@ -344,8 +346,8 @@ impl Instance {
 
     fn kept(&self) -> Duration {
         match self.is_terminating {
-            true => KEPT_MIN,
-            false => KEPT_MIN.max(self.interval * KEPT_INTERVALS),
+            true => RETENTION_MIN,
+            false => RETENTION_MIN.max(self.interval * RETENTION_INTERVALS),
         }
     }
 

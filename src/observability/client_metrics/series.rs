@@ -159,13 +159,13 @@ impl<'a> Push<'a> {
     }
 
     /// Returns the client's series after this push, in order of retention priority. The push replaces all series except
-    /// sums of deltas, which survive for `kept` without a new point.
-    pub(super) fn apply(mut self, before: &Pushed, now: Instant, kept: Duration) -> Pushed {
+    /// sums of deltas, which survive for `retention` without a new point.
+    pub(super) fn apply(mut self, before: &Pushed, now: Instant, retention: Duration) -> Pushed {
         let mut series = Vec::new();
         for old in &before.series {
             match (old.summed_at, self.points.get_mut(&old.key)) {
                 (Some(_), Some((delta, true))) => *delta += old.value,
-                (Some(at), None) if now < at + kept => series.push(old.clone()),
+                (Some(at), None) if now < at + retention => series.push(old.clone()),
                 _ => {}
             }
         }

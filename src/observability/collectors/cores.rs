@@ -264,7 +264,7 @@ const GAUGES: [(&str, &str, Read); 15] = [
     (
         "core_in_use",
         "0 while the load is so low that another core runs this one's written partitions",
-        |m| 1 - m.is_guest.get(),
+        |m| 1 - m.is_packed.get(),
     ),
     ("parked_fetches", "Fetches that wait for data", |m| {
         m.parked_fetches.get()

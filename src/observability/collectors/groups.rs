@@ -44,15 +44,19 @@ pub(super) fn encode(
     groups.sort_compact_by(|left, right| left.group.cmp(&right.group));
 
     let (mut exported, mut labels) = (Vec::new(), HashSet::new());
-    let (mut room, mut omitted, mut omitted_lag) = (limit, 0, 0_u64);
+    let (mut remaining, mut omitted, mut omitted_lag) = (limit, 0, 0_u64);
     for group in groups {
         let pairs = group.topics.len().max(1);
-        let label = (room > 0).then(|| label_of(&group.group));
+        let label = (remaining > 0).then(|| label_of(&group.group));
         // Another id may be spelled like this one's shortened form.
         let label = label.filter(|label| labels.insert(label.clone()));
-        let taken = if label.is_some() { pairs.min(room) } else { 0 };
+        let taken = if label.is_some() {
+            pairs.min(remaining)
+        } else {
+            0
+        };
         let (topics, rest) = group.topics.split_at(taken.min(group.topics.len()));
-        room -= taken;
+        remaining -= taken;
         omitted += pairs - taken;
         omitted_lag = rest
             .iter()

@@ -69,9 +69,9 @@ fn seen_by<'a>(audience: &Audience, line: &'a str) -> Option<Cow<'a, str>> {
 }
 
 /// Retains the lines that pass the log filter.
-pub(super) struct Keeper;
+pub(super) struct RecentLayer;
 
-impl<S: Subscriber> Layer<S> for Keeper {
+impl<S: Subscriber> Layer<S> for RecentLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let ring = match metadata.target() {

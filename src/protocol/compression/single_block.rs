@@ -75,8 +75,8 @@ impl Scratch {
             return Some(block);
         }
         // Which blocks liblz4 accepts depends on the output capacity, so this uses the capacity of its frame decoder.
-        let room = Some(LZ4_BLOCK_BYTES_MAX as i32);
-        let len = lz4::block::decompress_to_buffer(block, room, &mut self.plain).ok()?;
+        let output_capacity = Some(LZ4_BLOCK_BYTES_MAX as i32);
+        let len = lz4::block::decompress_to_buffer(block, output_capacity, &mut self.plain).ok()?;
         self.plain.get(..len)
     }
 }

@@ -245,7 +245,7 @@ fn every_api_that_the_crate_decodes_has_a_schema() {
 }
 
 #[test]
-fn honest_requests_pass_and_every_truncation_is_refused() {
+fn valid_requests_pass_and_every_truncation_is_refused() {
     for (key, version, body, _) in samples().0 {
         let check = |body: &[u8]| check(key as i16, version, body);
         assert_eq!(check(&body), Ok(()), "{key:?} {version}");

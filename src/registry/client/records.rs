@@ -21,7 +21,7 @@ const CACHED_SCHEMAS_MAX: usize = 256;
 /// Limits the cached schemas' texts and references. Parsed, they may take forty times as much.
 const CACHED_BYTES_MAX: usize = TOTAL_BYTES_MAX;
 /// How long a failed fetch of an id is cached.
-const FAILURE_KEPT: Duration = Duration::from_secs(5);
+const FAILURE_CACHE_TIME: Duration = Duration::from_secs(5);
 
 /// A key or a value of a record.
 #[derive(Debug, Clone, Copy)]
@@ -128,7 +128,7 @@ impl Decoder {
     fn schema(&mut self, id: SchemaId, subject: String) -> Fetched {
         let key = (id, subject);
         if let Some((at, fetched)) = self.schemas.get(&key)
-            && (fetched.is_ok() || at.elapsed() < FAILURE_KEPT)
+            && (fetched.is_ok() || at.elapsed() < FAILURE_CACHE_TIME)
         {
             return fetched.clone();
         }

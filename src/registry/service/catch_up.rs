@@ -14,12 +14,12 @@ use ringmain_client::error::error_name;
 use ringmain_client::topics::LATEST;
 
 /// How long a round retries the request for the topic's high watermark during a leader change.
-const ASKING_TIME_MAX: Duration = Duration::from_secs(1);
-const ASKING_PAUSE: Duration = Duration::from_millis(50);
+const QUERY_TIME_MAX: Duration = Duration::from_secs(1);
+const QUERY_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a round waits for the follower thread to reach the high watermark.
 const READING_TIME_MAX: Duration = Duration::from_secs(3);
 /// For this long after a failed round, further rounds fail at once.
-const FAILURE_KEPT: Duration = Duration::from_millis(300);
+const FAILURE_CACHE_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
 pub(super) struct Rounds {
@@ -41,11 +41,11 @@ impl Registry {
     }
 
     /// Refreshes the metadata from the controller first, so that anything absent afterwards is known not to exist.
-    pub(super) fn catch_up_surely(&self) -> Result<(), String> {
-        self.join(&self.sure_rounds, true)
+    pub(super) fn catch_up_linearizable(&self) -> Result<(), String> {
+        self.join(&self.linearizable_rounds, true)
     }
 
-    fn join(&self, rounds: &Rounds, asks_controller: bool) -> Result<(), String> {
+    fn join(&self, rounds: &Rounds, syncs_metadata: bool) -> Result<(), String> {
         let arrived = Instant::now();
         // During an outage, only one request at a time probes, and the others fail at once.
         if let Some(Round {
@@ -53,7 +53,7 @@ impl Registry {
             result: Err(reason),
             ..
         }) = &*lock(&rounds.last)
-            && (ended.elapsed() < FAILURE_KEPT || rounds.connection.try_lock().is_err())
+            && (ended.elapsed() < FAILURE_CACHE_TIME || rounds.connection.try_lock().is_err())
         {
             return Err(reason.clone());
         }
@@ -65,7 +65,7 @@ impl Registry {
         }
         let started = Instant::now();
         let result = self
-            .end(&mut connection, asks_controller)
+            .end(&mut connection, syncs_metadata)
             .and_then(|it| self.await_position(it));
         *lock(&rounds.last) = Some(Round {
             started,
@@ -100,17 +100,17 @@ impl Registry {
     fn end(
         &self,
         connection: &mut Option<(NodeId, Client)>,
-        asks_controller: bool,
+        syncs_metadata: bool,
     ) -> Result<Option<(TopicId, i64)>, String> {
-        if asks_controller || self.host.topic().is_none() {
+        if syncs_metadata || self.host.topic().is_none() {
             self.host.await_current_metadata()?;
         }
         let started = Instant::now();
         while let Some(topic) = self.host.topic() {
             match self.high_watermark(&topic, connection) {
                 Ok(end) => return Ok(Some((topic.id, end))),
-                Err(reason) if started.elapsed() >= ASKING_TIME_MAX => return Err(reason),
-                Err(_) => sleep(ASKING_PAUSE),
+                Err(reason) if started.elapsed() >= QUERY_TIME_MAX => return Err(reason),
+                Err(_) => sleep(QUERY_BACKOFF),
             }
         }
         Ok(None)

@@ -22,7 +22,7 @@ use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::BatchContents;
 
 /// How long the status reports another registry after that registry's last record.
-pub(super) const OTHER_WRITER_KEPT: Duration = Duration::from_secs(3600);
+pub(super) const OTHER_WRITER_RETENTION: Duration = Duration::from_secs(3600);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const LIMITS: FetchLimits = FetchLimits {

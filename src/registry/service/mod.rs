@@ -35,7 +35,7 @@ pub struct Registry {
     /// Paired with `progress`. Signalled when the follower thread has advanced, or should check the metadata again.
     changed: Condvar,
     quick_rounds: Rounds,
-    sure_rounds: Rounds,
+    linearizable_rounds: Rounds,
     /// Held while a request computes, and taken before the replica's lock. Several busy threads delay a shard on their core, whatever their priority.
     computing: Mutex<()>,
     /// Held from a decision until its records are applied.
@@ -68,7 +68,7 @@ impl Registry {
             progress: Mutex::default(),
             changed: Condvar::new(),
             quick_rounds: Rounds::default(),
-            sure_rounds: Rounds::default(),
+            linearizable_rounds: Rounds::default(),
             computing: Mutex::default(),
             writing: Mutex::default(),
         });
@@ -101,7 +101,7 @@ impl Registry {
                 return Some(response);
             }
         }
-        self.respond(request, caller, self.catch_up_surely())
+        self.respond(request, caller, self.catch_up_linearizable())
     }
 
     fn respond(
@@ -136,7 +136,7 @@ impl Registry {
     }
 
     pub fn check_ids(&self, check: IdCheck<'_>, ids: &[SchemaId]) -> Result<(), IdRefusal> {
-        let caught_up = self.catch_up_surely();
+        let caught_up = self.catch_up_linearizable();
         match (self.first_foreign(check, ids), caught_up) {
             (None, _) => Ok(()),
             (Some(refusal), Ok(())) => Err(refusal),
@@ -151,7 +151,7 @@ impl Registry {
 
     /// Returns a snapshot of everything that is committed.
     pub fn snapshot(&self) -> Result<Snapshot, String> {
-        self.catch_up_surely()?;
+        self.catch_up_linearizable()?;
         Ok(Snapshot::of(&self.replica().state))
     }
 
@@ -170,7 +170,7 @@ impl Registry {
             let progress = lock(&self.progress);
             let other_writer = progress.other_writer.as_ref();
             let other_writer =
-                other_writer.filter(|it| it.0.elapsed() < follower::OTHER_WRITER_KEPT);
+                other_writer.filter(|it| it.0.elapsed() < follower::OTHER_WRITER_RETENTION);
             (
                 progress.failure.clone(),
                 other_writer.map(|it| it.1.clone()),

@@ -177,7 +177,7 @@ impl Registry {
         let _computing = lock(&self.computing);
         let (replica, rights) = (self.replica(), self.host.rights(caller));
         let outcome = api::respond(&replica.state, request, &*rights, &*self.host.memory())?;
-        check_room(
+        check_capacity(
             &replica.state,
             request,
             &outcome.records,
@@ -251,7 +251,7 @@ impl Registry {
 }
 
 /// Checks the size limit. Deletions always pass, and so does a change of mode that they may need, within a margin.
-fn check_room(
+fn check_capacity(
     state: &State,
     request: &Request,
     records: &[Record],

@@ -223,8 +223,8 @@ impl State {
         let subject = known.unwrap_or_else(|| subject.into());
         let versions = self.subjects.entry(Arc::clone(&subject)).or_default();
         match versions.binary_search_by_key(&version.number, |it| it.number) {
-            Ok(place) => return versions[place] = version,
-            Err(place) => insert_sparingly(versions, place, version),
+            Ok(index) => return versions[index] = version,
+            Err(index) => insert_sparingly(versions, index, version),
         }
         self.counted_bytes += size::of_version(&subject);
         let name = subject::context_of(&subject).to_owned();
@@ -244,8 +244,8 @@ impl State {
             })
         });
         let used = (subject, version.number);
-        let place = entry.uses.partition_point(|it| *it < used);
-        insert_sparingly(&mut entry.uses, place, used);
+        let index = entry.uses.partition_point(|it| *it < used);
+        insert_sparingly(&mut entry.uses, index, used);
     }
 
     fn remove(&mut self, key: &Key) {
@@ -275,10 +275,10 @@ impl State {
         let Some(versions) = self.subjects.get_mut(subject) else {
             return;
         };
-        let Ok(place) = versions.binary_search_by_key(&number, |it| it.number) else {
+        let Ok(index) = versions.binary_search_by_key(&number, |it| it.number) else {
             return;
         };
-        let id = versions.remove(place).id;
+        let id = versions.remove(index).id;
         self.counted_bytes -= size::of_version(subject);
         if versions.is_empty() {
             self.subjects.remove(subject);
@@ -317,9 +317,9 @@ impl State {
 }
 
 /// Most of these lists have one item, and `Vec` would allocate capacity for four.
-fn insert_sparingly<T>(list: &mut Vec<T>, place: usize, item: T) {
+fn insert_sparingly<T>(list: &mut Vec<T>, index: usize, item: T) {
     if list.is_empty() {
         list.reserve_exact(1);
     }
-    list.insert(place, item);
+    list.insert(index, item);
 }

@@ -48,7 +48,7 @@ impl Draft {
 
 /// A value with what is needed to read it as a schema.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct Location<'a> {
     pub json: &'a Json,
     pub draft: Draft,
     pub is_imported: bool,
@@ -60,7 +60,7 @@ pub(super) struct Place<'a> {
 /// Two locations with the same identity are the same schema.
 pub(super) type Identity = (*const Json, Scope);
 
-impl<'a> Place<'a> {
+impl<'a> Location<'a> {
     pub fn identity(self) -> Identity {
         (self.json, self.scope)
     }
@@ -75,7 +75,7 @@ impl<'a> Place<'a> {
 }
 
 pub(super) enum Target<'a> {
-    Schema(Place<'a>),
+    Schema(Location<'a>),
     MetaSchema,
     Missing,
 }
@@ -83,13 +83,13 @@ pub(super) enum Target<'a> {
 /// Values are keyed by their address, since hashing one takes as long as reading it.
 pub(super) struct References<'a> {
     /// Each document and each subschema with an `$id`, with its URI. The first is the schema itself.
-    resources: Vec<(String, Place<'a>)>,
+    resources: Vec<(String, Location<'a>)>,
     by_uri: HashMap<String, usize>,
     by_address: HashMap<*const Json, usize>,
     /// Imports by their names as written, for when a base URI leads elsewhere.
     by_name: HashMap<String, usize>,
-    anchors: HashMap<(usize, &'a str), Place<'a>>,
-    dynamic_anchors: HashMap<(usize, &'a str), Place<'a>>,
+    anchors: HashMap<(usize, &'a str), Location<'a>>,
+    dynamic_anchors: HashMap<(usize, &'a str), Location<'a>>,
     scopes: Scopes<'a>,
     /// An index of the members of each object that a pointer has passed through.
     members: HashMap<*const Json, HashMap<&'a str, &'a Json>>,
@@ -114,7 +114,7 @@ impl<'a> References<'a> {
             },
         };
         let draft = Draft::of_document(root).unwrap_or(Draft::V7);
-        let root = Place {
+        let root = Location {
             json: root,
             draft,
             is_imported: false,
@@ -128,7 +128,7 @@ impl<'a> References<'a> {
         let mut documents = Vec::new();
         for (name, json) in imports {
             let name = name.trim_end_matches('#');
-            let place = Place {
+            let location = Location {
                 json,
                 draft: Draft::of_document(json).unwrap_or(draft),
                 is_imported: true,
@@ -136,54 +136,54 @@ impl<'a> References<'a> {
                 scope: Scope::default(),
             };
             let uri = this.absolute(root, name)?;
-            let place = this.add_resource(uri, place);
-            this.by_name.insert(join("", name), place.resource);
-            documents.push(place);
+            let location = this.add_resource(uri, location);
+            this.by_name.insert(join("", name), location.resource);
+            documents.push(location);
         }
         documents.into_iter().try_for_each(|it| this.scan(it))?;
         Ok(this)
     }
 
-    pub fn root(&self) -> Place<'a> {
+    pub fn root(&self) -> Location<'a> {
         self.enter(self.resources[0].1)
     }
 
-    /// Applies the `$id` of the schema at `place`.
-    fn enter(&self, place: Place<'a>) -> Place<'a> {
-        let resource = self.by_address.get(&ptr::from_ref(place.json));
-        resource.map_or(place, |it| self.resources[*it].1)
+    /// Applies the `$id` of the schema at `location`.
+    fn enter(&self, location: Location<'a>) -> Location<'a> {
+        let resource = self.by_address.get(&ptr::from_ref(location.json));
+        resource.map_or(location, |it| self.resources[*it].1)
     }
 
-    /// Goes from `outer` to the schema at `place`, whose resource joins the dynamic scope.
+    /// Goes from `outer` to the schema at `location`, whose resource joins the dynamic scope.
     pub fn descend(
         &mut self,
-        outer: Place<'a>,
-        place: Place<'a>,
-    ) -> Result<Place<'a>, SchemaError> {
-        let place = self.enter(place);
+        outer: Location<'a>,
+        location: Location<'a>,
+    ) -> Result<Location<'a>, SchemaError> {
+        let location = self.enter(location);
         let scope = self
             .scopes
-            .enter(outer.scope, place.resource, &mut self.budget)?;
-        Ok(Place { scope, ..place })
+            .enter(outer.scope, location.resource, &mut self.budget)?;
+        Ok(Location { scope, ..location })
     }
 
-    /// Charges for loading `place`, if that can happen in several scopes.
-    pub fn charge_copy(&mut self, place: Place<'a>) -> Result<(), SchemaError> {
-        match place.scope == Scope::default() {
+    /// Charges for loading `location`, if that can happen in several scopes.
+    pub fn charge_copy(&mut self, location: Location<'a>) -> Result<(), SchemaError> {
+        match location.scope == Scope::default() {
             true => Ok(()),
-            false => self.budget.take(64 + 4 * place.json.to_string().len()),
+            false => self.budget.take(64 + 4 * location.json.to_string().len()),
         }
     }
 
     /// `keyword` is `$ref`, `$dynamicRef` or `$recursiveRef`.
     pub fn resolve(
         &mut self,
-        from: Place<'a>,
+        from: Location<'a>,
         keyword: &str,
         uri: &str,
     ) -> Result<Target<'a>, SchemaError> {
         let first = match self.resolve_static(from, uri)? {
-            Target::Schema(place) => place,
+            Target::Schema(location) => location,
             other => return Ok(other),
         };
         let anchor = match keyword {
@@ -201,7 +201,7 @@ impl<'a> References<'a> {
             .map(Target::Schema)
     }
 
-    fn resolve_static(&mut self, from: Place<'a>, uri: &str) -> Result<Target<'a>, SchemaError> {
+    fn resolve_static(&mut self, from: Location<'a>, uri: &str) -> Result<Target<'a>, SchemaError> {
         let (document, fragment) = uri.split_once('#').unwrap_or((uri, ""));
         let resource = match document {
             "" => Some(from.resource),
@@ -238,7 +238,7 @@ impl<'a> References<'a> {
         format!("#{}", pointer.unwrap_or_default())
     }
 
-    fn fragment(&mut self, start: Place<'a>, fragment: &str) -> Option<Place<'a>> {
+    fn fragment(&mut self, start: Location<'a>, fragment: &str) -> Option<Location<'a>> {
         if fragment.is_empty() {
             return Some(start);
         }
@@ -252,81 +252,81 @@ impl<'a> References<'a> {
         found.or_else(|| self.anchors.get(&(start.resource, fragment)).copied())
     }
 
-    fn follow(&mut self, mut place: Place<'a>, pointer: &str) -> Option<Place<'a>> {
+    fn follow(&mut self, mut location: Location<'a>, pointer: &str) -> Option<Location<'a>> {
         for token in pointer.split('/') {
-            let next = match place.json {
+            let next = match location.json {
                 Json::Array(items) => items.get(token.parse::<usize>().ok()?)?,
                 Json::Object(members) => {
-                    let index = self.members.entry(place.json).or_insert_with(|| {
+                    let index = self.members.entry(location.json).or_insert_with(|| {
                         members.iter().map(|it| (it.0.as_str(), &it.1)).collect()
                     });
                     *index.get(token.replace("~1", "/").replace("~0", "~").as_str())?
                 }
                 _ => return None,
             };
-            place = self.enter(place.at(next));
+            location = self.enter(location.at(next));
         }
-        Some(place)
+        Some(location)
     }
 
     /// Collects ids and anchors. The parser has bounded the depth.
-    fn scan(&mut self, mut place: Place<'a>) -> Result<(), SchemaError> {
-        if let Json::Array(items) = place.json {
-            return items.iter().try_for_each(|it| self.scan(place.at(it)));
+    fn scan(&mut self, mut location: Location<'a>) -> Result<(), SchemaError> {
+        if let Json::Array(items) = location.json {
+            return items.iter().try_for_each(|it| self.scan(location.at(it)));
         }
-        if let Some(id) = (place.json.get(place.draft.id_keyword())).and_then(Json::as_str) {
+        if let Some(id) = (location.json.get(location.draft.id_keyword())).and_then(Json::as_str) {
             let (document, anchor) = id.split_once('#').unwrap_or((id, ""));
             if !document.is_empty() {
-                let uri = self.absolute(place, document)?;
-                place = self.add_resource(uri, place);
+                let uri = self.absolute(location, document)?;
+                location = self.add_resource(uri, location);
             }
             self.anchors
-                .entry((place.resource, anchor))
-                .or_insert(place);
+                .entry((location.resource, anchor))
+                .or_insert(location);
         }
-        for (keyword, value) in place.json.as_object().unwrap_or_default() {
+        for (keyword, value) in location.json.as_object().unwrap_or_default() {
             match (keyword.as_str(), value) {
                 ("$anchor" | "$dynamicAnchor", Json::String(anchor)) => {
                     self.anchors
-                        .entry((place.resource, anchor))
-                        .or_insert(place);
+                        .entry((location.resource, anchor))
+                        .or_insert(location);
                     if keyword == "$dynamicAnchor" {
-                        self.add_dynamic_anchor(anchor, place);
+                        self.add_dynamic_anchor(anchor, location);
                     }
                 }
                 ("$recursiveAnchor", Json::Bool(true))
-                    if self.by_address.contains_key(&ptr::from_ref(place.json)) =>
+                    if self.by_address.contains_key(&ptr::from_ref(location.json)) =>
                 {
-                    self.add_dynamic_anchor(RECURSIVE_ANCHOR, place);
+                    self.add_dynamic_anchor(RECURSIVE_ANCHOR, location);
                 }
                 ("const" | "default" | "enum" | "examples", _) => {}
                 (
                     "$defs" | "definitions" | "dependencies" | "dependentSchemas"
                     | "patternProperties" | "properties",
                     Json::Object(schemas),
-                ) => (schemas.iter()).try_for_each(|it| self.scan(place.at(&it.1)))?,
-                _ => self.scan(place.at(value))?,
+                ) => (schemas.iter()).try_for_each(|it| self.scan(location.at(&it.1)))?,
+                _ => self.scan(location.at(value))?,
             }
         }
         Ok(())
     }
 
-    fn add_dynamic_anchor(&mut self, name: &'a str, place: Place<'a>) {
-        if let Entry::Vacant(it) = self.dynamic_anchors.entry((place.resource, name)) {
-            it.insert(place);
-            self.scopes.add_anchor(place.resource, name);
+    fn add_dynamic_anchor(&mut self, name: &'a str, location: Location<'a>) {
+        if let Entry::Vacant(it) = self.dynamic_anchors.entry((location.resource, name)) {
+            it.insert(location);
+            self.scopes.add_anchor(location.resource, name);
         }
     }
 
-    fn add_resource(&mut self, uri: String, mut place: Place<'a>) -> Place<'a> {
-        place.resource = self.resources.len();
-        self.by_uri.entry(uri.clone()).or_insert(place.resource);
-        self.by_address.insert(place.json, place.resource);
-        self.resources.push((uri, place));
-        place
+    fn add_resource(&mut self, uri: String, mut location: Location<'a>) -> Location<'a> {
+        location.resource = self.resources.len();
+        self.by_uri.entry(uri.clone()).or_insert(location.resource);
+        self.by_address.insert(location.json, location.resource);
+        self.resources.push((uri, location));
+        location
     }
 
-    fn absolute(&mut self, from: Place<'a>, uri: &str) -> Result<String, SchemaError> {
+    fn absolute(&mut self, from: Location<'a>, uri: &str) -> Result<String, SchemaError> {
         let base = &self.resources[from.resource].0;
         self.budget.take(base.len() + uri.len())?;
         Ok(join(base, uri))

@@ -19,7 +19,7 @@ use crate::limits::{self, COMPARISON_STEPS_MAX};
 const STEPS_PER_BYTE: usize = 64;
 /// What compiling a pattern costs.
 const PATTERN_STEPS: usize = 1_000;
-const KEPT_PATTERNS_MAX: usize = 256;
+const CACHED_PATTERNS_MAX: usize = 256;
 
 /// The patterns that earlier records have compiled.
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub(super) fn validate(
         depth: 0,
     };
     let outcome = validator.schema(graph.root, record);
-    if validator.patterns.len() <= KEPT_PATTERNS_MAX {
+    if validator.patterns.len() <= CACHED_PATTERNS_MAX {
         patterns.replace(validator.patterns);
     }
     outcome.map_err(|it| match it {

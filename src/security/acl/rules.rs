@@ -120,7 +120,7 @@ mod tests {
     use crate::acl::{Acl, Permission};
 
     #[test]
-    fn a_decision_is_reused_only_for_the_same_question() {
+    fn a_cached_decision_is_reused_only_for_the_same_check() {
         let mut acls = AclSet::default();
         acls.insert(&Acl {
             host: "192.0.2.1".to_owned(),

@@ -176,8 +176,8 @@ impl Stripe {
             self.buckets.retain(|_, bucket| bucket.level_at(now) > 0.0);
             self.pruned_at = Some(now);
         }
-        let has_place = !is_new || self.buckets.len() < BUCKETS_PER_STRIPE_MAX;
-        let key = if has_place {
+        let has_capacity = !is_new || self.buckets.len() < BUCKETS_PER_STRIPE_MAX;
+        let key = if has_capacity {
             account.key
         } else {
             account.overflow_key

@@ -22,7 +22,7 @@ use super::SecurityError;
 use super::delegation::ActiveToken;
 pub use client::{ClientExchange, SaslClient};
 use credential::{ScramCredential, ScramMechanism};
-pub(crate) use kerberos::keep_replays_in;
+pub(crate) use kerberos::set_replay_cache_dir;
 use ringmain_base::text::printable;
 pub use server::{SaslServer, ServerExchange};
 

@@ -46,7 +46,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
 const STALE_PLAN_MAX: Duration = Duration::from_millis(200);
 
 /// The number of intervals for which a moved partition is not moved again.
-const REST_INTERVALS: u32 = 30;
+const COOLDOWN_INTERVALS: u32 = 30;
 
 /// The CPU cost of one append or read, and of one byte. Only their ratio matters, because the core's total time is
 /// measured.
@@ -54,18 +54,18 @@ const CALL_PICOSECONDS: u64 = 12_000_000;
 const BYTE_PICOSECONDS: u64 = 600;
 
 /// Held while partitions move. Shutdown takes it and never releases it.
-pub type MoveTurn = Arc<Mutex<()>>;
+pub type MoveLock = Arc<Mutex<()>>;
 
 pub struct Balancer {
     pub shards: ShardsHandle,
     pub state: AdminState,
     pub config: Arc<BrokerConfig>,
-    pub turn: MoveTurn,
+    pub turn: MoveLock,
 }
 
 /// The state that is kept between two rounds.
 #[derive(Default)]
-struct Memory {
+struct BalancerState {
     activity: Vec<ShardActivity>,
     moved_at: HashMap<PartitionKey, Instant>,
     /// The last logged reason why each partition could not be moved.
@@ -108,7 +108,7 @@ impl Balancer {
             changed.await;
         }
         let mut config = Arc::clone(&self.config);
-        let mut memory = Memory::default();
+        let mut memory = BalancerState::default();
         let mut looked_at = Instant::now();
         let mut retry_pause = RETRY_PAUSE_MIN;
         // The inputs of the last round, if that round needed no moves.
@@ -129,12 +129,12 @@ impl Balancer {
             self.limit_packing(&config, &mut memory);
             let are_settled = topics.is_some_and(|it| self.are_settled(&it, &image, &memory));
             let are_all_there = are_settled || self.enforce(&image, &mut memory).await;
-            let next_look = config
+            let next_round = config
                 .placement
                 .interval
                 .map(|interval| looked_at + interval);
             if let Some(interval) = config.placement.interval
-                && next_look.is_some_and(|at| at <= Instant::now())
+                && next_round.is_some_and(|at| at <= Instant::now())
             {
                 looked_at = Instant::now();
                 self.even_out(&image, interval, &mut memory).await;
@@ -146,7 +146,7 @@ impl Balancer {
             retry_pause = loop {
                 tokio::select! {
                     () = &mut changed => break RETRY_PAUSE_MIN,
-                    () = reached(next_look) => break retry_pause,
+                    () = reached(next_round) => break retry_pause,
                     () = reached(retry_at) => break RETRY_PAUSE_MAX.min(2 * retry_pause),
                     () = reached(memory.packer.next_at()) => self.pack(&mut memory).await,
                 }
@@ -182,7 +182,12 @@ impl Balancer {
     }
 
     /// Applies the configured pools and pins, and logs any changes.
-    fn follow_settings(&self, image: &MetadataImage, config: &BrokerConfig, memory: &mut Memory) {
+    fn follow_settings(
+        &self,
+        image: &MetadataImage,
+        config: &BrokerConfig,
+        memory: &mut BalancerState,
+    ) {
         let shards = self.state.metrics().shards();
         let cores: Vec<usize> = shards.iter().map(|shard| shard.core()).collect();
         let layout = Arc::new(CoreLayout::new(config, &cores));
@@ -210,7 +215,7 @@ impl Balancer {
     fn placed<'a>(
         &self,
         topic: &'a TopicImage,
-        memory: &Memory,
+        memory: &BalancerState,
     ) -> Vec<Placed<(&'a TopicImage, PartitionKey)>> {
         let node = self.state.node_id();
         let partitions = topic.keys().zip(&topic.partitions);
@@ -230,14 +235,14 @@ impl Balancer {
         &self,
         topics: &BTreeSet<TopicId>,
         image: &MetadataImage,
-        memory: &Memory,
+        memory: &BalancerState,
     ) -> bool {
         let mut topics = topics.iter().filter_map(|id| image.topic_by_id(*id));
         topics.all(|topic| self.placed(topic, memory).iter().all(Placed::is_settled))
     }
 
     /// Moves partitions to allowed shards. Returns false if any partition is not on one yet.
-    async fn enforce(&self, image: &Arc<MetadataImage>, memory: &mut Memory) -> bool {
+    async fn enforce(&self, image: &Arc<MetadataImage>, memory: &mut BalancerState) -> bool {
         let layout = Arc::clone(&memory.layout);
         let exists = |key: &PartitionKey| image.topic_by_id(key.topic_id).is_some();
         memory.displaced.retain(|key, _| exists(key));
@@ -276,7 +281,7 @@ impl Balancer {
                     is_routine: false,
                 });
             }
-            let stayed = self.carry_out(&moves, memory).await;
+            let stayed = self.execute_moves(&moves, memory).await;
             for &(placed, to) in chosen {
                 let (topic, key) = placed.partition;
                 let origin = (placed.displaced.as_ref()).map_or(placed.owner, |it| it.origin);
@@ -296,7 +301,12 @@ impl Balancer {
         are_all_there
     }
 
-    async fn even_out(&self, image: &MetadataImage, interval: Duration, memory: &mut Memory) {
+    async fn even_out(
+        &self,
+        image: &MetadataImage,
+        interval: Duration,
+        memory: &mut BalancerState,
+    ) {
         let shards = self.state.metrics().shards();
         let activity: Vec<ShardActivity> = shards.iter().map(|shard| shard.activity()).collect();
         let former = std::mem::replace(&mut memory.activity, activity.clone());
@@ -304,7 +314,7 @@ impl Balancer {
         if former.len() != activity.len() || costs.len() != activity.len() {
             return; // the first round
         }
-        let rest = interval * REST_INTERVALS;
+        let rest = interval * COOLDOWN_INTERVALS;
         memory.moved_at.retain(|_, at| at.elapsed() < rest);
         let mut movable = HashMap::new();
         // Skip host cores: an overloaded host first returns the partitions of other cores.
@@ -346,7 +356,7 @@ impl Balancer {
                 is_routine: false,
             });
         }
-        self.carry_out(&moves, memory).await;
+        self.execute_moves(&moves, memory).await;
     }
 }
 

@@ -30,7 +30,7 @@ use ringmain_observability::{Health, MetricsRegistry};
 use ringmain_security::node::NodeSecurity;
 
 /// The number of recent core moves that are remembered.
-const MOVES_KEPT: usize = 20;
+const MOVE_HISTORY_MAX: usize = 20;
 
 /// The part of [`Health`] that [`AdminState::set_ready`] clears.
 const BROKER: &str = "broker";
@@ -268,7 +268,7 @@ impl AdminState {
 
     pub(super) async fn describe_quorum(&self) -> Option<QuorumDescription> {
         let control = self.0.control.get()?;
-        control.ask_quorum(QuorumRequest::Describe).await.ok()
+        control.call_quorum(QuorumRequest::Describe).await.ok()
     }
 
     pub fn set_replica_lag(&self, lag: Vec<ReplicaLag>) {
@@ -313,7 +313,7 @@ impl AdminState {
         let mut moves = lock(&self.0.moves);
         moves.owners.insert(key, owner);
         moves.last.push_front(moved);
-        moves.last.truncate(MOVES_KEPT);
+        moves.last.truncate(MOVE_HISTORY_MAX);
     }
 
     pub(super) fn set_cores_in_use(&self, cores: CoresInUse) {

@@ -103,7 +103,7 @@ mod tests {
         let audience = Audience {
             sees_cluster: true,
             topics: Names::Some(Arc::new(|it: &str| it == "own")),
-            ..Audience::STRANGER
+            ..Audience::UNPRIVILEGED
         };
         let mut expected = status(HIDDEN, HIDDEN, HIDDEN);
         expected["has_hidden_text"] = true.into();

@@ -17,7 +17,7 @@ use ringmain_engine::partition::mirror::comparison::Tally;
 use ringmain_protocol::link::LinkError;
 
 /// The timeout of requests for which the node must contact the source cluster.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// An empty list of topics means all topics of the link.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -361,9 +361,9 @@ pub fn ask<T: DeserializeOwned>(client: &mut Client, request: &Request) -> Resul
     };
     let (what, patience) = match request {
         Request::Status { .. } => ("cannot read links", Duration::ZERO),
-        Request::Create { .. } => ("cannot create the link", SOURCE_PATIENCE),
-        Request::Verify { .. } | Request::Unmirrored { .. } => ("cannot verify", SOURCE_PATIENCE),
-        _ => ("cannot change the link", SOURCE_PATIENCE),
+        Request::Create { .. } => ("cannot create the link", SOURCE_TIMEOUT),
+        Request::Verify { .. } | Request::Unmirrored { .. } => ("cannot verify", SOURCE_TIMEOUT),
+        _ => ("cannot change the link", SOURCE_TIMEOUT),
     };
     let body = serde_json::to_vec(request).expect("requests have string keys and go to memory");
     let body = client.call_links(&body, patience).map_err(|error| match error {

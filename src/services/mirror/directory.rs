@@ -19,46 +19,53 @@ const SUBJECT: &str = "metadata";
 
 /// Why a partition is not copied at present.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Trouble {
+pub(super) struct CopyFailure {
     pub cause: String,
     /// Whether the error needs an operator's action.
-    pub is_lasting: bool,
+    pub is_permanent: bool,
 }
 
-impl Trouble {
-    pub fn passing(cause: impl ToString) -> Self {
+impl CopyFailure {
+    pub fn transient(cause: impl ToString) -> Self {
         Self {
             cause: cause.to_string(),
-            is_lasting: false,
+            is_permanent: false,
         }
     }
 
-    pub fn lasting(cause: impl ToString) -> Self {
+    pub fn permanent(cause: impl ToString) -> Self {
         Self {
-            is_lasting: true,
-            ..Self::passing(cause)
+            is_permanent: true,
+            ..Self::transient(cause)
         }
     }
 
     pub fn of_code(code: i16) -> Self {
         Self {
             cause: refusal(code),
-            is_lasting: code == ResponseError::TopicAuthorizationFailed.code(),
+            is_permanent: code == ResponseError::TopicAuthorizationFailed.code(),
         }
     }
 }
 
 impl SourceMetadata {
     /// Returns the source's topic, if it still has the mirrored topic id.
-    pub fn mirrored_topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, Trouble> {
+    pub fn mirrored_topic(&self, name: &str, id: TopicId) -> Result<&TopicInfo, CopyFailure> {
         let Some(topic) = self.topic(name) else {
-            return Err(Trouble::passing("the source has not told about it yet"));
+            return Err(CopyFailure::transient(
+                "the source has not told about it yet",
+            ));
         };
         check_topic(topic, id).map(|()| topic)
     }
 
     /// The leader's address and its epoch.
-    pub fn leader(&self, name: &str, id: TopicId, partition: i32) -> Result<(&str, i32), Trouble> {
+    pub fn leader(
+        &self,
+        name: &str,
+        id: TopicId,
+        partition: i32,
+    ) -> Result<(&str, i32), CopyFailure> {
         let partitions = &self.mirrored_topic(name, id)?.partitions;
         let found = partitions
             .binary_search_by_key(&partition, |it| it.index)
@@ -66,20 +73,20 @@ impl SourceMetadata {
         let leader = found.and_then(|at| partitions[at].leader.as_deref());
         leader
             .zip(self.leader_epoch(name, partition))
-            .ok_or_else(|| Trouble::passing(NO_LEADER))
+            .ok_or_else(|| CopyFailure::transient(NO_LEADER))
     }
 }
 
-pub(super) fn check_topic(topic: &TopicInfo, id: TopicId) -> Result<(), Trouble> {
+pub(super) fn check_topic(topic: &TopicInfo, id: TopicId) -> Result<(), CopyFailure> {
     match ResponseError::try_from_code(topic.error_code) {
-        Some(ResponseError::UnknownTopicOrPartition) => Err(Trouble::lasting(
+        Some(ResponseError::UnknownTopicOrPartition) => Err(CopyFailure::permanent(
             "the topic was deleted at the source; keep the copy with `link failover --topic`, or delete it with `link abort --topic`",
         )),
         None | Some(ResponseError::LeaderNotAvailable) if topic.id == id => Ok(()),
-        None => Err(Trouble::lasting(
+        None => Err(CopyFailure::permanent(
             "the topic was deleted and created again at the source; keep the copy with `link failover --topic`, or delete the topic here to copy the new one",
         )),
-        Some(_) => Err(Trouble::of_code(topic.error_code)),
+        Some(_) => Err(CopyFailure::of_code(topic.error_code)),
     }
 }
 
@@ -136,7 +143,7 @@ fn seems_current(runner: &Runner, source: &mut Source) -> bool {
     let are_served = shared
         .progress
         .values()
-        .all(|it| it.trouble.is_none() && it.is_source_responding(now));
+        .all(|it| it.copy_failure.is_none() && it.is_source_responding(now));
     let directory = Arc::clone(&shared.directory);
     drop(shared);
     are_served && source.has_brokers_of(&directory.info)

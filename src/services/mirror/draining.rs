@@ -182,7 +182,7 @@ fn observe(
             "{} has an open transaction at the source; it ends with its timeout, or with `ringmain txn abort` there",
             label(at)
         )),
-        Err(Wait::Stillness) => Err(format!(
+        Err(Wait::QuietPeriod) => Err(format!(
             "the source to stay still for {} s",
             runner.host.quiet_time.as_secs_f64()
         )),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::progress::{Progress, Sighting};
+use super::progress::{Progress, SourceOffsets};
 use super::runner::Runner;
 use super::source::Source;
 use ringmain_base::Offset;
@@ -71,13 +71,13 @@ fn probe(
         progress.probed = Some(asked);
         if let Some(end) = end {
             let start = progress.source.map_or(Offset::ZERO, |it| it.start);
-            let sighting = Sighting {
+            let observation = SourceOffsets {
                 start,
                 end,
                 asked,
                 received,
             };
-            growth = growth.saturating_add(progress.handle_sighting(sighting));
+            growth = growth.saturating_add(progress.handle_observation(observation));
         }
     }
     shared.rates.add([0, 0, growth]);

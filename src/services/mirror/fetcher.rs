@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use kafka_protocol::ResponseError;
 use ringmain_base::log::info;
 
-use super::directory::Trouble;
-use super::progress::Sighting;
+use super::directory::CopyFailure;
+use super::progress::SourceOffsets;
 use super::runner::Runner;
 use super::source::explain;
 use super::tombstones::TombstoneRetentions;
@@ -42,7 +42,7 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(5);
 /// Throttling by a source quota is not reported if it is shorter than this.
 const REPORTED_QUOTA_PAUSE_MIN: Duration = Duration::from_secs(1);
 pub(super) const RETRY_TIME: Duration = Duration::from_millis(200);
-const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
+const PERMANENT_RETRY_TIME: Duration = Duration::from_secs(3);
 
 /// What a fetcher copies from and to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,19 +73,19 @@ struct Copying {
     /// come first in a fetch, which matches the order that the source keeps in a fetch session.
     served_in: u64,
     /// Updates that are published to the runner at the end of the round.
-    news: News,
+    updates: PendingUpdates,
 }
 
 #[derive(Default)]
-struct News {
-    source: Option<Sighting>,
+struct PendingUpdates {
+    source: Option<SourceOffsets>,
     queued: Option<Instant>,
-    trouble: Option<Option<Trouble>>,
+    copy_failure: Option<Option<CopyFailure>>,
     stop: Option<(LeaderEpoch, Stop)>,
     has_skipped: bool,
 }
 
-impl News {
+impl PendingUpdates {
     /// If `follows_batches` is true, earlier partitions may have filled the response.
     fn note_response(
         &mut self,
@@ -96,7 +96,7 @@ impl News {
         if fetched.error_code != 0 {
             return;
         }
-        self.source = Some(Sighting {
+        self.source = Some(SourceOffsets {
             start: Offset(fetched.log_start.max(0)),
             end: Offset(fetched.high_watermark.max(0)),
             asked,
@@ -109,26 +109,26 @@ impl News {
 }
 
 impl Copying {
-    fn fail(&mut self, trouble: Trouble) {
+    fn fail(&mut self, copy_failure: CopyFailure) {
         self.retry_at = Instant::now()
-            + if trouble.is_lasting {
-                LASTING_RETRY_TIME
+            + if copy_failure.is_permanent {
+                PERMANENT_RETRY_TIME
             } else {
                 RETRY_TIME
             };
-        self.news.trouble = Some(Some(trouble));
+        self.updates.copy_failure = Some(Some(copy_failure));
     }
 
     /// Records a local failure, of this node's replica or of the quorum.
     fn fail_here(&mut self, error: &dyn std::fmt::Display) {
         self.cursor = None;
-        self.fail(Trouble::passing(format!(
+        self.fail(CopyFailure::transient(format!(
             "the mirror takes nothing at present: {error}"
         )));
     }
 
     fn stop(&mut self, stop: Stop) {
-        self.news.stop = self
+        self.updates.stop = self
             .cursor
             .take()
             .map(|it| (it.position().leader_epoch, stop));
@@ -176,10 +176,10 @@ pub(super) fn run(runner: &Runner, id: &FetcherId) {
         if let Err(error) = &result {
             fetcher.await_append();
             for partition in fetcher.partitions.values_mut() {
-                partition.news.trouble = Some(Some(Trouble::passing(error)));
+                partition.updates.copy_failure = Some(Some(CopyFailure::transient(error)));
             }
             runner.shared().is_directory_stale = true;
-            (pause, backoff) = (backoff, (2 * backoff).min(LASTING_RETRY_TIME));
+            (pause, backoff) = (backoff, (2 * backoff).min(PERMANENT_RETRY_TIME));
         } else {
             backoff = RETRY_TIME;
         }
@@ -207,7 +207,7 @@ impl Fetcher<'_> {
                     cursor: None,
                     retry_at: Instant::now(),
                     served_in: self.round,
-                    news: News::default(),
+                    updates: PendingUpdates::default(),
                 });
                 if partition.assigned.source_epoch != assigned.source_epoch {
                     partition.cursor.iter_mut().for_each(Cursor::interrupt);
@@ -290,7 +290,7 @@ impl Fetcher<'_> {
         for (key, result) in keys.iter().copied().zip(results) {
             if let Some((partition, fetched)) = self.partitions.get_mut(&key).zip(result.as_ref()) {
                 partition
-                    .news
+                    .updates
                     .note_response(fetched, (started, received), self.copied.0 > 0);
             }
             match result {
@@ -359,14 +359,14 @@ impl Fetcher<'_> {
     }
 
     fn report_quota(&mut self, keys: &[PartitionKey], pause: Duration) {
-        let trouble = Trouble::passing(format!(
+        let copy_failure = CopyFailure::transient(format!(
             "a quota of the source has paused the link for {} s; raise the quota of the link's user or client id there",
             pause.as_secs()
         ));
         for key in keys {
             if let Some(partition) = self.partitions.get_mut(key) {
-                let reported = partition.news.trouble.get_or_insert(None);
-                reported.get_or_insert_with(|| trouble.clone());
+                let reported = partition.updates.copy_failure.get_or_insert(None);
+                reported.get_or_insert_with(|| copy_failure.clone());
             }
         }
     }
@@ -409,13 +409,13 @@ impl Fetcher<'_> {
                     Some(Copying {
                         cursor: Some(cursor),
                         assigned,
-                        news,
+                        updates,
                         ..
                     }),
                     Ok(start),
                 ) => {
                     cursor.handle_appended(start);
-                    news.has_skipped |= assigned.skips_once && cursor.is_following();
+                    updates.has_skipped |= assigned.skips_once && cursor.is_following();
                 }
                 (Some(partition), Err(error)) => partition.fail_here(&error),
                 _ => {}
@@ -433,9 +433,9 @@ impl Fetcher<'_> {
         let cursor = partition.cursor.as_mut()?;
         if fetched.error_code != 0 {
             cursor.interrupt();
-            let trouble = Trouble::of_code(fetched.error_code);
-            self.runner.shared().is_directory_stale |= !trouble.is_lasting;
-            partition.fail(trouble);
+            let copy_failure = CopyFailure::of_code(fetched.error_code);
+            self.runner.shared().is_directory_stale |= !copy_failure.is_permanent;
+            partition.fail(copy_failure);
             return None;
         }
         let read = SourceRead {
@@ -453,13 +453,13 @@ impl Fetcher<'_> {
                 return None;
             }
             Err(refusal) => {
-                partition.fail(Trouble::lasting(refusal));
+                partition.fail(CopyFailure::permanent(refusal));
                 return None;
             }
         };
-        partition.news.trouble = Some(None);
+        partition.updates.copy_failure = Some(None);
         // A skip is used up only once it is in the log.
-        partition.news.has_skipped |=
+        partition.updates.has_skipped |=
             append.is_none() && partition.assigned.skips_once && cursor.is_following();
         if cursor.fetch_offset() > former_offset {
             partition.served_in = self.round;
@@ -499,7 +499,7 @@ impl Fetcher<'_> {
                     }
                 }
                 (Ok(_), None) => {}
-                (Err(code), _) => partition.fail(Trouble::of_code(code)),
+                (Err(code), _) => partition.fail(CopyFailure::of_code(code)),
             }
         }
         Ok(())
@@ -509,27 +509,27 @@ impl Fetcher<'_> {
         let (bytes, records) = std::mem::take(&mut self.copied);
         let (mut shared, mut growth) = (self.runner.shared(), 0_u64);
         for (key, partition) in &mut self.partitions {
-            let news = std::mem::take(&mut partition.news);
+            let updates = std::mem::take(&mut partition.updates);
             let Some(progress) = shared.progress.get_mut(key) else {
                 continue;
             };
-            if news.stop.is_some() {
+            if updates.stop.is_some() {
                 progress.source = None;
-            } else if let Some(sighting) = news.source {
-                growth = growth.saturating_add(progress.handle_sighting(sighting));
+            } else if let Some(observation) = updates.source {
+                growth = growth.saturating_add(progress.handle_observation(observation));
             }
-            progress.queued = news.queued.or(progress.queued);
-            progress.stop = news.stop.or(progress.stop);
-            progress.has_skipped |= news.has_skipped;
-            if let Some(trouble) = news.trouble {
-                if let Some(lasting) = trouble
+            progress.queued = updates.queued.or(progress.queued);
+            progress.stop = updates.stop.or(progress.stop);
+            progress.has_skipped |= updates.has_skipped;
+            if let Some(copy_failure) = updates.copy_failure {
+                if let Some(permanent) = copy_failure
                     .as_ref()
-                    .filter(|it| it.is_lasting && progress.trouble != trouble)
+                    .filter(|it| it.is_permanent && progress.copy_failure != copy_failure)
                 {
                     self.runner
-                        .log_stop(&self.runner.host.state.image(), *key, &lasting.cause);
+                        .log_stop(&self.runner.host.state.image(), *key, &permanent.cause);
                 }
-                progress.trouble = trouble;
+                progress.copy_failure = copy_failure;
             }
         }
         shared.rates.add([bytes, records, growth]);

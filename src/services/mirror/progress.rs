@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::directory::Trouble;
+use super::directory::CopyFailure;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_cluster::links::Stop;
 
 /// An older observation of the source's end offset does not prove that a mirror is caught up.
-const SIGHTING_AGE_MAX: Duration = Duration::from_secs(5);
+const OBSERVATION_AGE_MAX: Duration = Duration::from_secs(5);
 /// A partition that is not caught up and copies nothing for this long is stalled.
 pub(super) const STALL_TIME: Duration = Duration::from_secs(10);
 /// How long sealing waits for a final read of the source's end offset, so that a failover can report what it loses.
@@ -16,14 +16,14 @@ const SEAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Progress {
-    pub source: Option<Sighting>,
+    pub source: Option<SourceOffsets>,
     /// The address of the source's leader, and the topic. `None` if the source's end cannot be read or would mean nothing.
     pub probe: Option<(Arc<str>, Arc<str>)>,
     /// When [`super::ends`] last asked for the end, with or without success.
     pub probed: Option<Instant>,
     /// Why the partition is not assigned to a fetcher.
-    pub unassigned: Option<Trouble>,
-    pub trouble: Option<Trouble>,
+    pub unassigned: Option<CopyFailure>,
+    pub copy_failure: Option<CopyFailure>,
     /// A stop that is not in the metadata yet.
     pub stop: Option<(LeaderEpoch, Stop)>,
     pub has_skipped: bool,
@@ -36,7 +36,7 @@ pub(super) struct Progress {
 
 /// The source's log start and end offsets, observed between `asked` and `received`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sighting {
+pub(super) struct SourceOffsets {
     pub start: Offset,
     pub end: Offset,
     pub asked: Instant,
@@ -45,7 +45,7 @@ pub(super) struct Sighting {
 
 impl Progress {
     /// Returns by how many offsets the source has grown.
-    pub fn handle_sighting(&mut self, mut new: Sighting) -> u64 {
+    pub fn handle_observation(&mut self, mut new: SourceOffsets) -> u64 {
         let former = self.source.unwrap_or(new);
         // Of two requests that overlap, either may have been served first.
         if new.asked < former.received {
@@ -65,8 +65,9 @@ impl Progress {
 
     /// Whether the source's end was seen recently, and no attempt has failed since.
     pub fn is_source_responding(&self, now: Instant) -> bool {
-        self.source
-            .is_some_and(|it| self.probed <= Some(it.received) && now < it.asked + SIGHTING_AGE_MAX)
+        self.source.is_some_and(|it| {
+            self.probed <= Some(it.received) && now < it.asked + OBSERVATION_AGE_MAX
+        })
     }
 
     /// `offset` is `None` if the replica does not report it. Returns whether the high watermark has changed.
@@ -100,8 +101,8 @@ impl Progress {
 mod tests {
     use super::*;
 
-    fn sighting(end: i64, asked: Instant, received: Instant) -> Sighting {
-        Sighting {
+    fn observation(end: i64, asked: Instant, received: Instant) -> SourceOffsets {
+        SourceOffsets {
             start: Offset::ZERO,
             end: Offset(end),
             asked,
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_of_zero_needs_a_recent_sighting_and_no_failure_since() {
+    fn a_lag_of_zero_needs_a_recent_source_end_offset_and_no_failure_since() {
         let at = clock();
         for row in [
             (9, 0, 4, Some(0)),
@@ -125,7 +126,7 @@ mod tests {
         ] {
             let (high_watermark, probed, now, expected) = row;
             let mut progress = Progress::default();
-            progress.handle_sighting(sighting(9, at(0), at(0)));
+            progress.handle_observation(observation(9, at(0), at(0)));
             progress.probed = Some(at(probed));
             assert_eq!(
                 progress.lag(Offset(high_watermark), at(now)),
@@ -139,7 +140,7 @@ mod tests {
     fn only_a_later_request_lowers_the_sources_end() {
         let (at, mut progress) = (clock(), Progress::default());
         for (end, asked, received, lag) in [(9, 0, 2, 9), (8, 1, 3, 9), (7, 4, 5, 7)] {
-            progress.handle_sighting(sighting(end, at(asked), at(received)));
+            progress.handle_observation(observation(end, at(asked), at(received)));
             assert_eq!(progress.lag(Offset::ZERO, at(received)), Some(lag));
         }
     }
@@ -158,7 +159,7 @@ mod tests {
             let (source_end, high_watermark, queued, any_moved, expected) = row;
             let mut progress = Progress::default();
             progress.handle_high_watermark(Some(Offset(5)), at(0));
-            progress.source = source_end.map(|it| sighting(it, at(9), at(9)));
+            progress.source = source_end.map(|it| observation(it, at(9), at(9)));
             progress.queued = queued.map(&at);
             progress.handle_high_watermark(Some(Offset(high_watermark)), at(10));
             assert_eq!(

@@ -50,7 +50,7 @@ pub(super) fn make(
     let log_starts = add_topics(source, host, (link, survey), &mut report)?;
     add_groups(source, (link, survey), &mut report);
     add_security(source, link, &mut report);
-    let defaults = source.try_ask_any(|it| it.describe_configs(Resource::BrokerDefault, None))?;
+    let defaults = source.try_call_any(|it| it.describe_configs(Resource::BrokerDefault, None))?;
     for config in defaults.unwrap_or_default() {
         let reason =
             "it is a dynamic broker setting of the source; set it with `ringmain config set`";
@@ -262,7 +262,7 @@ fn add_security(source: &mut Source, link: &Link, report: &mut Report) {
     }
     report.not_copied.append(&mut security.notes);
     match source
-        .try_ask_any(|it| it.users(None))
+        .try_call_any(|it| it.users(None))
         .and_then(|it| it.map_err(explain))
     {
         Ok(users) => report.not_copied.extend(users.into_keys().map(|user| {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringmain_base::log::{info, warn};
 
-use super::directory::{self, Trouble};
+use super::directory::{self, CopyFailure};
 use super::fetcher::{self, Assigned, FetcherId};
 use super::progress::Progress;
 use super::source::{Access, SourceMetadata};
@@ -139,7 +139,7 @@ impl Runner {
     }
 
     /// Like [`Self::sleep`], but may also return early after a new image or new source metadata.
-    pub fn doze(&self, time: Duration) -> bool {
+    pub fn sleep_until_woken(&self, time: Duration) -> bool {
         let waited = self.woken.wait_timeout(self.shared(), time);
         !waited.unwrap_or_else(PoisonError::into_inner).0.has_ended
     }
@@ -165,7 +165,7 @@ impl Runner {
     fn work(self: &Arc<Self>) {
         let mut planned: Option<(i64, Arc<SourceMetadata>, Option<Homes>)> = None;
         let (mut sample_at, mut reported) = (Instant::now(), Vec::new());
-        while self.doze(TICK) {
+        while self.sleep_until_woken(TICK) {
             let (image, directory) = (
                 self.host.state.image(),
                 Arc::clone(&self.shared().directory),
@@ -258,7 +258,7 @@ impl Runner {
                                 since_ms: mirror.since_ms,
                             },
                         }),
-                    Err(trouble) => drop(led.insert(key, Some(trouble))),
+                    Err(copy_failure) => drop(led.insert(key, Some(copy_failure))),
                 }
             }
         }
@@ -272,17 +272,20 @@ impl Runner {
             shared.throttle = share.map(|rate| (rate, bucket));
         }
         shared.is_directory_stale |= *shared.led_topics != topics
-            || led.values().flatten().any(|it: &Trouble| !it.is_lasting);
+            || led
+                .values()
+                .flatten()
+                .any(|it: &CopyFailure| !it.is_permanent);
         shared.led_topics = Arc::new(topics);
         shared.assignments.clear();
         (shared.assignments).extend(assignments.into_iter().map(|(id, it)| (id, Arc::new(it))));
         shared.progress.retain(|key, _| led.contains_key(key));
         for (key, unassigned) in led {
             let progress = shared.progress.entry(key).or_default();
-            if let Some(trouble) = unassigned.as_ref().filter(|it| it.is_lasting)
+            if let Some(copy_failure) = unassigned.as_ref().filter(|it| it.is_permanent)
                 && progress.unassigned != unassigned
             {
-                self.log_stop(image, key, &trouble.cause);
+                self.log_stop(image, key, &copy_failure.cause);
                 progress.source = None;
             }
             if has_other_history(image, key) {
@@ -380,7 +383,7 @@ impl Runner {
         for (key, outcome) in keys.into_iter().zip(outcomes) {
             let mut shared = self.shared();
             let progress = shared.progress.entry(key).or_default();
-            progress.trouble = outcome.as_ref().err().map(Trouble::passing);
+            progress.copy_failure = outcome.as_ref().err().map(CopyFailure::transient);
             if let Ok(mut seal) = outcome {
                 // A stale end offset of the source does not prove that nothing is lost.
                 let is_known = progress.lag(seal.end, now).is_some();

@@ -32,7 +32,7 @@ pub(super) struct SourceSecurity {
 
 impl SourceSecurity {
     pub fn read_acls(&mut self, source: &mut Source, link: &Link) -> Result<(), String> {
-        let acls = match source.try_ask_any(|it| it.acls())? {
+        let acls = match source.try_call_any(|it| it.acls())? {
             Err(ClientError::Refused { code, .. })
                 if code == ResponseError::SecurityDisabled.code() =>
             {
@@ -61,7 +61,7 @@ impl SourceSecurity {
     }
 
     pub fn read_quotas(&mut self, source: &mut Source) -> Result<(), String> {
-        for (entity, limits) in source.try_ask_any(|it| it.quotas())?.map_err(explain)? {
+        for (entity, limits) in source.try_call_any(|it| it.quotas())?.map_err(explain)? {
             let mut components = BTreeMap::new();
             components.extend(
                 entity

@@ -48,7 +48,7 @@ pub(super) fn source_topic(
     let mut settings = Overrides::new();
     for config in &configs {
         let (name, value) = (&config.name, config.value.as_deref().unwrap_or_default());
-        match carries_over(name, value, config.source == ConfigSource::Topic, defaults) {
+        match is_copied(name, value, config.source == ConfigSource::Topic, defaults) {
             Ok(true) => drop(settings.insert(name.clone(), value.to_owned())),
             Ok(false) => {}
             Err(reason) => {
@@ -124,7 +124,7 @@ fn is_changed(name: &str, value: &str) -> bool {
 }
 
 /// Returns whether the mirror gets the setting as a topic override, or why it cannot.
-fn carries_over(
+fn is_copied(
     name: &str,
     value: &str,
     is_own: bool,
@@ -254,7 +254,7 @@ mod tests {
             ("segment.bytes", "100", true, Err("1048576")),
         ] {
             match (
-                carries_over(name, value, is_own, &TopicDefaults::default()),
+                is_copied(name, value, is_own, &TopicDefaults::default()),
                 expected,
             ) {
                 (Err(found), Err(part)) => assert!(found.contains(part), "{name}: {found}"),

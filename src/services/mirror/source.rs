@@ -101,7 +101,7 @@ impl Access {
 /// Replaces the client's advice, which is meant for commands that take `--bootstrap`.
 pub(super) fn explain(error: ClientError) -> String {
     let text = match &error {
-        ClientError::Connect { address, source } if error.is_passing() => {
+        ClientError::Connect { address, source } if error.is_transient() => {
             format!(
                 "cannot connect to the source at {address}: {}",
                 source.kind()
@@ -195,7 +195,7 @@ impl Source {
     }
 
     /// The inner error is an error response from a reachable broker.
-    pub fn try_ask<T>(
+    pub fn try_call<T>(
         &mut self,
         address: &str,
         mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
@@ -223,11 +223,11 @@ impl Source {
         address: &str,
         ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, String> {
-        self.try_ask(address, ask)?.map_err(explain)
+        self.try_call(address, ask)?.map_err(explain)
     }
 
     /// Tries the brokers in order until one responds.
-    pub fn try_ask_any<T>(
+    pub fn try_call_any<T>(
         &mut self,
         mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<Result<T, ClientError>, String> {
@@ -241,7 +241,7 @@ impl Source {
         );
         let mut failure = String::new();
         for address in addresses {
-            match self.try_ask(&address, &mut ask) {
+            match self.try_call(&address, &mut ask) {
                 Ok(answer) => {
                     let place = self.known.iter().position(|it| *it == address);
                     self.known.rotate_left(place.unwrap_or(0));
@@ -284,7 +284,7 @@ impl Source {
     }
 
     fn metadata_of_any(&mut self, topics: Option<&[&str]>) -> Result<SourceMetadata, String> {
-        let asked = self.try_ask_any(|client| {
+        let asked = self.try_call_any(|client| {
             let mut epochs = BTreeMap::<String, BTreeMap<i32, i32>>::new();
             let info =
                 client.metadata_with_epochs(topics, &mut |topic, partition, epoch| match epochs

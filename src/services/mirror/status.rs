@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus};
-use super::directory::Trouble;
+use super::directory::CopyFailure;
 use super::progress::{Progress, STALL_TIME};
 use super::runner::{Runner, Shared};
 use ringmain_base::{Offset, TimestampMs};
@@ -16,7 +16,7 @@ use ringmain_observability::node_metrics::LinkMetrics;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// The number of samples, one second apart, over which rates are computed.
-const SAMPLES_KEPT: usize = 6;
+const RATE_SAMPLES: usize = 6;
 
 /// Bytes copied, offsets copied, and offsets by which the source has grown.
 type Counts = [u64; 3];
@@ -35,7 +35,7 @@ impl Rates {
     }
 
     pub fn sample(&mut self, now: Instant) {
-        if self.samples.len() == SAMPLES_KEPT {
+        if self.samples.len() == RATE_SAMPLES {
             self.samples.pop_front();
         }
         self.samples.push_back((now, self.totals));
@@ -157,24 +157,27 @@ pub(super) fn report_stalls(runner: &Runner, image: &MetadataImage) {
         }
         let mut stalled = shared.progress.iter().filter_map(|(key, progress)| {
             let mirror = image.links().mirror(key.topic_id)?;
-            let trouble = progress.unassigned.as_ref().or(progress.trouble.as_ref());
+            let copy_failure = progress
+                .unassigned
+                .as_ref()
+                .or(progress.copy_failure.as_ref());
             let is_stopped = mirror.stops.contains_key(&key.partition)
-                || trouble.is_some_and(|it| it.is_lasting);
+                || copy_failure.is_some_and(|it| it.is_permanent);
             let topic = image.topic_by_id(key.topic_id)?;
             (mirror.is_fetching() && !is_stopped && progress.is_stalled(shared.moved, now))
-                .then_some((&topic.name, key.partition, trouble))
+                .then_some((&topic.name, key.partition, copy_failure))
         });
         let first = stalled.next();
         let others = match stalled.count() {
             0 => String::new(),
             count => format!(" and {count} more"),
         };
-        first.map(|(topic, partition, trouble)| {
+        first.map(|(topic, partition, copy_failure)| {
             let advice = "check the source, the link's --throttle, and the disks and replicas here";
             format!(
                 "the copy of {topic}-{partition}{others} has stalled for over {} s: {}",
                 STALL_TIME.as_secs(),
-                trouble.map_or(advice, |it| it.cause.as_str())
+                copy_failure.map_or(advice, |it| it.cause.as_str())
             )
         })
     };
@@ -199,20 +202,24 @@ fn of_partition(
 ) -> PartitionStatus {
     let (progress, seal) = (led.map(|it| it.0), mirror.seals.get(&partition));
     let source = progress.and_then(|it| it.source);
-    let trouble = progress.and_then(|it| it.unassigned.as_ref().or(it.trouble.as_ref()));
+    let copy_failure = progress.and_then(|it| it.unassigned.as_ref().or(it.copy_failure.as_ref()));
     // `link resume` knows of a stop only once it is in the metadata.
-    let unstored = progress.and_then(|it| Some(Trouble::passing(it.stop?.1)));
-    let (stop, trouble) = (mirror.stops.get(&partition), unstored.as_ref().or(trouble));
-    let (state, cause) = match (mirror.phase, stop, trouble) {
+    let unstored = progress.and_then(|it| Some(CopyFailure::transient(it.stop?.1)));
+    let (stop, copy_failure) = (
+        mirror.stops.get(&partition),
+        unstored.as_ref().or(copy_failure),
+    );
+    let (state, cause) = match (mirror.phase, stop, copy_failure) {
         (Phase::Promoted { .. }, ..) => (PartitionState::Promoted, None),
         (Phase::Sealed, ..) if seal.is_some() => (PartitionState::Sealed, None),
-        (Phase::Sealed, ..) if led.is_some() => {
-            (PartitionState::Sealed, trouble.map(|it| it.cause.clone()))
-        }
+        (Phase::Sealed, ..) if led.is_some() => (
+            PartitionState::Sealed,
+            copy_failure.map(|it| it.cause.clone()),
+        ),
         (Phase::Copying | Phase::Draining { .. }, Some(stop), _) => {
             (PartitionState::Stopped, Some(stop.to_string()))
         }
-        (.., Some(it)) if it.is_lasting => (PartitionState::Stopped, Some(it.cause.clone())),
+        (.., Some(it)) if it.is_permanent => (PartitionState::Stopped, Some(it.cause.clone())),
         (.., Some(it)) => (PartitionState::Retrying, Some(it.cause.clone())),
         _ if led.is_some() => (PartitionState::Copying, None),
         _ => (

@@ -141,7 +141,7 @@ impl Survey {
         }
         let (names, mut topics): (Vec<&str>, _) = (wanted.keys().copied().collect(), Vec::new());
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let described = source.try_ask_any(|it| it.describe_topics_configs(names, None))?;
+            let described = source.try_call_any(|it| it.describe_topics_configs(names, None))?;
             for (topic, configs) in described.map_err(explain)? {
                 match (wanted.remove(topic.as_str()), configs) {
                     (Some(topic), Ok(configs)) => {

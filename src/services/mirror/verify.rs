@@ -59,11 +59,11 @@ pub(super) fn step(
         }
         let (address, leader_epoch) = match directory.leader(&name, mirror.source_id, partition) {
             Ok(leader) => leader,
-            Err(trouble) if trouble.is_lasting => {
-                verified.difference = Some(trouble.cause);
+            Err(copy_failure) if copy_failure.is_permanent => {
+                verified.difference = Some(copy_failure.cause);
                 continue;
             }
-            Err(trouble) => return Err(failed(trouble.cause)),
+            Err(copy_failure) => return Err(failed(copy_failure.cause)),
         };
         let mut sides = Sides {
             host: &runner.host,

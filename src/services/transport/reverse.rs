@@ -112,7 +112,7 @@ impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
                     tokio::select! {
                         biased;
                         () = async { while changes.changed().await.is_ok() {} } => {}
-                        never = keep_receiving(dialer, expected, &budget, &events) => match never {},
+                        never = run_receiver(dialer, expected, &budget, &events) => match never {},
                     }
                 });
                 running
@@ -133,7 +133,7 @@ impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
 }
 
 /// Does not report an unreachable controller, because the outbound connection does.
-async fn keep_receiving<M: DeserializeOwned>(
+async fn run_receiver<M: DeserializeOwned>(
     mut dialer: Dialer,
     mut expected: watch::Receiver<Option<NodeId>>,
     budget: &Semaphore,

@@ -174,7 +174,7 @@ async fn listen(
 }
 
 #[tokio::test]
-async fn a_dial_only_broker_hears_a_controller_only_on_the_connection_that_it_has_opened() {
+async fn a_dial_only_broker_receives_only_on_its_reverse_connection() {
     let (open, dial_only) = (Arc::default(), Arc::new(NodeSecurity::dial_only()));
     let (to_controller, mut at_controller) = mpsc::channel(1);
     let (to_broker, mut at_broker) = mpsc::channel(1);

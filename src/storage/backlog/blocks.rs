@@ -123,7 +123,7 @@ impl BacklogFile {
             let len = u64::from(groups_end)
                 .saturating_sub(position)
                 .min(BLOCK_BYTES) as usize;
-            let _turn = account.read(len).await;
+            let _guard = account.read(len).await;
             let bytes = handle.read_at(position, len).await?;
             io::Result::Ok(Bytes::copy_from_slice(&bytes))
         };
@@ -137,13 +137,13 @@ impl BacklogFile {
 pub(super) struct RecoveryBlocks {
     held: Vec<Arc<Block>>,
     /// How many more blocks may be loaded; 0 after startup.
-    room: u64,
+    remaining_blocks: u64,
 }
 
 impl Backlog {
     /// Until [`end_recovery`](Self::end_recovery), allows scans of small runs to load `bytes` more bytes of blocks.
     pub(crate) fn allow_recovery_bytes(&self, bytes: u64) {
-        lock(&self.recovery_blocks).room += bytes / BLOCK_BYTES;
+        lock(&self.recovery_blocks).remaining_blocks += bytes / BLOCK_BYTES;
     }
 
     pub(crate) fn end_recovery(&self) {
@@ -160,7 +160,7 @@ impl Backlog {
     ) {
         let is_small = |it: &&Place| it.1 <= VOLUME_OPERATION_BYTES;
         if places.iter().filter(is_small).count() < 2 * RUNS_PER_BLOCK_MIN
-            || lock(&self.recovery_blocks).room == 0
+            || lock(&self.recovery_blocks).remaining_blocks == 0
         {
             return;
         }
@@ -170,15 +170,15 @@ impl Backlog {
         let mut absent: Vec<u64> = absent.copied().flat_map(indexes).collect();
         absent.dedup();
         for some in absent.chunks(RUNS_PER_BLOCK_MIN) {
-            if lock(&self.recovery_blocks).room == 0 {
+            if lock(&self.recovery_blocks).remaining_blocks == 0 {
                 return;
             }
             let account = Account::unscheduled();
             let loads = some.iter().map(|it| file.load_block(handle, *it, &account));
             for block in join_all(loads).await.into_iter().flatten() {
                 let kept = &mut *lock(&self.recovery_blocks);
-                if kept.room > 0 && !block.is_kept_for_recovery.swap(true, Relaxed) {
-                    kept.room -= 1;
+                if kept.remaining_blocks > 0 && !block.is_kept_for_recovery.swap(true, Relaxed) {
+                    kept.remaining_blocks -= 1;
                     kept.held.push(block);
                 }
             }

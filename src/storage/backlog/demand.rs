@@ -82,7 +82,7 @@ impl<D: Disk> CoreBacklog<D> {
         let Some(id) = segment.marker.get().id() else {
             return Ok(readable);
         };
-        let reading = self.keep_files_of(segment.spans_in(&range));
+        let reading = self.retain_files_of(segment.spans_in(&range));
         for span in &reading.spans {
             let (file, mut at) = (&span.file, range.start.max(span.start.into()));
             let part = at as u32..range.end.min(span.end.into()) as u32;

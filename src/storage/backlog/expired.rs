@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_files_are_due_until_at_most_a_quarter_of_the_rest_has_expired() {
+    fn the_oldest_files_are_written_back_until_at_most_a_quarter_of_the_rest_has_expired() {
         for (expired, backlog_bytes, expected) in [
             (&[][..], 0, None),
             (&[90, 90], 10_000, None),

@@ -25,7 +25,7 @@ pub(super) const FREE_RESERVES_MIN: u64 = 3;
 /// unused.
 const REMOVED_AT_STOP_MAX: usize = 4;
 
-const CALM_TICKS_MIN: u32 = 3;
+const TICKS_SINCE_OVERLOAD_MIN: u32 = 3;
 /// The disk counts as busy above this many bytes per tick.
 const BUSY_BYTES_MIN: u64 = 64 << 20;
 /// The threshold for reads on a volume, where a reader and write-back together may not reach `BUSY_BYTES_MIN`.
@@ -39,15 +39,15 @@ pub struct CoreBacklog<D: Disk> {
     /// The generation of the current process.
     pub generation: Cell<u64>,
     has_folder: Cell<bool>,
-    upkeep: Semaphore,
-    upkeep_failed: Cell<bool>,
+    maintenance: Semaphore,
+    maintenance_failed: Cell<bool>,
     pub is_stopping: Cell<bool>,
     pub(super) open_files: OpenFiles<D::File>,
     pub(super) demand: Demand,
     /// Whether a log of this core may have a backlog marker.
     pub has_markers: Cell<bool>,
     /// Ticks since the last overload.
-    calm_ticks: Cell<u32>,
+    ticks_since_overload: Cell<u32>,
     /// Byte totals at the last tick: this core's segment writes, this core's runs, and the reads of the node's fetches.
     at_tick: Cell<[u64; 3]>,
     is_busy: Cell<bool>,
@@ -65,13 +65,13 @@ impl<D: Disk> CoreBacklog<D> {
             setup: Cell::new(None),
             generation: Cell::new(0),
             has_folder: Cell::new(false),
-            upkeep: Semaphore::new(1),
-            upkeep_failed: Cell::new(false),
+            maintenance: Semaphore::new(1),
+            maintenance_failed: Cell::new(false),
             is_stopping: Cell::new(false),
             open_files: OpenFiles::default(),
             demand: Demand::default(),
             has_markers: Cell::new(false),
-            calm_ticks: Cell::new(0),
+            ticks_since_overload: Cell::new(0),
             at_tick: Cell::default(),
             is_busy: Cell::new(false),
             deferred_bytes: Cell::new(0),
@@ -152,7 +152,7 @@ impl<D: Disk> CoreBacklog<D> {
         node.tick(now, setup.expired_ms_max);
         self.open_files.close_idle();
         self.tick_demand();
-        (self.calm_ticks).update(|it| it.saturating_add(1) * u32::from(!is_overloaded));
+        (self.ticks_since_overload).update(|it| it.saturating_add(1) * u32::from(!is_overloaded));
         let read_bytes = node.read_bytes.load(Ordering::Relaxed);
         let totals = [written_bytes, self.deferred_bytes.get(), read_bytes];
         let before = self.at_tick.replace(totals);
@@ -172,7 +172,7 @@ impl<D: Disk> CoreBacklog<D> {
 
     /// Whether write-back is worthwhile. During an overload, it would only push other records into the backlog.
     pub fn has_time(&self) -> bool {
-        self.calm_ticks.get() >= CALM_TICKS_MIN
+        self.ticks_since_overload.get() >= TICKS_SINCE_OVERLOAD_MIN
     }
 
     /// Whether large appends or fetches keep the disk busy. The I/O scheduler does not see that load.
@@ -185,17 +185,17 @@ impl<D: Disk> CoreBacklog<D> {
         self.open_files.close_all();
     }
 
-    pub fn needs_upkeep(&self) -> bool {
+    pub fn needs_maintenance(&self) -> bool {
         self.node().is_some_and(|node| {
             let state = node.state();
             !state.unsealed.is_empty() || !state.unused.is_empty()
-        }) && self.upkeep.free() > 0
+        }) && self.maintenance.free() > 0
     }
 
     /// Seals the node's full files and removes its unused files. Failed steps are retried by the next call.
-    pub async fn keep_up(&self) {
+    pub async fn maintain_files(&self) {
         let Some(node) = self.node() else { return };
-        let _turn = self.upkeep.acquire(1).await;
+        let _guard = self.maintenance.acquire(1).await;
         let mut result = Ok(());
         let unsealed = std::mem::take(&mut node.state().unsealed);
         for file in unsealed {
@@ -229,7 +229,7 @@ impl<D: Disk> CoreBacklog<D> {
                 result = removed;
             }
         }
-        if let (false, Err(error)) = (self.upkeep_failed.replace(result.is_err()), result) {
+        if let (false, Err(error)) = (self.maintenance_failed.replace(result.is_err()), result) {
             ringmain_base::log::warn!(%error, "cannot seal or remove a backlog file; trying again every second");
         }
     }

@@ -86,13 +86,13 @@ impl<F: DiskFile> OpenFiles<F> {
 }
 
 impl<F: DiskFile> OpenBacklogFile<F> {
-    /// Calls `ask` with the run table. Returns `None` if the table must be loaded first.
-    fn with_table<T>(&self, file: &BacklogFile, ask: impl FnOnce(&RunTable) -> T) -> Option<T> {
+    /// Calls `query` with the run table. Returns `None` if the table must be loaded first.
+    fn with_table<T>(&self, file: &BacklogFile, query: impl FnOnce(&RunTable) -> T) -> Option<T> {
         if let Some(table) = &*self.table.borrow() {
-            return Some(ask(table));
+            return Some(query(table));
         }
         match &*file.table() {
-            Table::Memory(table) => Some(ask(table)),
+            Table::Memory(table) => Some(query(table)),
             Table::Disk { .. } => None,
         }
     }
@@ -119,7 +119,7 @@ impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
         spans: Vec<Span>,
         range: Range<u64>,
     ) -> LocalResult<Vec<Piece<D::File>>> {
-        let reading = self.keep_files_of(spans);
+        let reading = self.retain_files_of(spans);
         Box::pin(async move {
             let Reading { core, spans } = &reading;
             let (mut at, mut pieces) = (range.start, Vec::new());
@@ -151,7 +151,7 @@ type Located<F> = (Rc<F>, Vec<Place>);
 
 impl<D: Disk> CoreBacklog<D> {
     /// The spans must belong to a segment at the time of the call.
-    pub(crate) fn keep_files_of(self: &Rc<Self>, spans: Vec<Span>) -> Reading<D> {
+    pub(crate) fn retain_files_of(self: &Rc<Self>, spans: Vec<Span>) -> Reading<D> {
         spans.iter().for_each(|it| it.file.add_user());
         let core = Rc::clone(self);
         Reading { core, spans }
@@ -167,9 +167,9 @@ impl<D: Disk> CoreBacklog<D> {
         let node = self.node().ok_or(io::ErrorKind::NotFound)?;
         let mut open = self.open_files.get(file.number);
         loop {
-            let ask = |table: &RunTable| table.locate(id, range.clone());
+            let query = |table: &RunTable| table.locate(id, range.clone());
             if let Some(open) = &open
-                && let Some(places) = open.with_table(file, ask)
+                && let Some(places) = open.with_table(file, query)
             {
                 let places = places.ok_or_else(|| {
                     let reason = format!(

@@ -38,18 +38,18 @@ pub enum Marker {
     #[default]
     Absent,
     /// The file is being created.
-    Coming(MarkerId),
+    Creating(MarkerId),
     /// The file is durable, so runs may be logged.
     Present(MarkerId),
     /// The file may still exist. No run is logged, and no other backlog marker is created.
-    Leaving(MarkerId),
+    Removing(MarkerId),
 }
 
 impl Marker {
     pub fn id(self) -> Option<MarkerId> {
         match self {
             Self::Absent => None,
-            Self::Coming(id) | Self::Present(id) | Self::Leaving(id) => Some(id),
+            Self::Creating(id) | Self::Present(id) | Self::Removing(id) => Some(id),
         }
     }
 }

@@ -94,7 +94,7 @@ mod tests {
     use ringmain_base::TimestampMs;
 
     #[test]
-    fn a_flipped_bit_stops_it_before_its_batch_wherever_pieces_end() {
+    fn a_flipped_bit_stops_verification_before_its_batch_for_any_piece_size() {
         let batches = [0, 1, 2].map(|it| batch(Offset(it), 1, 40, TimestampMs(0), 1));
         let len = batches[0].len();
         let intact = [&[7; 5][..], &batches.concat(), &[7; 5]].concat();

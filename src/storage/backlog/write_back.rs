@@ -84,15 +84,15 @@ impl<D: Disk> Target<'_, D> {
         while position < end {
             let piece_bytes = self.account.piece_bytes().map(|it| it as u64);
             let len = (end - position).min(piece_bytes.unwrap_or(PIECE_BYTES)) as usize;
-            let turn = match self.is_loaded {
+            let io_permit = match self.is_loaded {
                 true => None,
                 false => Some(self.account.read(len).await),
             };
             let bytes = self.open.read_at(position, len).await?;
-            drop(turn);
+            drop(io_permit);
             let bytes = bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?;
             check(position, bytes)?;
-            let _turn = self.account.write(len).await;
+            let _guard = self.account.write(len).await;
             let (blocks, rest) = bytes.split_at(len - len % DISK_BLOCK_BYTES);
             if let Some(blocks) = self.pool.padded(blocks) {
                 let file = self.open.file();
@@ -103,7 +103,7 @@ impl<D: Disk> Target<'_, D> {
             }
             position += len as u64;
             if !rest.is_empty() {
-                let _turn = self.last_block.acquire(1).await;
+                let _guard = self.last_block.acquire(1).await;
                 let start = position - rest.len() as u64;
                 let file = self.open.file();
                 self.disk.write_into(file, self.path, start, rest).await?;

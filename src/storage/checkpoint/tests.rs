@@ -33,7 +33,7 @@ fn checkpoint(generation: u64, sequence: u64, entries: &[CheckpointEntry]) -> Co
         generation,
         sequence,
         released_group: 7,
-        guests_from: BTreeSet::from([ShardId(2), ShardId(300)]),
+        foreign_shards: BTreeSet::from([ShardId(2), ShardId(300)]),
         entries: entries.to_vec(),
     }
 }
@@ -52,7 +52,7 @@ fn on_a_disk(run: impl AsyncFnOnce(&SimDisk)) {
 }
 
 #[test]
-fn a_checkpoint_round_trips_and_any_flipped_byte_shows() {
+fn a_checkpoint_round_trips_and_any_flipped_byte_is_detected() {
     let original = checkpoint(2, 9, &[entry(1, 10), entry(2, 11)]);
     let bytes = original.encode();
     assert_eq!(CoreCheckpoint::decode(&bytes), Ok(original));
@@ -70,7 +70,7 @@ fn a_checkpoint_round_trips_and_any_flipped_byte_shows() {
 }
 
 #[test]
-fn a_count_that_promises_more_than_there_is_takes_no_memory() {
+fn an_oversized_count_allocates_no_memory() {
     let mut body = Vec::new();
     body.extend_from_slice(&1u64.to_be_bytes());
     body.extend_from_slice(&1u64.to_be_bytes());
@@ -149,8 +149,8 @@ fn the_entry_with_the_most_moves_counts_whichever_core_wrote_last() {
         }
         let merged = read_all(disk, dir).await.unwrap();
         assert_eq!(merged.partitions[&(topic(1), 3)].durable_offset.0, 20);
-        let guests = &merged.guests_from[&core_dir(dir, ShardId(1))];
-        assert_eq!(guests, &BTreeSet::from([ShardId(2), ShardId(300)]));
+        let shards = &merged.foreign_shards[&core_dir(dir, ShardId(1))];
+        assert_eq!(shards, &BTreeSet::from([ShardId(2), ShardId(300)]));
     });
 }
 

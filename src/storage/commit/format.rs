@@ -380,10 +380,10 @@ impl<'a> GroupWriter<'a> {
 
     /// Appends batches to the last entry, which must be inline. Returns false, and writes nothing, if they do not fit.
     pub(crate) fn extend_inline(&mut self, batches: &[u8]) -> bool {
-        let Some(room) = self.buffer.get_mut(self.at..self.at + batches.len()) else {
+        let Some(destination) = self.buffer.get_mut(self.at..self.at + batches.len()) else {
             return false;
         };
-        room.copy_from_slice(batches);
+        destination.copy_from_slice(batches);
         self.at += batches.len();
         let len = (self.at - self.batches_at) as u32;
         self.buffer[self.batches_at - 4..self.batches_at].copy_from_slice(&len.to_be_bytes());
@@ -397,7 +397,7 @@ impl<'a> GroupWriter<'a> {
 
     fn put(&mut self, kind: u8, place: &EntryPlace, fields: &[u8], batches: &[u8]) -> bool {
         let len = ENTRY_PREFIX_BYTES + fields.len() + batches.len();
-        let Some(room) = self.buffer.get_mut(self.at..self.at + len) else {
+        let Some(destination) = self.buffer.get_mut(self.at..self.at + len) else {
             return false;
         };
         let pieces: [&[u8]; 9] = [
@@ -413,7 +413,7 @@ impl<'a> GroupWriter<'a> {
         ];
         let mut at = 0;
         for piece in pieces {
-            room[at..at + piece.len()].copy_from_slice(piece);
+            destination[at..at + piece.len()].copy_from_slice(piece);
             at += piece.len();
         }
         self.at += len;

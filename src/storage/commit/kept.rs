@@ -3,7 +3,7 @@
 //! - In a partition's folder: the entries of a partition that cannot be opened. The file stays until a startup opens
 //!   the partition, since an unreadable sector may be readable by then.
 //! - In a [spill folder](crate::lost): likewise, in case the partition's folder is missing or gets replaced.
-//! - In a core's folder: the [WAL-only batches](crate::Log::carried_over) of the core's logs. The file stays until this
+//! - In a core's folder: the [WAL-only batches](crate::Log::wal_only_batches) of the core's logs. The file stays until this
 //!   generation's commit log has them, and is read only after an interrupted startup.
 
 use std::collections::HashSet;
@@ -19,13 +19,17 @@ use ringmain_base::{PartitionIndex, TopicId};
 use ringmain_io::disk::Disk;
 
 /// The name of a spill file.
-pub const KEPT_ENTRIES: &str = "commit-log-entries";
+pub const SPILL_FILE: &str = "commit-log-entries";
 
 /// Appends the entries to the spill file in the partition's folder. Durable when it resolves.
 ///
 /// # Errors
 /// The device failed or is full, or the existing spill file is damaged.
-pub async fn keep_logged<D: Disk>(disk: &D, dir: &Path, logged: &[Entry]) -> io::Result<()> {
+pub async fn append_to_spill_file<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    logged: &[Entry],
+) -> io::Result<()> {
     let mut entries = read_entries(disk, dir).await?;
     // An interrupted startup may already have appended these entries.
     if !entries.ends_with(logged) {
@@ -63,24 +67,24 @@ pub(crate) async fn spill<D: Disk>(
     Ok(entries)
 }
 
-/// Saves the WAL-only batches of a core's logs in its folder, until [`forget_carried`]. Durable when it resolves.
+/// Saves the WAL-only batches of a core's logs in its folder, until [`remove_wal_only_spill`]. Durable when it resolves.
 /// Entries saved by an interrupted startup are retained, except for partitions that match `is_own`, whose logs have
 /// already recovered them.
 ///
 /// # Errors
-/// As [`keep_logged`].
-pub async fn keep_carried<D: Disk>(
+/// As [`append_to_spill_file`].
+pub async fn spill_wal_only<D: Disk>(
     disk: &D,
     core_dir: &Path,
-    carried: Vec<Entry>,
+    wal_only: Vec<Entry>,
     is_own: impl Fn(TopicId, PartitionIndex) -> bool,
 ) -> io::Result<()> {
-    if carried.is_empty() {
+    if wal_only.is_empty() {
         return Ok(());
     }
     let mut entries = read_entries(disk, core_dir).await?;
     entries.retain(|entry| !is_own(entry.place.topic_id, entry.place.partition));
-    entries.extend(carried);
+    entries.extend(wal_only);
     write_entries(disk, core_dir, &entries).await?;
     sync_parent(disk, core_dir).await
 }
@@ -90,8 +94,8 @@ pub async fn keep_carried<D: Disk>(
 ///
 /// # Errors
 /// The device failed.
-pub async fn forget_carried<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()> {
-    match disk.remove_file(&core_dir.join(KEPT_ENTRIES)).await {
+pub async fn remove_wal_only_spill<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()> {
+    match disk.remove_file(&core_dir.join(SPILL_FILE)).await {
         Ok(()) => disk.sync_dir(core_dir).await,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -103,9 +107,9 @@ pub async fn forget_carried<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()
 /// # Errors
 /// The file cannot be read, or is damaged.
 pub async fn read_entries<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<Entry>> {
-    let path = dir.join(KEPT_ENTRIES);
+    let path = dir.join(SPILL_FILE);
     match disk.read_file(&path).await {
-        Ok(bytes) => read_kept(bytes).map_err(|reason| {
+        Ok(bytes) => read_spill_file(bytes).map_err(|reason| {
             let reason = format!(
                 "{} is damaged: {reason}. Acknowledged records may be only there. With the node stopped, put back a copy of the file, or {SALVAGE_ADVICE}",
                 path.display()
@@ -123,7 +127,7 @@ async fn write_entries<D: Disk>(disk: &D, dir: &Path, entries: &[Entry]) -> io::
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     disk.create_dir_all(dir).await?;
-    replace_file(disk, dir, KEPT_ENTRIES, &group).await
+    replace_file(disk, dir, SPILL_FILE, &group).await
 }
 
 async fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
@@ -133,11 +137,11 @@ async fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Decodes the contents of a [`KEPT_ENTRIES`] file.
+/// Decodes the contents of a [`SPILL_FILE`] file.
 ///
 /// # Errors
 /// Returns a description of the damage.
-pub fn read_kept(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
+pub fn read_spill_file(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
     let header = GroupHeader::decode_whole(&bytes).ok_or("its checksum does not match")?;
     decode_entries(&Bytes::from(bytes), &header).map_err(|fault| format!("it has {fault}"))
 }

@@ -51,7 +51,7 @@ pub trait CommitMember {
     /// Called when the log's pending entries are waiting for disk space, possibly for a long time.
     fn out_of_space(&self);
     /// Called when the commit log is full. Batches that the log wanted to re-log must go to its segment instead.
-    fn no_room(self: Rc<Self>);
+    fn commit_log_full(self: Rc<Self>);
     /// Resolves when the log no longer needs any entry in commit file `number` or earlier files.
     fn release(self: Rc<Self>, number: u64) -> LocalResult<()>;
     fn key(&self) -> PartitionKey;
@@ -97,20 +97,20 @@ pub struct Group<'a> {
     file_number: u64,
     /// The group's position in its file.
     position: u64,
-    answers: Answers,
-    newcomers: Vec<Rc<dyn CommitMember>>,
+    completions: Completions,
+    new_members: Vec<Rc<dyn CommitMember>>,
     has_batches: bool,
 }
 
 /// The notifications to deliver once a commit group is flushed.
 #[derive(Default)]
-struct Answers {
+struct Completions {
     acks: Vec<(Rc<dyn CommitMember>, Ack)>,
     runs: Vec<(Rc<dyn CommitMember>, LoggedRun)>,
     controls: Vec<OneshotSender<()>>,
 }
 
-impl Answers {
+impl Completions {
     fn members(&self) -> impl Iterator<Item = &Rc<dyn CommitMember>> {
         let with_runs = self.runs.iter().map(|(member, _)| member);
         self.acks.iter().map(|(member, _)| member).chain(with_runs)
@@ -135,12 +135,12 @@ impl Group<'_> {
     }
 
     pub fn acknowledge(&mut self, member: Rc<dyn CommitMember>, ack: Ack) {
-        self.answers.acks.push((member, ack));
+        self.completions.acks.push((member, ack));
     }
 
     /// Registers a log that has its first batches in this file, so that it is later asked to release them.
     pub fn join_file(&mut self, member: Rc<dyn CommitMember>) {
-        self.newcomers.push(member);
+        self.new_members.push(member);
     }
 
     pub(crate) fn lane(&self) -> Lane {
@@ -158,7 +158,7 @@ impl Group<'_> {
     }
 
     pub(crate) fn acknowledge_run(&mut self, member: Rc<dyn CommitMember>, run: LoggedRun) {
-        self.answers.runs.push((member, run));
+        self.completions.runs.push((member, run));
     }
 }
 
@@ -377,9 +377,9 @@ impl<D: Disk> CommitLog<D> {
         // waiting for this log since it was in the other lane, and no file becomes free before that checkpoint.
         if let Some(member) = member
             && lane == Lane::Commit
-            && self.is_short_of_room()
+            && self.is_out_of_capacity()
         {
-            member.no_room();
+            member.commit_log_full();
         }
         self.wake(lane);
     }
@@ -396,15 +396,15 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Whether groups wait for a file to become free, or for space on the device.
-    pub fn is_short_of_room(&self) -> bool {
+    pub fn is_out_of_capacity(&self) -> bool {
         let state = self.state.borrow();
         let are_all_used = state.files.len() == self.files.len();
-        state.stuck_writes > 0 || (are_all_used && !self.has_room(&state, Lane::Commit))
+        state.stuck_writes > 0 || (are_all_used && !self.has_capacity(&state, Lane::Commit))
     }
 
     /// Whether commit groups are blocked until the disk has free space.
     pub fn is_out_of_space(&self) -> bool {
-        self.is_write_stuck() || (self.state.borrow().release_failed && self.is_short_of_room())
+        self.is_write_stuck() || (self.state.borrow().release_failed && self.is_out_of_capacity())
     }
 
     /// Whether a commit group that is already in flight waits for disk space.

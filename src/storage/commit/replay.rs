@@ -104,7 +104,7 @@ fn detached(mut entry: Entry) -> Entry {
 
 /// Reads the entries of the partitions that match `is_wanted` from a data directory's commit logs, as startup does for
 /// one shard. While the shard count is unchanged, a partition's entries are in the commit log of its initial owner, and
-/// in the commit logs whose checkpoint lists that shard in `guests_from`.
+/// in the commit logs whose checkpoint lists that shard in `foreign_shards`.
 ///
 /// # Errors
 /// A commit log is damaged in its acknowledged part, or cannot be read.

@@ -17,7 +17,7 @@ use ringmain_io::disk::{Disk, DiskFile, local_task};
 
 /// Evicted batches are checked for only once per this many appends, because the oldest batch is long gone from the CPU
 /// cache.
-const EVICTED_LOOK_EVERY: usize = 16;
+const EVICTION_CHECK_INTERVAL: usize = 16;
 
 /// `segment.ms` rolls no further segment while the active segment holds an unsaved snapshot larger than this.
 const UNSAVED_SNAPSHOT_BYTES_MAX: usize = 1 << 20;
@@ -120,7 +120,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let awaits_roll = rolls && state.commit.deferring.is_rolling;
         drop(state);
         if let Some(commit_log) = &commit_log {
-            inner.ask_for_marker_in_turn(commit_log);
+            inner.schedule_marker(commit_log);
         }
         if awaits_roll {
             inner.wake_writer();
@@ -176,7 +176,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             &batch.bytes,
             state.config.chunk_bytes_max,
         );
-        if state.tail.len().is_multiple_of(EVICTED_LOOK_EVERY) {
+        if state.tail.len().is_multiple_of(EVICTION_CHECK_INTERVAL) {
             state.drop_evicted();
         }
         state.tail.push_back(TailBatch {
@@ -192,7 +192,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         state.pending_bytes += len;
         self.core.note_unwritten(len, 0);
         state.advance_log_end(batch.last_offset.next());
-        self.stir(state);
+        self.mark_dirty(state);
     }
 
     /// Starts or wakes the writer.
@@ -261,7 +261,7 @@ impl<F: DiskFile> LogState<F> {
     /// Drops an idle log's entries for batches that other logs have evicted from the cache.
     pub(super) fn trim_tail(&mut self) {
         self.drop_evicted();
-        let used = self.tail.len().max(EVICTED_LOOK_EVERY);
+        let used = self.tail.len().max(EVICTION_CHECK_INTERVAL);
         if self.tail.capacity() > 4 * used {
             self.tail.shrink_to(2 * used);
         }

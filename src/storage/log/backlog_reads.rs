@@ -36,7 +36,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let (start, waiter): (_, Weak<Self>) = (range.start, Rc::downgrade(self));
         let readable = (self.core.backlog).readable(&segment.backlog, range, waiter);
-        let readable = self.looked_at(segment, readable.await)?;
+        let readable = self.map_read_error(segment, readable.await)?;
         Ok(Some(readable).filter(|it| it.end > start))
     }
 
@@ -67,7 +67,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         below: Offset,
     ) -> Result<(Bytes, Offset), ReadError> {
         let read = open.read_at(range.start, (range.end - range.start) as usize);
-        let mut bytes = self.looked_at(segment, read.await)?.into_vec();
+        let mut bytes = self.map_read_error(segment, read.await)?.into_vec();
         let (mut len, mut end) = (0, below);
         while let Ok(batch) = BatchView::header(&bytes[len..])
             && len + batch.len() <= bytes.len()

@@ -5,7 +5,7 @@
 //! ```text
 //!   previous commit logs -> memory, pending -> core's spill file -> checkpoint -> new commit log
 //! ```
-//! The spill file ([`keep_carried`](crate::commit::kept::keep_carried)) covers an interrupted startup, because the
+//! The spill file ([`spill_wal_only`](crate::commit::kept::spill_wal_only)) covers an interrupted startup, because the
 //! previous commit logs are ignored once the first checkpoint is written.
 
 use std::io;
@@ -19,17 +19,17 @@ use ringmain_io::disk::Disk;
 
 /// The limit on a log's WAL-only batches. More than this is written to the segment, which takes one flush regardless of
 /// size.
-pub(super) const CARRIED_BYTES_MAX: usize = 64 << 10;
+pub(super) const WAL_ONLY_BYTES_MAX: usize = 64 << 10;
 
 /// The limit for all logs of a core. The batches are in memory several times while they are being spilled.
-pub(super) const CARRIED_TOGETHER_BYTES_MAX: usize = 64 << 20;
+pub(super) const WAL_ONLY_CORE_BYTES_MAX: usize = 64 << 20;
 
 /// The file number that stands for the commit files of earlier generations. This generation's files start at 1.
 pub(super) const FORMER_FILES: u64 = 0;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Appends WAL-only batches to a log that was just opened. The derived state must already reflect them.
-    pub(super) fn carry_over(&self, batches: &[AppendBatch]) {
+    pub(super) fn append_wal_only(&self, batches: &[AppendBatch]) {
         if batches.is_empty() {
             return;
         }
@@ -42,15 +42,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Returns the log's WAL-only batches, until the new commit log has them. The code that opens logs must spill them
-    /// before a checkpoint, and then call [`log_carried_over`](Self::log_carried_over).
+    /// before a checkpoint, and then call [`log_wal_only_batches`](Self::log_wal_only_batches).
     ///
     /// # Errors
     /// The batches are not in memory, although all pending batches should be.
-    pub fn carried_over(&self) -> io::Result<Option<Entry>> {
+    pub fn wal_only_batches(&self) -> io::Result<Option<Entry>> {
         let state = self.inner.state.borrow();
         let oldest = state.commit.files.front();
-        let is_carried = oldest.is_some_and(|(file, _)| *file == FORMER_FILES);
-        let Some(first) = state.first_pending().filter(|_| is_carried) else {
+        let may_stay_wal_only = oldest.is_some_and(|(file, _)| *file == FORMER_FILES);
+        let Some(first) = state.first_pending().filter(|_| may_stay_wal_only) else {
             return Ok(None);
         };
         let segment_base = first.chunk.segment_base;
@@ -75,7 +75,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The device failed or is full.
-    pub async fn log_carried_over(&self) -> io::Result<()> {
+    pub async fn log_wal_only_batches(&self) -> io::Result<()> {
         self.inner.clone().release(FORMER_FILES).await
     }
 }

@@ -59,11 +59,11 @@ use ringmain_protocol::compaction::{Markers, Remains};
 const WRITE_BYTES: usize = 256 << 10;
 
 /// Compaction yields to the core's other tasks after this many bytes.
-const TURN_BYTES: usize = 64 << 10;
+const YIELD_BYTES: usize = 64 << 10;
 
 /// Compaction's throttle. It is called with the bytes read or written, and resolves after a delay: to true if
 /// compaction may continue, or to false if it must be called again.
-pub type CompactionPace = Rc<dyn Fn(u64) -> Pin<Box<dyn Future<Output = bool>>>>;
+pub type CompactionThrottle = Rc<dyn Fn(u64) -> Pin<Box<dyn Future<Output = bool>>>>;
 
 /// When and how a log is compacted.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -130,7 +130,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         now: TimestampMs,
     ) -> io::Result<Option<Compacted>> {
         let inner = &self.inner;
-        let Some(_turn) = inner.compaction_turn.try_acquire(1) else {
+        let Some(_guard) = inner.compaction_lock.try_acquire(1) else {
             return Ok(None);
         };
         if inner.state.borrow().is_closed() || self.is_being_copied() {
@@ -279,14 +279,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         for candidate in dirty {
             let mut is_full = false;
             if let Some(noted) = candidate.segment.noted_keys.take() {
-                for stretch in &noted.stretches {
+                for key_group in &noted.key_groups {
                     is_full = keys.len() >= keys_max;
                     if is_full {
                         break;
                     }
-                    keys.note(&stretch.keys);
-                    keys.end = stretch.end;
-                    self.inner.give_way(0).await?;
+                    keys.note(&key_group.keys);
+                    keys.end = key_group.end;
+                    self.inner.yield_and_throttle(0).await?;
                 }
             } else {
                 let noting = async |batch: &[u8], last_offset: Offset| {
@@ -353,7 +353,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let is_urgent = || self.is_awaited();
         let account = (self.core.disk.scheduler()).account(IoClass::Compaction, &is_urgent);
         let mut scanner = open.walk(size_bytes).scheduled(account);
-        let (mut position, mut turn_bytes, mut next) = (0, 0, segment.base);
+        let (mut position, mut bytes_since_yield, mut next) = (0, 0, segment.base);
         loop {
             let batch = match scanner
                 .batch_at(position, None)
@@ -369,39 +369,39 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     );
                     return Err(io::Error::other(self.corrupt(segment, position, reason)));
                 }
-                Found::End => return self.give_way(turn_bytes).await,
+                Found::End => return self.yield_and_throttle(bytes_since_yield).await,
                 Found::Bad(fault) => {
                     return Err(io::Error::other(self.corrupt(segment, position, fault)));
                 }
             };
             position += batch.len() as u64;
-            turn_bytes += batch.len();
+            bytes_since_yield += batch.len();
             next = batch.last_offset().next();
             if visit(batch.bytes(), batch.last_offset()).await?.is_break() {
                 return Ok(());
             }
-            if turn_bytes >= TURN_BYTES {
-                self.give_way(turn_bytes).await?;
-                turn_bytes = 0;
+            if bytes_since_yield >= YIELD_BYTES {
+                self.yield_and_throttle(bytes_since_yield).await?;
+                bytes_since_yield = 0;
             }
         }
     }
 
     /// Yields to other tasks after `bytes` were processed, and waits for the throttle.
-    async fn give_way(&self, bytes: usize) -> io::Result<()> {
+    async fn yield_and_throttle(&self, bytes: usize) -> io::Result<()> {
         self.core.disk.settle().await;
-        let pace = self.core.compaction_pace.borrow().clone();
-        let mut is_on_pace = pace(bytes as u64).await;
+        let pace = self.core.compaction_throttle.borrow().clone();
+        let mut may_continue = pace(bytes as u64).await;
         loop {
             let condition = self.state.borrow().check_condition();
             condition.map_err(io::Error::other)?;
             if self.is_truncating() {
                 return Err(io::Error::other("the log is being truncated"));
             }
-            if is_on_pace {
+            if may_continue {
                 return Ok(());
             }
-            is_on_pace = pace(0).await;
+            may_continue = pace(0).await;
         }
     }
 
@@ -416,7 +416,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         };
         let sizes = group.iter().map(|one| one.segment.size_bytes.get());
         let read_bytes = sizes.sum();
-        self.check_room(read_bytes).await?;
+        self.check_free_space(read_bytes).await?;
         let replacement = Replacement {
             base: first.segment.base,
             end: rewriting.end,
@@ -426,7 +426,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let written = self
             .write_remains(group, rewriting, replacement.base, &path)
             .await;
-        let _turn = self.maintenance.acquire(1).await;
+        let _guard = self.maintenance.acquire(1).await;
         let is_unchanged = {
             let segments = &self.state.borrow().segments;
             let from_first = segments.iter().skip_while(|it| it.base < replacement.base);
@@ -461,8 +461,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         // Forget the aborted transactions before their transaction markers are removed. Otherwise a consumer would keep
         // skipping the producer's records until the next transaction marker.
-        let over = std::mem::take(&mut rewriting.over);
-        self.derived.borrow_mut().forget_aborted(&over);
+        let obsolete_markers = std::mem::take(&mut rewriting.obsolete_markers);
+        self.derived.borrow_mut().forget_aborted(&obsolete_markers);
         disk.rename(&path, &self.dir.join(replacement.name(COMPLETE)))
             .await?;
         let replaced = self
@@ -479,8 +479,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         })
     }
 
-    async fn check_room(&self, wanted_bytes: u64) -> io::Result<()> {
-        if self.core.has_room(&self.dir, wanted_bytes).await {
+    async fn check_free_space(&self, wanted_bytes: u64) -> io::Result<()> {
+        if self.core.has_free_space(&self.dir, wanted_bytes).await {
             return Ok(());
         }
         let reason = "there is no room for a compacted copy beside the log";
@@ -515,9 +515,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 output.put(remains).await?;
                 let written_bytes = output.written_bytes - written_before;
                 if written_bytes > 0 {
-                    self.give_way(written_bytes as usize).await?;
+                    self.yield_and_throttle(written_bytes as usize).await?;
                     // Appends may have used up the space that was free at the start.
-                    self.check_room(0).await?;
+                    self.check_free_space(0).await?;
                 }
                 Ok(ControlFlow::Continue(()))
             })
@@ -551,7 +551,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 .await?;
         }
         for candidate in group {
-            candidate.segment.doom().await;
+            candidate.segment.mark_pending_deletion().await;
             // A rebuild of the old file's index must not overwrite the new file's index.
             while candidate.segment.is_saving() {
                 yield_now().await;
@@ -590,7 +590,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Whether another segment now has this segment's records. Waits if compaction is about to replace it. A reader
     /// that failed on the segment should then retry.
     pub(super) async fn is_replaced(&self, segment: &Rc<Segment<D::File>>) -> bool {
-        if !segment.is_doomed.get() {
+        if !segment.is_pending_deletion.get() {
             return false;
         }
         self.wait_for(|state| {
@@ -654,15 +654,16 @@ impl<'a, F: DiskFile> Output<'a, F> {
         let (file, start) = (self.file, self.written_bytes);
         self.written_bytes += blocks.len() as u64;
         let Some(piece_bytes) = self.account.piece_bytes() else {
-            let turn = self.account.bypass(blocks.len(), true);
-            self.writing = Some(begin(turn.during(file.write_at(Rc::new(blocks), start))).await);
+            let io_permit = self.account.bypass(blocks.len(), true);
+            self.writing =
+                Some(begin(io_permit.during(file.write_at(Rc::new(blocks), start))).await);
             return Ok(());
         };
         // Write synchronously. In the background, the scheduler's permit would be held until the next write.
         for (nth, piece) in blocks.chunks(piece_bytes).enumerate() {
             let mut own = file.allocate(piece.len());
             own.copy_from_slice(piece);
-            let _turn = self.account.write(piece.len()).await;
+            let _guard = self.account.write(piece.len()).await;
             (file.write_at(Rc::new(own), start + (nth * piece_bytes) as u64)).await?;
         }
         Ok(())
@@ -686,7 +687,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
             self.write(last).await?;
         }
         self.end_write().await?;
-        let _turn = self.account.flush().await;
+        let _guard = self.account.flush().await;
         // An earlier attempt may have left a longer file.
         self.file.truncate(size_bytes).await?;
         self.file.sync_data().await?;

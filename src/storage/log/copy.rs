@@ -182,9 +182,9 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
             _ => return Ok(None),
         };
         match result {
-            Err(Source(_)) if segment.is_doomed.get() || self.log.is_truncating() => {
+            Err(Source(_)) if segment.is_pending_deletion.get() || self.log.is_truncating() => {
                 // The list of segments is about to change.
-                drop(self.log.keep_segments().await);
+                drop(self.log.lock_segments().await);
                 let state = self.log.inner.state.borrow();
                 state.check_condition().map_err(unreadable)?;
                 Ok(Some(0))
@@ -285,7 +285,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
                 let mut blocks = file.allocate(len.next_multiple_of(BLOCK as usize));
                 blocks[..len].copy_from_slice(bytes);
                 blocks[len..].fill(0);
-                let _turn = writes.write(blocks.len()).await;
+                let _guard = writes.write(blocks.len()).await;
                 file.write_at(Rc::new(blocks), start).await.map_err(Target)
             }
         });
@@ -412,7 +412,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Flushes the log into its segments and refuses appends. `segments` are the permits from
-    /// [`keep_segments`](Self::keep_segments).
+    /// [`lock_segments`](Self::lock_segments).
     ///
     /// # Errors
     /// The device is full or failed, or an append raced with the call. The log is then unchanged, as it is if the

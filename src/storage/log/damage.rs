@@ -90,7 +90,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> Result<(Bytes, Offset), ReadError> {
         let len = (range.end - range.start) as usize;
         let read = open.read_at(range.start, len).await;
-        let mut bytes = self.looked_at(segment, read)?.into_vec();
+        let mut bytes = self.map_read_error(segment, read)?.into_vec();
         // Bytes that are missing from a shortened file count as damage.
         bytes.resize(len, 0);
         self.check_batches(segment, range.start, bytes, end)

@@ -11,7 +11,7 @@ use ringmain_io::local::Semaphore;
 /// Coalesces concurrent requests: one flush that begins after them satisfies them all.
 #[derive(Debug)]
 pub(super) struct DataDirFlushes {
-    turn: Semaphore,
+    lock: Semaphore,
     /// The sequence numbers of the last flush that began, and of the last that succeeded.
     begun: Cell<u64>,
     succeeded: Cell<u64>,
@@ -20,7 +20,7 @@ pub(super) struct DataDirFlushes {
 impl Default for DataDirFlushes {
     fn default() -> Self {
         Self {
-            turn: Semaphore::new(1),
+            lock: Semaphore::new(1),
             begun: Cell::default(),
             succeeded: Cell::default(),
         }
@@ -38,7 +38,7 @@ impl<D: Disk> CoreStorage<D> {
         };
         let flushes = &self.data_dir_flushes;
         let next = flushes.begun.get() + 1;
-        let _turn = flushes.turn.acquire(1).await;
+        let _guard = flushes.lock.acquire(1).await;
         if flushes.succeeded.get() >= next {
             return Ok(());
         }

@@ -24,7 +24,7 @@ impl<D: Disk> CoreStorage<D> {
     ) -> Result<T, ContentsError> {
         let compression = BatchHeader::parse(batch)?.attributes.compression();
         if compression.is_some_and(|codec| is_cheap_to_decode(codec, batch.len())) {
-            match BatchContents::of_sound(batch, INLINE_BYTES_MAX as u64) {
+            match BatchContents::read_without_crc_check(batch, INLINE_BYTES_MAX as u64) {
                 Ok(contents) => {
                     // Callers yield according to the bytes that they read. This accounts for the expansion beyond that.
                     let expansion = contents.records_bytes().saturating_sub(batch.len());
@@ -40,7 +40,12 @@ impl<D: Disk> CoreStorage<D> {
             }
         }
         let batch = batch.to_vec();
-        let job = move || work(&batch, &BatchContents::of_sound(&batch, RECORDS_BYTES_MAX)?);
+        let job = move || {
+            work(
+                &batch,
+                &BatchContents::read_without_crc_check(&batch, RECORDS_BYTES_MAX)?,
+            )
+        };
         self.disk.compute(job).await
     }
 }

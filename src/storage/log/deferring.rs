@@ -150,12 +150,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// marker is durable.
     pub(super) fn continue_roll(self: &Rc<Self>) {
         if let Some(commit_log) = self.core.commit_log() {
-            self.ask_for_marker(&commit_log);
+            self.request_marker(&commit_log);
         }
         let state = &mut *self.state.borrow_mut();
-        let is_coming = matches!(state.active().backlog.marker.get(), Marker::Coming(_));
+        let is_creating = matches!(state.active().backlog.marker.get(), Marker::Creating(_));
         let has_rolled_again = state.written.segment_base != state.active().base;
-        state.commit.deferring.is_rolling &= is_coming || has_rolled_again;
+        state.commit.deferring.is_rolling &= is_creating || has_rolled_again;
     }
 
     /// Whether the log would defer if its active segment had a backlog marker.
@@ -165,14 +165,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Called after an append. On a volume, logs that start to defer share the queue with logs that stage, since a
     /// backlog marker costs I/O operations and a first run re-logs the pending batches.
-    pub(super) fn ask_for_marker_in_turn(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
+    pub(super) fn schedule_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
         let mut state = self.state.borrow_mut();
         if !Self::lacks_marker(&state, commit_log) || state.commit.deferring.needs_file {
             return;
         }
         if state.commit.deferring.is_rolling || !commit_log.is_limited() || !commit_log.is_paced() {
             drop(state);
-            self.ask_for_marker(commit_log);
+            self.request_marker(commit_log);
         } else if !std::mem::replace(&mut state.commit.is_queued, true) {
             commit_log.queue_for_marker(self.clone());
         }
@@ -180,7 +180,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Called when the log reaches the front of that queue. If it requests a backlog marker, returns the bytes to
     /// charge.
-    pub(super) fn take_marker_turn(self: &Rc<Self>) -> Option<usize> {
+    pub(super) fn request_queued_marker(self: &Rc<Self>) -> Option<usize> {
         // The log may have been drained since it was queued.
         let commit_log =
             (self.core.commit_log()).filter(|it| it.is_limited() && !self.is_awaited())?;
@@ -188,13 +188,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let is_due = Self::lacks_marker(&state, &commit_log) && !state.commit.deferring.is_rolling;
         let bytes = is_due.then_some(state.pending_bytes + MARKER_BYTES)?;
         drop(state);
-        self.ask_for_marker(&commit_log);
+        self.request_marker(&commit_log);
         Some(bytes)
     }
 
     /// Starts creating the backlog marker that the log needs in order to defer. The segment and all earlier ones must
     /// have their files first.
-    fn ask_for_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
+    fn request_marker(self: &Rc<Self>, commit_log: &Rc<CommitLog<D>>) {
         let mut state = self.state.borrow_mut();
         if !Self::lacks_marker(&state, commit_log) {
             return;
@@ -211,7 +211,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return;
         }
         let id = MarkerId::new(self.truncations.get());
-        segment.backlog.marker.set(Marker::Coming(id));
+        segment.backlog.marker.set(Marker::Creating(id));
         self.core.backlog.has_markers.set(true);
         state.background_tasks += 1;
         drop(state);
@@ -222,7 +222,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             segment.backlog.marker.set(match created {
                 Ok(()) => Marker::Present(id),
                 // Write-back removes the backlog marker at the next tick, which allows another attempt.
-                Err(_) => Marker::Leaving(id),
+                Err(_) => Marker::Removing(id),
             });
             {
                 let state = &mut *this.state.borrow_mut();
@@ -240,12 +240,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let opened = self.open_active(written).await;
         self.state.borrow_mut().commit.deferring.needs_file = false;
         opened?;
-        (self.core.commit_log()).inspect(|it| self.ask_for_marker(it));
+        (self.core.commit_log()).inspect(|it| self.request_marker(it));
         Ok(())
     }
 
     async fn create_marker(&self, base: Offset, id: MarkerId) -> io::Result<()> {
-        let _turn = self.core.marking.acquire(1).await;
+        let _guard = self.core.marking.acquire(1).await;
         let (disk, path) = (&self.core.disk, self.dir.join(marker_name(base, id)));
         disk.open(&path, OpenMode::Create).await?;
         disk.sync_dir(&self.dir).await

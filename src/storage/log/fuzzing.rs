@@ -6,7 +6,7 @@ use ringmain_protocol::contents::{BatchContents, ContentsError};
 
 /// Both passes of compaction over a log of one batch.
 pub fn compact_by_key(batch: &[u8], markers: Markers) -> Result<Remains, ContentsError> {
-    let contents = BatchContents::of_sound(batch, RECORDS_BYTES_MAX)?;
+    let contents = BatchContents::read_without_crc_check(batch, RECORDS_BYTES_MAX)?;
     let mut keys = Keys::new(contents.header.next_offset());
     keys.note(&keys_of(contents.records())?);
     compact_contents(batch, &contents, Some(markers), true, |records| {

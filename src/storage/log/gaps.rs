@@ -130,10 +130,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         inner.state.borrow_mut().integrity.are_files_suspect = false;
         // Usually no file is missing, so check without taking the lock first.
-        if inner.look_at_files().await.is_none_or(|it| it.is_whole) {
+        if inner
+            .compare_with_folder()
+            .await
+            .is_none_or(|it| it.is_whole)
+        {
             return;
         }
-        let _turn = inner.maintenance.acquire(1).await;
+        let _guard = inner.maintenance.acquire(1).await;
         let lacks_active = inner.find_missing().await.unwrap_or(false);
         let can_roll = {
             let state = inner.state.borrow();
@@ -160,7 +164,7 @@ struct Files<F: DiskFile> {
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// `None` if the log has no files, or they cannot be listed.
-    async fn look_at_files(&self) -> Option<Files<D::File>> {
+    async fn compare_with_folder(&self) -> Option<Files<D::File>> {
         // Read the state before listing the folder, since files are created meanwhile.
         let (segments, finished_below, written_active) = {
             let state = self.state.borrow();
@@ -219,7 +223,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// # Errors
     /// The gaps were detected, but could not be saved.
     pub(super) async fn find_missing(&self) -> io::Result<bool> {
-        let Some(files) = self.look_at_files().await.filter(|it| !it.is_whole) else {
+        let Some(files) = self.compare_with_folder().await.filter(|it| !it.is_whole) else {
             return Ok(false);
         };
         for segment in &files.absent {
@@ -238,7 +242,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if !segment.damage.borrow().is_empty() {
             return;
         }
-        if let Some(_turn) = self.maintenance.try_acquire(1) {
+        if let Some(_guard) = self.maintenance.try_acquire(1) {
             // If saving the gaps fails, the next check saves them.
             let _ = self.find_missing().await;
         }
@@ -247,7 +251,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Records that a closed segment's batches end at `end`. If the next segment begins later, the segments in between
     /// were removed with their indexes.
     pub(super) async fn note_short_segment(&self, segment: &Segment<D::File>, end: Offset) {
-        let Some(_turn) = self.maintenance.try_acquire(1) else {
+        let Some(_guard) = self.maintenance.try_acquire(1) else {
             return;
         };
         let gap = {

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_in_flight_while_the_commit_log_rests() {
+    fn more_is_in_flight_while_the_commit_log_is_idle() {
         let in_flight = InFlight::default();
         assert_eq!(begun_at_once(&in_flight, 1), 1);
         for _ in 0..REST_BYTES / WRITE_BYTES {

@@ -144,9 +144,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             false => self.headers(&open, size_bytes),
         };
         loop {
-            self.check_not_doomed(segment)?;
+            self.check_not_pending_deletion(segment)?;
             self.state.borrow().check_open_for_reads()?;
-            match self.looked_at(segment, scanner.header_at(position).await)? {
+            match self.map_read_error(segment, scanner.header_at(position).await)? {
                 Found::Batch(batch) if batch.max_timestamp() <= greatest => {
                     position += batch.len() as u64
                 }
@@ -193,7 +193,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Files are opened by name, so data that was read is valid only if the files still belong to index `id`.
     fn check_index(&self, segment: &Segment<D::File>, id: u64) -> Result<(), IndexError> {
-        self.check_not_doomed(segment)?;
+        self.check_not_pending_deletion(segment)?;
         let index = segment.index.borrow();
         match index.ends {
             Ends::Damaged => Err(IndexError::Damaged(
@@ -204,8 +204,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    fn check_not_doomed(&self, segment: &Segment<D::File>) -> Result<(), ReadError> {
-        match segment.is_doomed.get() {
+    fn check_not_pending_deletion(&self, segment: &Segment<D::File>) -> Result<(), ReadError> {
+        match segment.is_pending_deletion.get() {
             true => Err(ReadError::Io {
                 file: self.segment_path(segment),
                 source: io::Error::new(io::ErrorKind::NotFound, "the segment was deleted"),

@@ -96,13 +96,13 @@ fn noted_key(record: RecordContents<'_>) -> Option<NotedKey> {
 /// then need not read the segment for its keys.
 pub struct NotedKeys {
     /// Oldest first.
-    pub stretches: Vec<Stretch>,
+    pub key_groups: Vec<KeyGroup>,
     /// The memory used by the collected keys of all segments of the core.
     memory: Rc<KeyMemory>,
 }
 
 /// The keys of consecutive batches.
-pub struct Stretch {
+pub struct KeyGroup {
     pub keys: Vec<NotedKey>,
     /// The offset after those batches.
     pub end: Offset,
@@ -127,7 +127,7 @@ impl Default for KeyMemory {
 impl NotedKeys {
     pub fn new(memory: &Rc<KeyMemory>) -> Self {
         Self {
-            stretches: Vec::new(),
+            key_groups: Vec::new(),
             memory: Rc::clone(memory),
         }
     }
@@ -146,27 +146,27 @@ impl NotedKeys {
         if is_packed || attributes.is_transactional() || header.record_count > NOTED_RECORDS_MAX {
             return false;
         }
-        let Ok(contents) = BatchContents::of_sound(batch, RECORDS_BYTES_MAX) else {
+        let Ok(contents) = BatchContents::read_without_crc_check(batch, RECORDS_BYTES_MAX) else {
             return false;
         };
-        if (self.stretches.last()).is_none_or(|last| last.keys.len() >= noted_at_a_time()) {
-            self.stretches.push(Stretch {
+        if (self.key_groups.last()).is_none_or(|last| last.keys.len() >= noted_at_a_time()) {
+            self.key_groups.push(KeyGroup {
                 keys: Vec::new(),
                 end: header.base_offset,
             });
         }
-        let Some(stretch) = self.stretches.last_mut() else {
+        let Some(key_group) = self.key_groups.last_mut() else {
             return false;
         };
-        let (count_before, mut is_sound) = (stretch.keys.len(), true);
+        let (count_before, mut is_sound) = (key_group.keys.len(), true);
         for record in contents.records() {
             match record {
-                Ok(record) => stretch.keys.extend(noted_key(record)),
+                Ok(record) => key_group.keys.extend(noted_key(record)),
                 Err(_) => is_sound = false,
             }
         }
-        stretch.end = header.next_offset();
-        let bytes = (stretch.keys.len() - count_before) * size_of::<NotedKey>();
+        key_group.end = header.next_offset();
+        let bytes = (key_group.keys.len() - count_before) * size_of::<NotedKey>();
         self.memory.bytes.set(self.memory.bytes.get() + bytes);
         is_sound && self.memory.bytes.get() <= self.memory.bytes_max.get()
     }
@@ -174,7 +174,7 @@ impl NotedKeys {
 
 impl Drop for NotedKeys {
     fn drop(&mut self) {
-        let count: usize = self.stretches.iter().map(|it| it.keys.len()).sum();
+        let count: usize = self.key_groups.iter().map(|it| it.keys.len()).sum();
         let bytes = count * size_of::<NotedKey>();
         self.memory.bytes.set(self.memory.bytes.get() - bytes);
     }
@@ -288,7 +288,7 @@ mod tests {
     use ringmain_protocol::builder::BatchBuilder;
 
     #[test]
-    fn what_would_have_to_be_decompressed_or_may_be_aborted_is_not_noted() {
+    fn keys_of_compressed_or_transactional_batches_are_not_collected() {
         let batch = |compression, attributes| {
             let mut builder = BatchBuilder::new(TimestampMs(0)).attributes(attributes);
             builder.push(TimestampMs(0), Some(b"key"), Some(b"value"), &[]);
@@ -304,7 +304,7 @@ mod tests {
             let mut keys = NotedKeys::new(&memory);
             let batch = batch(compression, attributes);
             assert_eq!(keys.note_batch(&batch), is_noted, "{attributes}");
-            let count: usize = keys.stretches.iter().map(|it| it.keys.len()).sum();
+            let count: usize = keys.key_groups.iter().map(|it| it.keys.len()).sum();
             assert_eq!(count, noted);
         }
         assert_eq!(memory.bytes.get(), 0);

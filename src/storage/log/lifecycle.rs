@@ -41,7 +41,7 @@ const REMOVED_AT_A_TIME: usize = 32;
 const REMOVED_BYTES_AT_A_TIME: u64 = 256 << 20;
 
 /// The suffix of folders that are pending deletion.
-pub const DOOMED_SUFFIX: &str = "-delete";
+pub const DELETE_SUFFIX: &str = "-delete";
 
 /// A segment as tests see it.
 #[cfg(any(test, feature = "testing"))]
@@ -128,7 +128,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let end = inner.state.borrow().log_end;
             (end, inner.derived.borrow().encode_snapshot())
         };
-        let embedded = if self.secure(end).await? {
+        let embedded = if self.make_durable(end).await? {
             let embedded = embedded_snapshot(end, &snapshot);
             if embedded.is_none() {
                 inner.save_snapshot(end, &snapshot).await?;
@@ -182,7 +182,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Resolves when the records below `end` are durable, in the segments or in the commit log, and flushes the segments.
     /// Returns false if the commit log is full: only a checkpoint frees it, so this must not wait for space.
-    async fn secure(&self, end: Offset) -> io::Result<bool> {
+    async fn make_durable(&self, end: Offset) -> io::Result<bool> {
         let inner = &self.inner;
         let commit_log = inner.core.commit_log();
         // The flush policy may change meanwhile.
@@ -195,7 +195,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 let logs = commit_log.as_ref();
                 let logs = logs.filter(|_| was_strict || state.is_strict());
                 let is_enough =
-                    logs.is_some_and(|log| state.durable >= end || log.is_short_of_room());
+                    logs.is_some_and(|log| state.durable >= end || log.is_out_of_capacity());
                 state.flushed.offset >= end || is_enough
             })
             .await?;
@@ -281,7 +281,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The device failed. The next startup removes the rest.
     pub async fn remove_old_segments(&self, below: Offset) -> io::Result<usize> {
         let inner = &self.inner;
-        let _turn = inner.maintenance.acquire(1).await;
+        let _guard = inner.maintenance.acquire(1).await;
         // Ignore failures: on a full device, the removal frees space.
         let _ = self.save_epochs().await;
         let below = match inner.truncations.get() {
@@ -303,7 +303,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             let (mut paths, mut markers) = (Vec::new(), Vec::new());
             for segment in &segments {
-                segment.doom().await;
+                segment.mark_pending_deletion().await;
                 for kind in [
                     FileKind::Log,
                     FileKind::OffsetIndex,
@@ -339,9 +339,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.close_with(false).await
     }
 
-    /// Like [`close`](Self::close). If `is_hurried`, skips the files that startup can do without at no cost: an index
+    /// Like [`close`](Self::close). If `is_fast`, skips the files that startup can do without at no cost: an index
     /// that is only slightly behind, and a snapshot that is embedded in the checkpoint.
-    pub(crate) async fn close_with(&self, is_hurried: bool) -> io::Result<PartitionCheckpoint> {
+    pub(crate) async fn close_with(&self, is_fast: bool) -> io::Result<PartitionCheckpoint> {
         let inner = &self.inner;
         drop(inner.truncating.acquire(1).await);
         if self.is_broken() {
@@ -385,8 +385,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             inner.remove_unused_marker(&active).await?;
             inner.save_last_append(&active).await;
-            let _turn = active.index_turn.acquire(1).await;
-            let spared_bytes = if is_hurried { UNINDEXED_BYTES_MAX } else { 0 };
+            let _guard = active.index_lock.acquire(1).await;
+            let spared_bytes = if is_fast { UNINDEXED_BYTES_MAX } else { 0 };
             if active.index_saved_bytes.get() + spared_bytes < size_bytes {
                 active.change_index(&inner.core, |index| index.recent.note_time());
                 inner.write_index(&active, size_bytes, end).await?;
@@ -395,7 +395,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let snapshot = inner.derived.borrow().encode_snapshot();
         let has_changed = inner.state.borrow().last_checkpoint.durable_offset != end;
         let embedded = embedded_snapshot(end, &snapshot);
-        if ((has_changed && !is_hurried) || embedded.is_none()) && !snapshot.is_empty() {
+        if ((has_changed && !is_fast) || embedded.is_none()) && !snapshot.is_empty() {
             inner.save_snapshot(end, &snapshot).await?;
         }
         let first_base = inner.state.borrow().segments[0].base;
@@ -422,7 +422,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         inner.state.borrow_mut().integrity.is_abandoned = true;
         let _ = self.drain().await;
         if self.has_markers() {
-            let _turn = inner.maintenance.acquire(1).await;
+            let _guard = inner.maintenance.acquire(1).await;
             if let Err(error) = inner
                 .write_back_segments(Offset::ZERO, Offset(i64::MAX))
                 .await
@@ -431,10 +431,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
         }
         inner.stop().await;
-        let _segments = self.keep_segments().await;
+        let _segments = self.lock_segments().await;
         let _permit = inner.small_files.acquire(1).await;
         for segment in inner.release_memory() {
-            segment.doom().await;
+            segment.mark_pending_deletion().await;
         }
     }
 
@@ -453,7 +453,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub async fn release(&self) {
         self.inner.stop().await;
         for segment in self.inner.release_memory() {
-            segment.doom().await;
+            segment.mark_pending_deletion().await;
         }
     }
 
@@ -467,17 +467,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         inner.stop().await;
         // Segment removal uses file names, which may soon belong to another topic.
-        let _turn = inner.maintenance.acquire(1).await;
+        let _guard = inner.maintenance.acquire(1).await;
         let segments = inner.release_memory();
         let permit = inner.small_files.acquire(1).await;
         for segment in &segments {
-            segment.doom().await;
+            segment.mark_pending_deletion().await;
         }
         let disk = &inner.core.disk;
         let name = inner.dir.file_name().unwrap_or_default().to_string_lossy();
-        let doomed = folder_aside(&name, uuid::Uuid::new_v4(), DOOMED_SUFFIX);
-        let doomed = inner.dir.with_file_name(doomed);
-        disk.rename(&inner.dir, &doomed).await?;
+        let to_delete = folder_aside(&name, uuid::Uuid::new_v4(), DELETE_SUFFIX);
+        let to_delete = inner.dir.with_file_name(to_delete);
+        disk.rename(&inner.dir, &to_delete).await?;
         inner.core.sync_folder_entry(&inner.dir).await?;
         // A full commit log waits for a checkpoint, which may need this permit.
         drop(permit);
@@ -489,7 +489,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
         }
         inner.release_runs(&segments, Release::Deleted);
-        Ok(doomed)
+        Ok(to_delete)
     }
 }
 

@@ -16,7 +16,7 @@ use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile};
 
 /// The most headers that a read examines to extend its range from the last index entry towards its size limit.
-const HEADERS_LOOKED_AT_MAX: usize = 64;
+const HEADERS_SCANNED_MAX: usize = 64;
 
 /// The number of range ends that a segment remembers.
 const BOOKMARKS_MAX: usize = 8;
@@ -196,7 +196,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
             end = self.last_indexed(first, reach).await?.unwrap_or(end);
         }
         // The index is sparse, so extend the range batch by batch.
-        for _ in 0..HEADERS_LOOKED_AT_MAX {
+        for _ in 0..HEADERS_SCANNED_MAX {
             if !may_grow(end) || end.position > reach.enough {
                 break;
             }
@@ -317,7 +317,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         start: u64,
     ) -> Result<Result<Option<Located>, BatchFault>, ReadError> {
         let found = self.scanner.header_at(start).await;
-        Ok(match self.log.looked_at(self.segment, found)? {
+        Ok(match self.log.map_read_error(self.segment, found)? {
             Found::Batch(batch) => Ok(Some(Located {
                 start,
                 end: start + batch.len() as u64,

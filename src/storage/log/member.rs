@@ -111,7 +111,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         references.pop_back_if(|(_, earlier)| earlier.len == 0);
         let place = place(identity, epoch, mark.segment_base, mark.position);
         references.push_back((place, reference));
-        self.stir(state);
+        self.mark_dirty(state);
     }
 
     /// Logs the deletion of this log, which invalidates its commit log entries. Resolves when that is flushed.
@@ -187,7 +187,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         if let Some(end) = durable {
             self.note_in_file(state, group, end);
-            state.commit.due_acks += 1;
+            state.commit.pending_acks += 1;
             group.acknowledge(self.clone(), Ack::Durable(end));
         }
         // The commit log keeps a log with remaining entries at the front of its queue.
@@ -229,7 +229,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 end: below,
                 file_number,
             };
-            state.commit.due_acks += 1;
+            state.commit.pending_acks += 1;
             group.acknowledge(self.clone(), ack);
         }
         has_more
@@ -364,8 +364,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let Some(commit_log) = self.core.commit_log() else {
             return;
         };
-        if commit_log.is_short_of_room() {
-            self.clone().no_room();
+        if commit_log.is_out_of_capacity() {
+            self.clone().commit_log_full();
             return;
         }
         commit_log.note_logging_again();
@@ -422,7 +422,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
                 state.commit.stale_acks -= 1;
                 return;
             }
-            state.commit.due_acks -= 1;
+            state.commit.pending_acks -= 1;
             let moved = match ack {
                 Ack::Durable(end) => state.advance_durable(end).then_some(end),
                 Ack::LoggedAgain { end, file_number } => {
@@ -440,7 +440,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         if matches!(ack, Ack::LoggedAgain { .. }) {
             self.wake_writer();
         } else if stages {
-            self.stage_in_turn();
+            self.schedule_staging();
         }
     }
 
@@ -450,7 +450,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
 
     fn stage(self: Rc<Self>) -> usize {
         self.state.borrow_mut().commit.is_queued = false;
-        if let Some(bytes) = self.take_marker_turn() {
+        if let Some(bytes) = self.request_queued_marker() {
             return bytes;
         }
         let bytes = {
@@ -469,7 +469,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
         self.durable_waiters.wake_all();
     }
 
-    fn no_room(self: Rc<Self>) {
+    fn commit_log_full(self: Rc<Self>) {
         // A checkpoint must not wait for batches that the commit log cannot take now.
         self.progress_waiters.wake_all();
         {
@@ -519,7 +519,7 @@ impl CommitState {
             is_queued: false,
             has_staged: false,
             has_large_batches: false,
-            due_acks: 0,
+            pending_acks: 0,
             stale_acks: 0,
             has_unlogged_writes: false,
         }

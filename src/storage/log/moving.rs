@@ -59,12 +59,12 @@ impl<D: Disk, S: DerivedState> Drop for Draining<'_, D, S> {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Waits until no task compacts, removes or replaces segments. The returned permits keep it that way.
-    pub async fn keep_segments(&self) -> [Permit; 2] {
-        let compaction = self.inner.compaction_turn.acquire(1).await;
+    pub async fn lock_segments(&self) -> [Permit; 2] {
+        let compaction = self.inner.compaction_lock.acquire(1).await;
         [compaction, self.inner.maintenance.acquire(1).await]
     }
 
-    /// Flushes the log into its segments and closes it. The caller must [hold the segment permits](Self::keep_segments)
+    /// Flushes the log into its segments and closes it. The caller must [hold the segment permits](Self::lock_segments)
     /// and prevent appends. The caller also moves the derived state.
     ///
     /// # Errors

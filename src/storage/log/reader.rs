@@ -284,7 +284,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let find = |_| async { Locator::new(inner, &segment, &open).find(offset).await };
         let position = inner.repairing(&segment, find).await.ok()??.start;
         let mut scanner = open.look(segment.written_bytes.get());
-        let found = inner.looked_at(&segment, scanner.batch_at(position, None).await);
+        let found = inner.map_read_error(&segment, scanner.batch_at(position, None).await);
         if let Found::Batch(batch) = found.ok()? {
             return BatchHeader::parse(batch.bytes()).ok();
         }
@@ -427,9 +427,9 @@ fn collect<'a, S>(
     let memory = |(chunk, range): (&Chunk, Range<u64>)| take(chunk, range).map(Extent::Memory);
     let mut outcome = ReadOutcome::default();
     // The range collected so far from the current chunk.
-    let mut stretch: Option<(&Chunk, Range<u64>)> = None;
+    let mut byte_range: Option<(&Chunk, Range<u64>)> = None;
     for batch in batches {
-        let is_first = stretch.is_none();
+        let is_first = byte_range.is_none();
         if batch.chunk.is_evicted() || (is_first && batch.base_offset > offset) {
             outcome.has_more = batch.last_offset < visible_end;
             break;
@@ -446,17 +446,17 @@ fn collect<'a, S>(
         }
         outcome.len += len;
         outcome.end = batch.last_offset.next();
-        match &mut stretch {
+        match &mut byte_range {
             Some((chunk, range)) if std::ptr::eq(*chunk, &*batch.chunk) => {
                 range.end = batch.range().end;
             }
             _ => {
-                let whole = stretch.replace((&batch.chunk, batch.range()));
+                let whole = byte_range.replace((&batch.chunk, batch.range()));
                 outcome.extents.extend(whole.and_then(memory));
             }
         }
     }
-    outcome.extents.push(stretch.and_then(memory)?);
+    outcome.extents.push(byte_range.and_then(memory)?);
     Some(outcome)
 }
 
@@ -514,7 +514,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         // Write-back yields to a reader that is behind it, including while that reader examines headers.
         let is_behind = may_load && readable.is_none_or(|it| !it.1.has_loaded);
         let scheduler = self.core.disk.scheduler();
-        let _turn = is_behind.then(|| {
+        let _guard = is_behind.then(|| {
             scheduler
                 .account(IoClass::CatchUp, &|| true)
                 .bypass(0, false)
@@ -601,7 +601,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             (vec![Extent::Memory(bytes)], end_offset)
         } else {
             let extents = open.extents(start..end).await;
-            (self.looked_at(segment, extents)?, end_offset)
+            (self.map_read_error(segment, extents)?, end_offset)
         };
         (self.core.backlog.fetched_bytes).update(|bytes| bytes + backlog_bytes);
         if segment.backlog.has_marker() {
@@ -635,7 +635,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.dir.join(segment.file_name(FileKind::Log))
     }
 
-    pub(super) fn looked_at<T>(
+    pub(super) fn map_read_error<T>(
         &self,
         segment: &Segment<D::File>,
         result: io::Result<T>,
@@ -655,6 +655,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let opened = segment
             .open(&self.core, &self.dir, OpenMode::Existing)
             .await;
-        self.looked_at(segment, opened)
+        self.map_read_error(segment, opened)
     }
 }

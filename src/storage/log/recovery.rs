@@ -43,7 +43,7 @@ use std::rc::Rc;
 
 pub(super) use self::backlog::Spans;
 use self::folder::Folder;
-use self::logged::{Patch, compare_reference, with_kept};
+use self::logged::{Patch, compare_reference, with_spilled};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{AppendBatch, CoreStorage, FlushedLog, Log, LogConfig, LogSetup, Mark, OpenedLog};
@@ -142,7 +142,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         source,
     };
     let (folder, truncation) = Folder::open(&core.disk, &dir).await.map_err(failed)?;
-    let logged = with_kept(&core.disk, &dir, &folder, logged).await;
+    let logged = with_spilled(&core.disk, &dir, &folder, logged).await;
     let mut logged = logged.map_err(failed)?;
     let first_base = folder.first_base();
     let (fencing, checkpoint) =
@@ -229,7 +229,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     log.inner.state.borrow_mut().recovered_snapshot = checkpoint
         .and_then(|it| it.snapshot)
         .filter(|(offset, _)| *offset < log_end);
-    log.carry_over(&carried);
+    log.append_wal_only(&carried);
     log.inner.state.borrow().assert_offsets();
     Ok(log)
 }
@@ -381,7 +381,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
         let written_end = log_end;
         let carried = match self.carried.take() {
-            Some(patch) => self.carry(patch, written_end)?,
+            Some(patch) => self.replay_wal_only(patch, written_end)?,
             None => Vec::new(),
         };
         if let Some(last) = carried.last() {
@@ -404,12 +404,12 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             // A killed process may have left directory entries that are not durable.
             self.sync_entries().await?;
         }
-        self.keep_gaps(&segments, spans).await;
+        self.persist_gaps(&segments, spans).await;
         self.remove_orphan_indexes(|_| true).await?;
         self.remove_stale_files(log_end).await?;
         self.forget_removed_markers(&segments, log_end).await?;
-        self.mend_aborted(&segments, log_end).await?;
-        self.remove_kept().await?;
+        self.repair_transaction_indexes(&segments, log_end).await?;
+        self.remove_spill_file().await?;
         self.remove_unused_markers().await?;
         Ok(Recovered {
             segments,
@@ -450,7 +450,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// Reads a file that can be rebuilt. Returns `None` if it cannot be read.
-    async fn read_spare(&self, offset: Offset, kind: FileKind) -> Option<Vec<u8>> {
+    async fn read_rebuildable(&self, offset: Offset, kind: FileKind) -> Option<Vec<u8>> {
         let path = self.path(offset, kind);
         let read = self.core.disk.read_file(&path).await;
         read.inspect_err(|error| {
@@ -633,7 +633,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                         index.note(indexed(&batch, position), self.config.index_interval_bytes);
                         position += batch.len() as u64;
                         expected = batch.last_offset().next();
-                        self.learn(&batch);
+                        self.apply_to_derived(&batch);
                         compare_reference(
                             &mut self.references,
                             &mut self.reference_checksum,

@@ -84,7 +84,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let name = format!("{:020}.{}.{IN_WORK}", base.0, inner.identity.ownership);
         let path = inner.dir.join(name);
         let file = {
-            let _segments = self.keep_missing(&missing).await?;
+            let _segments = self.lock_missing(&missing).await?;
             let _task = BackgroundTask::begin(inner);
             inner.core.disk.open(&path, OpenMode::Create).await?
         };
@@ -101,8 +101,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// While the permits live, this log owns the folder and the segment stays missing.
-    async fn keep_missing(&self, missing: &Rc<Segment<D::File>>) -> io::Result<[Permit; 2]> {
-        let permits = self.keep_segments().await;
+    async fn lock_missing(&self, missing: &Rc<Segment<D::File>>) -> io::Result<[Permit; 2]> {
+        let permits = self.lock_segments().await;
         let state = self.inner.state.borrow();
         state.check_condition().map_err(io::Error::other)?;
         let is_listed = state.segments.iter().any(|it| Rc::ptr_eq(it, missing));
@@ -127,7 +127,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let mut copied = Some(first);
         while let Some(batches) = copied.take() {
             let mut rest = &batches.bytes[..];
-            if !inner.core.has_room(&inner.dir, rest.len() as u64).await {
+            if !inner
+                .core
+                .has_free_space(&inner.dir, rest.len() as u64)
+                .await
+            {
                 let reason = "there is no room for the missing records; free some space";
                 return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
             }
@@ -169,7 +173,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         staged: Staged,
     ) -> io::Result<Offset> {
         let (inner, Range { start: base, end }) = (&self.inner, staged.offsets);
-        let _segments = self.keep_missing(missing).await?;
+        let _segments = self.lock_missing(missing).await?;
         let _task = BackgroundTask::begin(inner);
         // A batch counts as damaged if the leader epoch checkpoint lacks its epoch.
         self.save_epochs().await?;

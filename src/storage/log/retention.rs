@@ -79,7 +79,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         now: TimestampMs,
     ) -> io::Result<Expiry> {
-        let _turn = self.inner.maintenance.acquire(1).await;
+        let _guard = self.inner.maintenance.acquire(1).await;
         let mut expired = Expiry {
             from: self.log_start_offset(),
             below: self.log_start_offset(),
@@ -183,11 +183,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.confirm_max_timestamp(segment).await;
         let greatest = match self.max_timestamp_of(segment).await? {
             Some((greatest, _)) if greatest.0 >= 0 => greatest,
-            _ => self.looked_at(segment, self.last_append(segment).await)?,
+            _ => self.map_read_error(segment, self.last_append(segment).await)?,
         };
         if segment.index.borrow().ends == Ends::Unconfirmed {
             // The check has failed, so the segment may have newer records than its index knows.
-            return Ok(greatest.max(self.looked_at(segment, self.last_append(segment).await)?));
+            return Ok(greatest.max(self.map_read_error(segment, self.last_append(segment).await)?));
         }
         if is_final {
             segment.greatest_timestamp.set(Some(greatest));

@@ -10,7 +10,7 @@ use ringmain_base::Offset;
 use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use ringmain_io::disk::DiskFile;
 use ringmain_io::local::{Begun, Gate, begin};
-use ringmain_io::scheduler::{Account, Turn};
+use ringmain_io::scheduler::{Account, IoPermit};
 
 /// What a scanner finds at a position.
 pub enum Found<'a> {
@@ -256,7 +256,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         if len == 0 {
             return;
         }
-        let turn = match is_needed {
+        let io_permit = match is_needed {
             true => self.account.read(len).await,
             false => self.account.bypass(len, false),
         };
@@ -265,9 +265,11 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
             Source::File(file) => {
                 let reading =
                     async move { file.read_at(position, len).await.map(ReadBytes::Whole) };
-                begin(Turn::during(turn, reading)).await
+                begin(IoPermit::during(io_permit, reading)).await
             }
-            Source::Segment(open) => begin(Turn::during(turn, open.read_at(position, len))).await,
+            Source::Segment(open) => {
+                begin(IoPermit::during(io_permit, open.read_at(position, len))).await
+            }
         });
         self.coming_end += len as u64;
     }

@@ -10,7 +10,7 @@ use super::{Condition, Log, LogInner, LogState};
 use crate::derived::DerivedState;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
-use ringmain_io::scheduler::{IoClass, Scheduler, Turn};
+use ringmain_io::scheduler::{IoClass, IoPermit, Scheduler};
 
 /// Pending batches pin memory, so a log may fall at most this many writes behind.
 const PENDING_WRITES_MAX: usize = 8;
@@ -50,7 +50,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// Wakes the writer to stage the logged batches, or queues the log if the commit log paces staging.
-    pub(super) fn stage_in_turn(self: &Rc<Self>) {
+    pub(super) fn schedule_staging(self: &Rc<Self>) {
         if let Some(commit_log) = self.core.commit_log().filter(|it| it.is_paced()) {
             let state = &mut *self.state.borrow_mut();
             if !self.is_staging_overdue(state) {
@@ -100,7 +100,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Waits for the I/O scheduler's permit for a write of `bytes`, or for an fsync if `bytes` is 0. Returns `None`
     /// unless the writer is staging.
-    pub(super) async fn recycling_turn(&self, bytes: usize) -> Option<Turn> {
+    pub(super) async fn recycling_permit(&self, bytes: usize) -> Option<IoPermit> {
         if !self.state.borrow().is_staging(self.has_commit_log()) {
             return None;
         }

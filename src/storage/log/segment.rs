@@ -61,7 +61,7 @@ pub struct Segment<F: DiskFile> {
     pub index: RefCell<PagedIndex>,
     pinned: Pinned,
     /// Held while writing the index files or rebuilding the index.
-    pub index_turn: Semaphore,
+    pub index_lock: Semaphore,
     /// An entry of the offset index in the page where the last search ended.
     pub searched_entry: Cell<usize>,
     pub(super) bookmarks: Bookmarks,
@@ -82,7 +82,7 @@ pub struct Segment<F: DiskFile> {
     /// The segment is a [gap](super::gaps). Its file is gone, and no file of that name may be opened.
     pub is_missing: Cell<bool>,
     /// The files are pending deletion, and must no longer be opened.
-    pub is_doomed: Cell<bool>,
+    pub is_pending_deletion: Cell<bool>,
     /// Must not be replaced once the file has been opened.
     pub backlog: Rc<SegmentBacklog>,
     /// Opens in progress.
@@ -168,7 +168,7 @@ impl<F: DiskFile> Segment<F> {
             exists: Cell::new(false),
             index: RefCell::new(PagedIndex::new(SegmentIndex::new(base))),
             pinned: Pinned::default(),
-            index_turn: Semaphore::new(1),
+            index_lock: Semaphore::new(1),
             searched_entry: Cell::new(0),
             bookmarks: Bookmarks::default(),
             bad_batch: OnceCell::new(),
@@ -179,7 +179,7 @@ impl<F: DiskFile> Segment<F> {
             snapshot: RefCell::new(None),
             savers: Cell::new(0),
             is_missing: Cell::new(false),
-            is_doomed: Cell::new(false),
+            is_pending_deletion: Cell::new(false),
             backlog: Rc::default(),
             opening: Rc::default(),
             file: Rc::default(),
@@ -236,7 +236,7 @@ impl<F: DiskFile> Segment<F> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        if self.is_doomed.get() {
+        if self.is_pending_deletion.get() {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 "the segment was deleted",
@@ -269,8 +269,8 @@ impl<F: DiskFile> Segment<F> {
 
     /// Marks the segment as pending deletion, which prevents further opens. Resolves when no open is in progress, so
     /// that the file can be removed.
-    pub async fn doom(&self) {
-        self.is_doomed.set(true);
+    pub async fn mark_pending_deletion(&self) {
+        self.is_pending_deletion.set(true);
         while self.opening.get() > 0 {
             yield_now().await;
         }

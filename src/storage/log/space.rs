@@ -19,7 +19,7 @@ use ringmain_io::disk::Disk;
 pub const RESERVE_PART: u64 = 8;
 
 /// Old segments are removed without delay if less than this multiple of the reserve is free.
-const HASTE_RESERVES: u64 = 2;
+const LOW_SPACE_RESERVES: u64 = 2;
 
 /// A core's preallocations in flight take at most 1/N of the spare space.
 const PREALLOCATED_PART: u64 = 64;
@@ -51,7 +51,7 @@ impl Reserve {
 
 /// Returns `None` if the device is short of space.
 fn spare_of(free_bytes: u64, reserve_bytes: u64) -> Option<u64> {
-    free_bytes.checked_sub(reserve_bytes.saturating_mul(HASTE_RESERVES))
+    free_bytes.checked_sub(reserve_bytes.saturating_mul(LOW_SPACE_RESERVES))
 }
 
 /// Spare space for a preallocation in flight, which the file system still counts as free.
@@ -158,7 +158,7 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Whether using `wanted_bytes` leaves the reserve free. Does not affect appends.
-    pub(super) async fn has_room(&self, path: &Path, wanted_bytes: u64) -> bool {
+    pub(super) async fn has_free_space(&self, path: &Path, wanted_bytes: u64) -> bool {
         self.space(path)
             .await
             .is_none_or(|(free_bytes, reserve_bytes)| {

@@ -77,7 +77,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Rolls the active segment if it contains `offset`, and returns whether it did. Does not wait for any write,
     /// because on a full disk the write may need the space that the caller is about to free.
     pub async fn close_segment(&self, offset: Offset, now: TimestampMs) -> bool {
-        let _turn = self.inner.maintenance.acquire(1).await;
+        let _guard = self.inner.maintenance.acquire(1).await;
         let (base, bytes) = self.active_segment();
         let is_active = bytes > 0 && (base..self.log_end_offset()).contains(&offset);
         if !is_active || self.is_truncating() || self.inner.state.borrow().is_closed() {

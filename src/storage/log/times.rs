@@ -14,8 +14,8 @@ use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::Disk;
 
 /// The read size of a search through a file doubles from the minimum to the maximum.
-const STRETCH_BYTES_MIN: u64 = 8 << 10;
-const STRETCH_BYTES_MAX: u64 = 256 << 10;
+const READ_BYTES_MIN: u64 = 8 << 10;
+const READ_BYTES_MAX: u64 = 256 << 10;
 
 /// The result of a lookup by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -275,7 +275,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 offset = batch.last_offset().next();
                 rest = &rest[batch.len()..];
             }
-            bytes_max = (2 * bytes_max).clamp(STRETCH_BYTES_MIN, STRETCH_BYTES_MAX);
+            bytes_max = (2 * bytes_max).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             // Reads from memory complete without yielding.
             yield_now().await;
         }

@@ -66,7 +66,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ) -> io::Result<()> {
         let inner = &self.inner;
         let _truncating = inner.truncating.acquire(1).await;
-        let _segments = self.keep_segments().await;
+        let _segments = self.lock_segments().await;
         self.drain().await?;
         let _checkpointing = inner.checkpointing.acquire(1).await;
         self.save_epochs().await?;
@@ -132,7 +132,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         } = &*self.inner;
         let segments = state.borrow().segments.clone();
         for segment in segments {
-            segment.doom().await;
+            segment.mark_pending_deletion().await;
             // A reader may be rebuilding its index.
             while segment.is_saving() {
                 yield_now().await;
@@ -201,11 +201,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             new.condition = old.condition.clone();
             let unscrubbed = &old.integrity.unscrubbed;
             new.integrity.unscrubbed = unscrubbed.start..unscrubbed.end.min(new.log_end);
-            new.is_stirred = old.is_stirred;
+            new.is_dirty = old.is_dirty;
             new.writer_runs = old.writer_runs;
             new.commit.is_waiting = old.commit.is_waiting;
             new.commit.deferring.is_waiting = old.commit.deferring.is_waiting;
-            new.commit.stale_acks = old.commit.stale_acks + old.commit.due_acks;
+            new.commit.stale_acks = old.commit.stale_acks + old.commit.pending_acks;
         }
         self.durable_waiters.wake_all();
         self.progress_waiters.wake_all();

@@ -8,7 +8,7 @@ use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile};
 
 /// A log, as the storage of its core sees it.
-pub(super) trait Upkeep {
+pub(super) trait Maintenance {
     fn tick(self: Rc<Self>, now: TimestampMs);
 }
 
@@ -16,7 +16,7 @@ impl<D: Disk> CoreStorage<D> {
     /// Must be called once a second. Retries writes that failed on a full device, logs references to direct writes,
     /// starts postponed flushes, and frees the memory of idle logs and indexes.
     pub fn tick(&self, now: TimestampMs) {
-        for log in self.stirred.take() {
+        for log in self.dirty_logs.take() {
             if let Some(log) = log.upgrade() {
                 log.tick(now);
             }
@@ -27,19 +27,19 @@ impl<D: Disk> CoreStorage<D> {
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Marks the log as dirty, so that the next tick visits it.
-    pub(super) fn stir(self: &Rc<Self>, state: &mut LogState<D::File>) {
-        if !std::mem::replace(&mut state.is_stirred, true) {
+    pub(super) fn mark_dirty(self: &Rc<Self>, state: &mut LogState<D::File>) {
+        if !std::mem::replace(&mut state.is_dirty, true) {
             let log: Weak<Self> = Rc::downgrade(self);
-            self.core.stirred.borrow_mut().push(log);
+            self.core.dirty_logs.borrow_mut().push(log);
         }
     }
 }
 
-impl<D: Disk, S: DerivedState> Upkeep for LogInner<D, S> {
+impl<D: Disk, S: DerivedState> Maintenance for LogInner<D, S> {
     fn tick(self: Rc<Self>, now: TimestampMs) {
         let (is_full, flush_end) = {
             let state = &mut *self.state.borrow_mut();
-            state.is_stirred = false;
+            state.is_dirty = false;
             if state.is_closed() {
                 return;
             }
@@ -59,7 +59,7 @@ impl<D: Disk, S: DerivedState> Upkeep for LogInner<D, S> {
         if is_idle && state.unflushed_since.is_none() {
             self.core.tail.pack(&mut state.tail, state.pending_count);
         } else {
-            self.stir(state);
+            self.mark_dirty(state);
         }
     }
 }

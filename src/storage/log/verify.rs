@@ -180,7 +180,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     fn has_given_up(&self, segment: &Segment<D::File>) -> bool {
-        segment.is_doomed.get() || self.state.borrow().is_closed()
+        segment.is_pending_deletion.get() || self.state.borrow().is_closed()
     }
 
     fn note_damage(&self, segment: &Segment<D::File>, found: Vec<Damage>) {

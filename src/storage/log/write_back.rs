@@ -84,7 +84,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         through: u64,
         bytes_max: Option<u32>,
     ) -> (Cursor, io::Result<()>) {
-        let _turn = self.inner.maintenance.acquire(1).await;
+        let _guard = self.inner.maintenance.acquire(1).await;
         self.inner
             .take_step(cursor, through, bytes_max)
             .await
@@ -95,7 +95,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// A compacted log has priority, because compaction waits for its segments. But writing back one log alone frees no
     /// file, so this needs spare space.
-    fn goes_first(&self) -> bool {
+    fn has_write_back_priority(&self) -> bool {
         self.state.borrow().config.is_compacted && !self.core.is_short_of_space()
     }
 
@@ -113,8 +113,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if !matches!(state.condition, Condition::Open | Condition::Full) {
             return None;
         }
-        let through = if self.goes_first() { u64::MAX } else { through };
-        let skips_pinned = !self.goes_first() && !state.drains;
+        let through = if self.has_write_back_priority() {
+            u64::MAX
+        } else {
+            through
+        };
+        let skips_pinned = !self.has_write_back_priority() && !state.drains;
         let is_overloaded = self.core.commit_log().is_some_and(|it| it.is_overloaded());
         let first = state.segments.partition_point(|it| it.base < cursor.0);
         let marked = state.segments.range(first..);
@@ -124,7 +128,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 let is_ahead = |position| Cursor(segment.base, position) >= cursor;
                 let all = segment.backlog.spans.borrow();
                 let written_bytes = segment.written_bytes.get() as u32;
-                let (mut spans, mut room) = (Vec::new(), bytes_max.unwrap_or(STEP_BYTES_MAX));
+                let (mut spans, mut remaining_bytes) =
+                    (Vec::new(), bytes_max.unwrap_or(STEP_BYTES_MAX));
                 let ahead = &all[all.partition_point(|span| !is_ahead(span.start))..];
                 let is_skipped = |span: &Span| skips_pinned && span.file.is_pinned();
                 let ahead = &ahead[ahead.iter().take_while(|it| is_skipped(it)).count()..];
@@ -132,22 +137,22 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 let first = first.position(|it| it.file.number <= through && !is_skipped(it));
                 for span in &ahead[first.unwrap_or(0)..] {
                     let end = span.end.min(written_bytes);
-                    let end = end.min(span.start.saturating_add(room));
+                    let end = end.min(span.start.saturating_add(remaining_bytes));
                     if span.file.number > through || is_skipped(span) || end <= span.start {
                         break;
                     }
-                    room -= end - span.start;
+                    remaining_bytes -= end - span.start;
                     spans.push(Span {
                         end,
                         ..span.clone()
                     });
                 }
                 let stays = match segment.backlog.marker.get() {
-                    Marker::Coming(_) => true,
+                    Marker::Creating(_) => true,
                     Marker::Present(_) => {
                         is_overloaded && !state.drains && segment.base == state.active().base
                     }
-                    Marker::Absent | Marker::Leaving(_) => false,
+                    Marker::Absent | Marker::Removing(_) => false,
                 };
                 let is_unused =
                     all.is_empty() && is_ahead(0) && !stays && !state.expects_run(segment);
@@ -299,7 +304,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 progress.copied_end = copied_end as u32;
                 verifier.feed(position, piece).map_err(|fault| {
                     progress.damaged_at = Some(verifier.position() as u32);
-                    self.keep_damaged(segment, copied_end, verifier.position(), fault)
+                    self.retain_damaged_spans(segment, copied_end, verifier.position(), fault)
                 })
             };
             from = target.copy(from..end, &mut check).await?;
@@ -312,7 +317,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Returns the error for a bad batch at `position`. Write-back cannot free the files between `copied_end` and that
     /// position.
-    fn keep_damaged(
+    fn retain_damaged_spans(
         &self,
         segment: &Segment<D::File>,
         copied_end: u64,
@@ -344,7 +349,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let is_urgent = || self.is_write_back_urgent();
         let account = (self.core.disk.scheduler()).account(copying.class, &is_urgent);
-        let _turn = account.flush().await;
+        let _guard = account.flush().await;
         // The kernel may have dropped the writer's blocks too, and reports that only once.
         let flushed = open.file().sync_data().await;
         flushed.inspect_err(|error| self.fail(error))?;
@@ -359,7 +364,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let Some(id) = backlog.marker.get().id().filter(|_| is_unused) else {
             return Ok(());
         };
-        backlog.marker.set(Marker::Leaving(id));
+        backlog.marker.set(Marker::Removing(id));
         let path = self.dir.join(marker_name(segment.base, id));
         self.core.disk.remove_files(vec![path]).await?;
         self.core.disk.sync_dir(&self.dir).await?;

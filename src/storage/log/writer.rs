@@ -34,7 +34,7 @@ use crate::tail::{Chunk, TailBatch};
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::Permit;
-use ringmain_io::scheduler::{Append, Turn};
+use ringmain_io::scheduler::{Append, IoPermit};
 
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
 const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
@@ -54,24 +54,24 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
         // No pending write needs the missing space any more.
         state.condition = Condition::Open;
     };
-    let is_news = {
+    let is_first_failure = {
         let mut state = inner.state.borrow_mut();
         state.writer_runs = false;
         state.writer_waker = None;
         inner.skip_deferred(&mut state);
         let fills = matches!(&result, Err(error) if is_full(error));
-        let is_news = fills && state.condition == Condition::Open;
-        if is_news {
+        let is_first_failure = fills && state.condition == Condition::Open;
+        if is_first_failure {
             state.condition = Condition::Full;
             inner.core.changed.mark(inner.identity.key());
-            inner.stir(&mut state);
+            inner.mark_dirty(&mut state);
         }
-        is_news
+        is_first_failure
     };
     match result {
         Ok(()) => {}
         Err(error) if is_full(&error) => {
-            if is_news {
+            if is_first_failure {
                 ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "no space for the log; it is written when there is");
             }
             // Submit the batches that were waiting for a roll.
@@ -177,8 +177,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if self.core.flaw.get() == super::Flaw::DirectWithoutFlush && written.reference.is_some() {
             return Ok(());
         }
-        let _turn = match written.reference {
-            None => self.recycling_turn(0).await,
+        let _guard = match written.reference {
+            None => self.recycling_permit(0).await,
             Some(_) => None,
         };
         let started = Instant::now();
@@ -319,10 +319,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let first_block = group.start - group.start % BLOCK;
         let end_block = group.end.next_multiple_of(BLOCK);
         let write_bytes = (end_block - first_block) as usize;
-        let turn = self.recycling_turn(write_bytes).await;
+        let io_permit = self.recycling_permit(write_bytes).await;
         // Other cores queue behind a scheduler permit, so its holder must not wait behind direct appends. Such permits
         // are few.
-        let is_scheduled = turn.as_ref().is_some_and(Turn::is_scheduled);
+        let is_scheduled = io_permit.as_ref().is_some_and(IoPermit::is_scheduled);
         if !is_scheduled {
             self.reserve_files(permit).await;
         }
@@ -341,8 +341,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let head = self
             .tail_block(segment, &file, first_block, head_bytes)
             .await?;
-        let stretch = group.start..group.end;
-        let blocks = self.core.tail.blocks(&group.chunks, head, stretch);
+        let byte_range = group.start..group.end;
+        let blocks = self.core.tail.blocks(&group.chunks, head, byte_range);
         // A chunk keeps its batches until they are written.
         let (pieces, last_block) = blocks.ok_or(io::ErrorKind::InvalidData)?;
         #[cfg(test)]
@@ -350,7 +350,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if is_relaxed && self.uses_page_cache(group) {
             file.file().write_cached_at(pieces, first_block).await?;
         } else {
-            let is_append = turn.is_none();
+            let is_append = io_permit.is_none();
             let watch =
                 is_append.then(|| (self.core.disk.scheduler().begin_append(), Instant::now()));
             file.file().write_pieces_at(pieces, first_block).await?;
@@ -516,7 +516,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         state.pending_bytes -= written_bytes;
         state.commit.has_staged = true;
-        self.stir(&mut state);
+        self.mark_dirty(&mut state);
         self.core.note_unwritten(0, written_bytes);
         segment.written_bytes.set(state.written.position);
         let mark = state.written;

@@ -19,7 +19,7 @@ pub(super) struct Checkpoints {
     pub is_closed: Cell<bool>,
     sequence: Cell<u64>,
     /// The initial owners of the partitions from other cores that the commit log may hold.
-    guests_from: RefCell<BTreeSet<ShardId>>,
+    foreign_shards: RefCell<BTreeSet<ShardId>>,
     expecting: Semaphore,
     /// The number of checkpoints begun, and the number of the last one saved.
     begun: Cell<u64>,
@@ -33,7 +33,7 @@ impl Checkpoints {
             released_group: Cell::new(0),
             is_closed: Cell::new(false),
             sequence: Cell::new(0),
-            guests_from: RefCell::default(),
+            foreign_shards: RefCell::default(),
             expecting: Semaphore::new(1),
             begun: Cell::new(0),
             saved: Cell::new(0),
@@ -90,18 +90,22 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     ///
     /// # Errors
     /// The checkpoint could not be written.
-    pub async fn expect_guests(&self, from: impl IntoIterator<Item = ShardId>) -> io::Result<()> {
+    pub async fn expect_partitions_from(
+        &self,
+        from: impl IntoIterator<Item = ShardId>,
+    ) -> io::Result<()> {
         // An earlier caller's checkpoint may not be durable yet.
-        let _turn = self.checkpoints.expecting.acquire(1).await;
-        let guests_from = &self.checkpoints.guests_from;
-        let is_new = |it: &ShardId| guests_from.borrow_mut().insert(*it) && *it != self.setup.shard;
+        let _guard = self.checkpoints.expecting.acquire(1).await;
+        let foreign_shards = &self.checkpoints.foreign_shards;
+        let is_new =
+            |it: &ShardId| foreign_shards.borrow_mut().insert(*it) && *it != self.setup.shard;
         let new: Vec<ShardId> = from.into_iter().filter(is_new).collect();
         if new.is_empty() {
             return Ok(());
         }
         let written = self.write_checkpoint().await;
         if written.is_err() {
-            guests_from.borrow_mut().retain(|it| !new.contains(it));
+            foreign_shards.borrow_mut().retain(|it| !new.contains(it));
         }
         written
     }
@@ -168,7 +172,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             generation: self.setup.generation,
             sequence: checkpoints.sequence.get(),
             released_group: checkpoints.released_group.get(),
-            guests_from: checkpoints.guests_from.borrow().clone(),
+            foreign_shards: checkpoints.foreign_shards.borrow().clone(),
             entries,
         })
     }

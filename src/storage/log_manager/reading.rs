@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringmain_base::log::warn;
 use tokio::sync::OnceCell;
 
-use super::{Found, PartitionKey, Placement, salvage};
+use super::{PartitionKey, Placement, StartupScan, salvage};
 use crate::backlog::Backlog;
 use crate::backlog::startup::BacklogReader;
 use crate::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
@@ -59,7 +59,7 @@ impl StartupReader {
         disk: &D,
         shard: ShardId,
         replicas: Option<Vec<(PartitionKey, String)>>,
-    ) -> Result<Found, String> {
+    ) -> Result<StartupScan, String> {
         let overview = self.overview.get_or_init(|| self.read_overview(disk)).await;
         let overview = overview.as_ref().map_err(Clone::clone)?;
         let all = &overview.checkpoints;
@@ -67,7 +67,7 @@ impl StartupReader {
             generation: all.generation,
             partitions: overview.partitions.take(shard).into_iter().collect(),
             released_groups: all.released_groups.clone(),
-            guests_from: all.guests_from.clone(),
+            foreign_shards: all.foreign_shards.clone(),
             damaged: all.damaged.clone(),
         };
         let shard_of = self.shard_of();
@@ -88,7 +88,7 @@ impl StartupReader {
         };
         let error = match logged.and_then(|logged| backlog.map(|()| logged)) {
             Ok(logged) => {
-                return Ok(Found {
+                return Ok(StartupScan {
                     checkpoints,
                     logged,
                 });

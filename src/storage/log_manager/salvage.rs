@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
-use super::{Found, PartitionKey};
+use super::{PartitionKey, StartupScan};
 use crate::BatchView;
 use crate::checkpoint::{MergedCheckpoint, PartitionCheckpoint};
 use crate::commit::ReplayError;
@@ -58,7 +58,7 @@ pub(super) async fn recover<D: Disk>(
     mut checkpoints: MergedCheckpoint,
     replicas: &[(PartitionKey, String)],
     damage: &str,
-) -> io::Result<Found> {
+) -> io::Result<StartupScan> {
     ringmain_base::log::error!(
         replicas = replicas.len(),
         "{damage}; the replicas that it may hold are offline until they are rebuilt"
@@ -110,7 +110,7 @@ pub(super) async fn recover<D: Disk>(
         }
     }
     disk.sync_dir(data_dir).await?;
-    Ok(Found {
+    Ok(StartupScan {
         checkpoints,
         logged: remains.before_damage,
     })

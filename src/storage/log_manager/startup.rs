@@ -15,7 +15,7 @@ use ringmain_base::log::{error, warn};
 use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
 use crate::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
 use crate::commit::format::{Entry, EntryKind};
-use crate::commit::kept::{forget_carried, keep_carried, keep_logged, spill};
+use crate::commit::kept::{append_to_spill_file, remove_wal_only_spill, spill, spill_wal_only};
 use crate::commit::log::LocalResult;
 use crate::commit::{CommitLog, LoggedEntries};
 use crate::error::is_full;
@@ -30,12 +30,12 @@ use ringmain_io::disk::Disk;
 
 /// What a startup found on the disk.
 #[derive(Default)]
-pub struct Found {
+pub struct StartupScan {
     pub checkpoints: MergedCheckpoint,
     pub logged: LoggedEntries,
 }
 
-impl Found {
+impl StartupScan {
     /// The previous process's generation.
     pub fn generation(&self) -> u64 {
         self.checkpoints.generation.max(self.logged.generation)
@@ -48,7 +48,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub async fn open_all<Open>(
         self: &Rc<Self>,
         logs: impl Iterator<Item = (PartitionKey, String, Open)>,
-        found: &mut Found,
+        found: &mut StartupScan,
     ) where
         Open: AsyncFnOnce(Option<PartitionCheckpoint>, Vec<Entry>) -> Result<L, String> + 'static,
     {
@@ -96,9 +96,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     ///
     /// # Errors
     /// One line that says what could not be written.
-    pub async fn finish_recovery(&self, found: Found) -> Result<(), String> {
+    pub async fn finish_recovery(&self, found: StartupScan) -> Result<(), String> {
         self.quarantine(found.logged).await?;
-        self.keep_carried().await?;
+        self.spill_wal_only().await?;
         let reviewed = self.review_spill_folders().await;
         reviewed.map_err(|error| format!("cannot remove a spill folder: {error}"))
     }
@@ -134,7 +134,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                     match lost::is_missing(disk, &dir).await {
                         true => Ok(()),
                         // This copy moves with a folder that is set aside, and earlier releases read it.
-                        false => keep_logged(disk, &dir, &entries).await,
+                        false => append_to_spill_file(disk, &dir, &entries).await,
                     }
                 };
                 kept.await.map_err(|error: io::Error| {
@@ -179,15 +179,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     }
 
     /// Spills the WAL-only batches of open logs, until the new commit log has them.
-    pub async fn keep_carried(&self) -> Result<(), String> {
+    pub async fn spill_wal_only(&self) -> Result<(), String> {
         let online = self.online().into_iter();
-        let carried = online.filter_map(|(_, owner)| owner.log().carried_over().transpose());
-        let carried: io::Result<Vec<_>> = carried.collect();
+        let wal_only = online.filter_map(|(_, owner)| owner.log().wal_only_batches().transpose());
+        let wal_only: io::Result<Vec<_>> = wal_only.collect();
         let (setup, core_dir) = (&self.setup, self.core_dir());
         let is_own = |topic_id, partition| {
             (setup.placement)(topic_id, partition, setup.shard_count) == setup.shard
         };
-        let kept = async { keep_carried(&self.storage.disk, &core_dir, carried?, is_own).await };
+        let kept = async { spill_wal_only(&self.storage.disk, &core_dir, wal_only?, is_own).await };
         kept.await.map_err(|error| {
             format!(
                 "cannot keep the newest records in {}: {error}; free some space",
@@ -249,13 +249,13 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         storage.check_space(&setup.data_dir, 0).await;
         // All at once, so that they share a few flushes.
         let online = self.online().into_iter();
-        let logging = online.map(async |(_, owner)| owner.log().log_carried_over().await);
+        let logging = online.map(async |(_, owner)| owner.log().log_wal_only_batches().await);
         for logged in self.run_all(logging.len(), logging).await {
             logged?;
         }
         // From here on the caller ticks, so a write that finds no space can wait for a retry.
         commit_log.retry();
-        forget_carried(&storage.disk, &core_dir).await?;
+        remove_wal_only_spill(&storage.disk, &core_dir).await?;
         if setup.shard == ShardId(0) {
             checkpoint::remove_others(&storage.disk, &setup.data_dir, setup.shard_count.into())
                 .await?;

@@ -71,9 +71,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             storage.segment_writes().bytes,
         );
         commit_log.tick_backlog(self.due_through());
-        if backlog.needs_upkeep() {
+        if backlog.needs_maintenance() {
             let backlog = Rc::clone(backlog);
-            (storage.spawn)(local_task(async move { backlog.keep_up().await }));
+            (storage.spawn)(local_task(async move { backlog.maintain_files().await }));
         }
         (own.allowed_bytes).update(|it| (it + BUSY_BYTES_MAX).min(backlog.file_bytes()));
         self.bound_recovery(commit_log.is_limited());
@@ -241,7 +241,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 result
             });
             result = join_all(steps).await.into_iter().fold(result, Result::and);
-            storage.backlog.keep_up().await;
+            storage.backlog.maintain_files().await;
         }
         result
     }

@@ -16,7 +16,7 @@ use crate::backlog::{Backlog, BacklogFile, CoreBacklog, MarkerId};
 use crate::checkpoint::{self, MergedCheckpoint, core_dir, core_dirs};
 use crate::commit::files::{FILE_COUNT, file_paths};
 use crate::commit::format::{Entry, FileHeader};
-use crate::commit::kept::KEPT_ENTRIES;
+use crate::commit::kept::SPILL_FILE;
 use crate::commit::replay::survey::{FormerLog, require_listed_logs};
 use crate::commit::{LoggedEntries, ReplayError};
 use crate::high_watermarks::{self, HIGH_WATERMARKS, SavedOffsets};
@@ -108,7 +108,7 @@ impl<D: Disk> Evidence<D> {
         this.read_cores(data_dir, &listed).await?;
         for (key, dir) in lost::spill_folders(disk, data_dir).await? {
             this.spilled.insert(key);
-            if !this.read_kept(&dir).await? {
+            if !this.read_spill_file(&dir).await? {
                 this.incomplete_spills.insert(key);
             }
         }
@@ -122,9 +122,9 @@ impl<D: Disk> Evidence<D> {
     pub fn may_lack_entries(&self, key: PartitionKey) -> bool {
         let place = |count| (self.placement)(key.topic_id, key.partition, count);
         let home = self.shard_count.filter(|it| *it > 0).map(place);
-        let may_hold = |dir: &PathBuf| match (home, self.checkpoints.guests_from.get(dir)) {
-            (Some(home), Some(guests)) => {
-                guests.contains(&home) || core_folders::shard_of(dir) == Some(home)
+        let may_hold = |dir: &PathBuf| match (home, self.checkpoints.foreign_shards.get(dir)) {
+            (Some(home), Some(foreign)) => {
+                foreign.contains(&home) || core_folders::shard_of(dir) == Some(home)
             }
             _ => true,
         };
@@ -165,7 +165,7 @@ impl<D: Disk> Evidence<D> {
                 .clone()
                 .filter(|it| dir_of(it).as_ref() == Some(&dir));
             let own: Vec<_> = own.copied().collect();
-            let mut is_complete = self.read_kept(&dir).await?;
+            let mut is_complete = self.read_spill_file(&dir).await?;
             match self.read_commit_log(data_dir, &dir, &own).await {
                 Ok(entries) => self.logged.add(entries),
                 Err(error) => {
@@ -258,22 +258,22 @@ impl<D: Disk> Evidence<D> {
     }
 
     /// Returns whether all entries were readable.
-    async fn read_kept(&mut self, dir: &Path) -> io::Result<bool> {
-        let Some(kept) = self.kept_in(dir).await? else {
+    async fn read_spill_file(&mut self, dir: &Path) -> io::Result<bool> {
+        let Some(kept) = self.spill_file_in(dir).await? else {
             return Ok(true);
         };
         if kept.is_intact {
             self.logged.add(kept.entries);
         } else {
-            self.replace(dir.join(KEPT_ENTRIES), "its checksum does not match");
+            self.replace(dir.join(SPILL_FILE), "its checksum does not match");
             self.rescued.add(kept.entries);
         }
         Ok(kept.is_complete)
     }
 
-    /// Returns `None` if the folder has no [`KEPT_ENTRIES`] file.
-    pub async fn kept_in(&self, dir: &Path) -> io::Result<Option<Group>> {
-        let file = self.read_whole(&dir.join(KEPT_ENTRIES)).await?;
+    /// Returns `None` if the folder has no [`SPILL_FILE`] file.
+    pub async fn spill_file_in(&self, dir: &Path) -> io::Result<Option<Group>> {
+        let file = self.read_whole(&dir.join(SPILL_FILE)).await?;
         Ok(file.map(|it| groups_in(&it, 0).into_iter().next().unwrap_or_default()))
     }
 

@@ -11,7 +11,7 @@ use super::merge::{Epochs, merge};
 use super::transactions::Hole;
 use super::{Finding, GIVEN_UP_SEQUENCE, Replica, SEGMENT_OFFSETS_MAX, Salvage, aside_prefix};
 use crate::BatchView;
-use crate::commit::kept::{KEPT_ENTRIES, keep_logged};
+use crate::commit::kept::{SPILL_FILE, append_to_spill_file};
 use crate::log::Output;
 use crate::log::recovery::folder::Folder;
 use crate::log_manager::salvage::INCOMPLETE;
@@ -330,9 +330,9 @@ impl<D: Disk> Salvage<D> {
         else {
             return Ok(());
         };
-        if (self.evidence.kept_in(dir).await?).is_some_and(|it| !it.is_intact) {
-            self.put_aside(&dir.join(KEPT_ENTRIES)).await?;
+        if (self.evidence.spill_file_in(dir).await?).is_some_and(|it| !it.is_intact) {
+            self.put_aside(&dir.join(SPILL_FILE)).await?;
         }
-        keep_logged(disk, dir, entries).await
+        append_to_spill_file(disk, dir, entries).await
     }
 }

@@ -14,7 +14,7 @@ use crate::backlog::segment::SegmentBacklog;
 use crate::backlog::{MarkerId, Span};
 use crate::commit::LoggedEntries;
 use crate::commit::format::{Entry, EntryKind};
-use crate::commit::kept::KEPT_ENTRIES;
+use crate::commit::kept::SPILL_FILE;
 use crate::log::recovery::folder::Folder;
 use crate::log_manager::salvage::{AFTER_DAMAGE, INCOMPLETE};
 use crate::names::{FileKind, file_name};
@@ -205,13 +205,13 @@ impl<D: Disk> Salvage<D> {
         let of = |all: &LoggedEntries| all.partitions.get(&id).cloned().unwrap_or_default();
         let (mut logged, mut rescued) = (of(&evidence.logged), of(&evidence.rescued));
         survey.has_bad_file |= !rescued.is_empty();
-        match evidence.kept_in(&survey.dir).await? {
+        match evidence.spill_file_in(&survey.dir).await? {
             Some(kept) if kept.is_intact => {
-                survey.replaced.push(KEPT_ENTRIES.to_owned());
+                survey.replaced.push(SPILL_FILE.to_owned());
                 logged.extend(kept.entries);
             }
             Some(kept) => {
-                survey.replace(KEPT_ENTRIES, "is damaged");
+                survey.replace(SPILL_FILE, "is damaged");
                 survey.is_end_uncertain |= !kept.is_complete;
                 rescued.extend(kept.entries);
             }

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_later_snapshot_it_is_aborted() {
+    fn a_transaction_without_a_later_snapshot_is_aborted() {
         assert_eq!(restored("d_dC", 1, None, Some(0)), [Abort]);
         assert_eq!(restored("d_", 0, None, None), [Abort]);
     }

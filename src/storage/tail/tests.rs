@@ -40,7 +40,7 @@ fn the_oldest_written_chunks_go_first_and_unwritten_ones_stay() {
 }
 
 #[test]
-fn a_chunk_with_a_batch_that_the_device_has_not_stays() {
+fn a_chunk_with_an_unwritten_batch_is_not_evicted() {
     let cache = TailCache::new(0);
     let chunk = insert(&cache, 1_000);
     written(&chunk);
@@ -81,7 +81,7 @@ fn released_chunks_behind_one_that_stays_are_bounded() {
 }
 
 #[test]
-fn a_stretch_is_written_as_it_lies_whatever_its_chunks_are() {
+fn a_range_is_written_unchanged_for_any_chunk_layout() {
     let cache = TailCache::new(1 << 30);
     for start in [0, 1, 4_095, 4_096, 10_000] {
         let mut segment = vec![1; start as usize];

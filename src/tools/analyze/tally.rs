@@ -262,11 +262,12 @@ impl Meter {
             tally.codec_bytes[codec.code() as usize] += bytes as f64 * part;
         }
         let before = tally.opened;
-        let opened = BatchContents::of_sound(batch, EXPANDED_BYTES_MAX).and_then(|contents| {
-            let plain_bytes = (BATCH_HEADER_BYTES + contents.records_bytes()) as u64;
-            self.cost_bytes += (plain_bytes / EXPANSION_PER_COST).saturating_sub(bytes);
-            Ok((plain_bytes, self.add_records(&contents, &own)?))
-        });
+        let opened =
+            BatchContents::read_without_crc_check(batch, EXPANDED_BYTES_MAX).and_then(|contents| {
+                let plain_bytes = (BATCH_HEADER_BYTES + contents.records_bytes()) as u64;
+                self.cost_bytes += (plain_bytes / EXPANSION_PER_COST).saturating_sub(bytes);
+                Ok((plain_bytes, self.add_records(&contents, &own)?))
+            });
         let (plain_bytes, times_ms) = match opened {
             Ok(opened) => opened,
             Err(error) => {
@@ -412,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_batches_gaps_and_damage_are_told_apart() {
+    fn partial_batches_gaps_and_damage_are_distinguished() {
         let mut meter = Meter::new(0, 2..30, 0..=10, 1, false);
         let mut damaged = batch(10, 5);
         damaged[BATCH_HEADER_BYTES + 3] ^= 1;

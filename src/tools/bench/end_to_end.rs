@@ -10,7 +10,7 @@ use clap::Args;
 
 use super::fetcher::FetchShape;
 use super::fetching::Cursor;
-use super::flights::Flights;
+use super::flights::BatchTracker;
 use super::load::{Load, drive};
 use super::produce::{Prepared, ProduceArgs, prepare, share_disjointly};
 use super::receiver::Receiver;
@@ -26,7 +26,7 @@ use ringmain_client::topics::LATEST;
 const FETCH_BYTES: i32 = 8 << 20;
 
 /// How often an idle consumer checks whether the run is over.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long an idle consumer waits for batches that have been acknowledged.
 const DELIVERY_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -110,7 +110,10 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
 pub fn add_consumers(prepared: &mut Prepared, consumers: usize) -> Result<Vec<Worker>, String> {
     let consumers = connect_consumers(&prepared.target, &prepared.topic, consumers)?;
     let mut senders = std::mem::take(&mut prepared.senders);
-    let flights = Arc::new(Flights::new(prepared.topic.partitions.len(), senders.len()));
+    let flights = Arc::new(BatchTracker::new(
+        prepared.topic.partitions.len(),
+        senders.len(),
+    ));
     for sender in &mut senders {
         sender.flights = Some(Arc::clone(&flights));
     }
@@ -131,7 +134,7 @@ fn connect_consumers(
 ) -> Result<Vec<Consumer>, String> {
     let ends = target.offsets(LATEST)?;
     let connect = |partitions: Vec<i32>| {
-        let cursor = |partition| Some(Cursor::behind(partition, *ends.get(&partition)?));
+        let cursor = |partition| Some(Cursor::starting_at(partition, *ends.get(&partition)?));
         let cursors = partitions.into_iter().filter_map(cursor).collect();
         let shape = FetchShape {
             topic: topic.name.clone(),
@@ -152,7 +155,7 @@ fn connect_consumers(
 
 pub struct Worker {
     role: Role,
-    flights: Arc<Flights>,
+    flights: Arc<BatchTracker>,
 }
 
 enum Role {
@@ -186,7 +189,7 @@ struct Consumer {
 
 impl Consumer {
     /// Receives until all acknowledged batches have arrived.
-    fn receive_until_over(mut self, load: &Load, flights: &Flights) -> Result<Timing, String> {
+    fn receive_until_over(mut self, load: &Load, flights: &BatchTracker) -> Result<Timing, String> {
         let mut timing = Timing::new();
         let mut idle_since = None;
         while !flights.are_over() {
@@ -197,7 +200,7 @@ impl Consumer {
                     timing.delivery.saturating_record(nanoseconds(took));
                 }
             };
-            let response = self.receiver.receive(load, Some(LOOK_INTERVAL), on_batch)?;
+            let response = self.receiver.receive(load, Some(POLL_INTERVAL), on_batch)?;
             load.add_delivered(response.map_or(0, |it| it.fetched.bytes));
             if flights.producers_ended()
                 && idle_since.get_or_insert_with(Instant::now).elapsed() > self.delivery_wait_max

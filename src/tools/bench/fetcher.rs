@@ -282,7 +282,7 @@ impl Fetcher {
     fn lost(&self, source: io::Error) -> ClientError {
         let address = self.client.address().to_owned();
         match source.kind() {
-            io::ErrorKind::WouldBlock => ClientError::NoAnswer {
+            io::ErrorKind::WouldBlock => ClientError::Timeout {
                 address,
                 after: RESPONSE_WAIT_MAX,
             },

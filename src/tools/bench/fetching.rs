@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::request::put_header;
 use ringmain_client::error::{error_name, is_retriable};
-use ringmain_client::fetched::read_fetch_answer;
+use ringmain_client::fetched::parse_fetch_response;
 use ringmain_protocol::batch::LOG_OVERHEAD_BYTES;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
@@ -26,7 +26,7 @@ pub struct Cursor {
 
 impl Cursor {
     /// Returns a cursor that follows the partition from `offset` on, without an end.
-    pub fn behind(partition: i32, offset: i64) -> Self {
+    pub fn starting_at(partition: i32, offset: i64) -> Self {
         Self {
             partition,
             first_offset: offset,
@@ -147,13 +147,13 @@ pub fn read_fetch_response(
     };
     reader.skip_tagged_fields(version >= FLEXIBLE_FROM)?;
     let body = reader.take(reader.remaining())?;
-    let answer = read_fetch_answer(body, version)?;
+    let response = parse_fetch_response(body, version)?;
     fetched.throttle_ms = Reader::new(body).read_i32()?;
-    fetched.refuse(answer.error_code, None);
-    for partition in answer.partitions {
+    fetched.refuse(response.error_code, None);
+    for partition in response.partitions {
         let index = partition.partition;
         fetched.refuse(partition.error_code, Some(index));
-        if answer.error_code != 0 || partition.error_code != 0 {
+        if response.error_code != 0 || partition.error_code != 0 {
             continue;
         }
         let (records, bytes, next_offset) =

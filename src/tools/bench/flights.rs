@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// A batch's scheduled send time, and whether it is measured, which it is not during the warm-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Departure {
+pub struct SendTime {
     pub due: Instant,
     pub counts: bool,
 }
@@ -19,13 +19,13 @@ pub struct Departure {
 /// The report of whichever side saw the batch first.
 #[derive(Debug, Clone, Copy)]
 enum Half {
-    Sent(Departure),
+    Sent(SendTime),
     Received(Instant),
 }
 
 /// Shared by all producers and consumers of a run.
 #[derive(Debug)]
-pub struct Flights {
+pub struct BatchTracker {
     /// By partition, then by the offset of a batch's first record.
     partitions: Vec<Mutex<HashMap<i64, Half>>>,
     producers: AtomicU64,
@@ -34,7 +34,7 @@ pub struct Flights {
     abandoned: AtomicBool,
 }
 
-impl Flights {
+impl BatchTracker {
     /// `partitions` is the topic's partition count.
     pub fn new(partitions: usize, producers: usize) -> Self {
         Self {
@@ -46,8 +46,8 @@ impl Flights {
     }
 
     /// Records that a batch was acknowledged. Returns its latency if it has already been received and is measured.
-    pub fn sent(&self, partition: i32, offset: i64, departure: Departure) -> Option<Duration> {
-        self.meet(partition, offset, Half::Sent(departure))
+    pub fn sent(&self, partition: i32, offset: i64, send_time: SendTime) -> Option<Duration> {
+        self.meet(partition, offset, Half::Sent(send_time))
     }
 
     /// Records that a consumer received a batch. Returns its latency if it has already been acknowledged and is
@@ -59,12 +59,12 @@ impl Flights {
     fn meet(&self, partition: i32, offset: i64, half: Half) -> Option<Duration> {
         let partition = self.partitions.get(usize::try_from(partition).ok()?)?;
         let mut halves = partition.lock().ok()?;
-        let (departure, at) = match (halves.remove(&offset), half) {
-            (Some(Half::Sent(departure)), Half::Received(at)) => {
+        let (send_time, at) = match (halves.remove(&offset), half) {
+            (Some(Half::Sent(send_time)), Half::Received(at)) => {
                 self.unreceived.fetch_sub(1, Ordering::Relaxed);
-                (departure, at)
+                (send_time, at)
             }
-            (Some(Half::Received(at)), Half::Sent(departure)) => (departure, at),
+            (Some(Half::Received(at)), Half::Sent(send_time)) => (send_time, at),
             (_, half) => {
                 if matches!(half, Half::Sent(_)) {
                     self.unreceived.fetch_add(1, Ordering::Relaxed);
@@ -73,8 +73,8 @@ impl Flights {
                 return None;
             }
         };
-        let took = at.saturating_duration_since(departure.due);
-        departure.counts.then_some(took)
+        let took = at.saturating_duration_since(send_time.due);
+        send_time.counts.then_some(took)
     }
 
     /// Called when a producer has received all its responses, or has failed.
@@ -110,8 +110,8 @@ mod tests {
     fn the_second_side_learns_how_long_a_batch_took() {
         let due = Instant::now();
         let at = due + Duration::from_millis(7);
-        let counted = Departure { due, counts: true };
-        let flights = Flights::new(2, 1);
+        let counted = SendTime { due, counts: true };
+        let flights = BatchTracker::new(2, 1);
         assert_eq!(flights.sent(1, 40, counted), None);
         assert_eq!(flights.received(0, 40, at), None, "another partition");
         assert_eq!(flights.unreceived(), 1);
@@ -125,9 +125,9 @@ mod tests {
     #[test]
     fn a_warm_up_is_waited_for_and_not_counted() {
         let due = Instant::now();
-        let flights = Flights::new(1, 1);
+        let flights = BatchTracker::new(1, 1);
         let counts = false;
-        assert_eq!(flights.sent(0, 0, Departure { due, counts }), None);
+        assert_eq!(flights.sent(0, 0, SendTime { due, counts }), None);
         flights.producer_ended();
         assert!(!flights.are_over());
         assert_eq!(flights.received(0, 0, due), None);
@@ -136,15 +136,15 @@ mod tests {
 
     #[test]
     fn a_failure_ends_the_waiting() {
-        let flights = Flights::new(1, 1);
+        let flights = BatchTracker::new(1, 1);
         assert!(!flights.are_over());
         flights.abandon();
         assert!(flights.are_over());
     }
 
     #[test]
-    fn partitions_that_the_topic_did_not_have_are_nobody_s() {
-        let flights = Flights::new(1, 0);
+    fn unknown_partitions_are_ignored() {
+        let flights = BatchTracker::new(1, 0);
         for partition in [-1, 1] {
             assert_eq!(flights.received(partition, 0, Instant::now()), None);
         }

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_told_from_the_sustained_rate_and_from_noise() {
+    fn a_burst_is_distinguished_from_the_sustained_rate_and_from_noise() {
         let transfer = |megabytes: u64| Transfer {
             bytes: megabytes * 1_000_000,
             took: Duration::from_secs(1),

@@ -150,11 +150,11 @@ impl<R> Outcome<R> {
     /// Returns the run's bottleneck. `rate` is the target in records per second; `network_limit` is in MB/s.
     pub fn bottleneck(&self, rate: Option<f64>, network_limit: Option<f64>) -> Bottleneck {
         /// A run ends with its last responses, shortly after the last send, so the measured rate is slightly low.
-        const KEPT_SHARE: f64 = 0.98;
+        const SUSTAINED_FRACTION: f64 = 0.98;
         let seconds = self.usage.seconds.max(1e-9);
         let found = self.records as f64 / seconds;
-        if rate.is_some_and(|rate| found >= KEPT_SHARE * rate) {
-            return Bottleneck::of_kept_rate();
+        if rate.is_some_and(|rate| found >= SUSTAINED_FRACTION * rate) {
+            return Bottleneck::of_sustained_rate();
         }
         let megabytes = self.bytes as f64 / 1e6 / seconds;
         let network_share = network_limit.map(|limit| megabytes / limit);

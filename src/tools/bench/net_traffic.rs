@@ -30,8 +30,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub(super) const CONNECTIONS_MAX: u16 = 64;
 
 /// A connection's first byte selects the server's mode. Older servers close the connection on `SEND`.
-const TAKE: u8 = b'T';
-const RETURN: u8 = b'R';
+const DISCARD: u8 = b'T';
+const ECHO: u8 = b'R';
 const SEND: u8 = b'S';
 
 /// The results of one send method.
@@ -51,7 +51,7 @@ impl Found {
 pub(super) fn reach(name: &str) -> io::Result<SocketAddr> {
     let mut failure = io::ErrorKind::NotFound.into();
     for address in name.to_socket_addrs()? {
-        match connect(address, RETURN) {
+        match connect(address, ECHO) {
             Ok(_) => return Ok(address),
             Err(error) => failure = error,
         }
@@ -68,7 +68,7 @@ pub(super) fn measure(
     let measure = |source: &dyn Fn(usize) -> io::Result<Source>| {
         let pieces = source(piece_bytes)?;
         let meter = Meter::start(None);
-        let bytes = pour(address, &pieces, time)?;
+        let bytes = send_for(address, &pieces, time)?;
         Ok::<Found, io::Error>(Found {
             bytes,
             usage: meter.stop(),
@@ -81,7 +81,7 @@ pub(super) fn measure(
 /// MB/s that several connections send together.
 pub(super) fn send_rate(address: SocketAddr, connections: u16, time: Duration) -> io::Result<f64> {
     let source = Source::file(READ_BYTES)?;
-    together(connections, &|| pour(address, &source, time))
+    together(connections, &|| send_for(address, &source, time))
 }
 
 /// MB/s that several connections receive together; `None` if the server is too old to send.
@@ -170,8 +170,8 @@ fn connect(address: SocketAddr, task: u8) -> io::Result<TcpStream> {
 }
 
 /// Sends for `time`, and returns how many bytes the server received.
-fn pour(address: SocketAddr, source: &Source, time: Duration) -> io::Result<u64> {
-    let mut stream = connect(address, TAKE)?;
+fn send_for(address: SocketAddr, source: &Source, time: Duration) -> io::Result<u64> {
+    let mut stream = connect(address, DISCARD)?;
     let began = Instant::now();
     source.send(&mut stream)?;
     while began.elapsed() < time {
@@ -184,14 +184,14 @@ fn pour(address: SocketAddr, source: &Source, time: Duration) -> io::Result<u64>
 }
 
 fn ping(address: SocketAddr, source: &Source, time: Duration) -> io::Result<Histogram<u64>> {
-    let mut stream = connect(address, RETURN)?;
-    let mut answer = [0; PING_BYTES];
+    let mut stream = connect(address, ECHO)?;
+    let mut echoed = [0; PING_BYTES];
     let mut latency = new_histogram();
     let began = Instant::now();
     while began.elapsed() < time {
         let start = Instant::now();
         source.send(&mut stream)?;
-        stream.read_exact(&mut answer)?;
+        stream.read_exact(&mut echoed)?;
         latency.saturating_record(nanoseconds(start.elapsed()));
     }
     Ok(latency)
@@ -278,9 +278,9 @@ fn serve_one(mut stream: TcpStream) -> io::Result<()> {
         };
         total += count as u64;
         match (task[0], count) {
-            (TAKE, 0) => return stream.write_all(&total.to_be_bytes()),
-            (TAKE, _) => {}
-            (RETURN, 1..) => stream.write_all(&buffer[..count])?,
+            (DISCARD, 0) => return stream.write_all(&total.to_be_bytes()),
+            (DISCARD, _) => {}
+            (ECHO, 1..) => stream.write_all(&buffer[..count])?,
             _ => return Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiKey;
 use rustix::event::PollFlags;
 
 use super::request::{
-    PRODUCE_VERSIONS, ProduceAnswer, ProduceRequest, ProduceShape, read_produce_response,
+    PRODUCE_VERSIONS, ProduceReply, ProduceRequest, ProduceShape, read_produce_response,
 };
 use super::router::Connection;
 use super::workload::Workload;
@@ -152,7 +152,7 @@ impl Pipeline {
     }
 
     /// Returns the next complete response, if one has been received.
-    pub fn next_response(&mut self) -> Result<Option<(Attempt, ProduceAnswer)>, ClientError> {
+    pub fn next_response(&mut self) -> Result<Option<(Attempt, ProduceReply)>, ClientError> {
         let Some(frame) = self.incoming.next_frame(self.client.address())? else {
             return Ok(None);
         };

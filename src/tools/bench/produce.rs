@@ -11,8 +11,8 @@ use super::TargetArgs;
 use super::load::{Goal, drive};
 use super::report::Report;
 use super::router::Router;
-use super::sender::{Pace, Sender, Timing};
-use super::skew::Turns;
+use super::sender::{Schedule, Sender, Timing};
+use super::skew::RequestSelector;
 use super::target::Target;
 use super::workload::{Records, Request, Workload};
 use crate::command::Failure;
@@ -190,7 +190,9 @@ pub fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
     let request_records = records.count() * u64::from(args.batches_per_request);
     let time = args.seconds.map(|it| seconds(it, "seconds")).transpose()?;
     let warm_up = seconds(args.warm_up_seconds, "warm-up-seconds")?;
-    let pace = args.pace(request_records).map_err(Failure::usage)?;
+    let send_schedule = args
+        .send_schedule(request_records)
+        .map_err(Failure::usage)?;
     let (target, cluster) = Target::connect(&args.target)?;
     let topic = ensure_topic(&target, cluster, args.partitions)?;
     let requests = args.requests(&records, &topic).map_err(Failure::run)?;
@@ -201,7 +203,8 @@ pub fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
         time,
         warm_up,
     };
-    let senders = connect(args, &target, &topic, requests, &shape, pace).map_err(Failure::run)?;
+    let senders =
+        connect(args, &target, &topic, requests, &shape, send_schedule).map_err(Failure::run)?;
     Ok(Prepared {
         target,
         topic,
@@ -241,7 +244,7 @@ impl ProduceArgs {
     }
 
     /// Returns the interval between requests, over all connections together.
-    fn pace(&self, request_records: u64) -> Result<Option<Duration>, String> {
+    fn send_schedule(&self, request_records: u64) -> Result<Option<Duration>, String> {
         let Some(rate) = self.rate else {
             return Ok(None);
         };
@@ -256,7 +259,7 @@ impl ProduceArgs {
         let Some(keys) = self.keys else {
             return records.unkeyed_requests(topic, self.batches_per_request.into());
         };
-        let keys = Turns::by_zipf(&Vec::from_iter(0..keys), self.skew)?;
+        let keys = RequestSelector::by_zipf(&Vec::from_iter(0..keys), self.skew)?;
         Ok(records.keyed_requests(topic.partitions.len(), keys))
     }
 
@@ -277,7 +280,7 @@ fn connect(
     topic: &TopicInfo,
     requests: Vec<Request>,
     shape: &RequestShape,
-    pace: Option<Duration>,
+    send_schedule: Option<Duration>,
 ) -> Result<Vec<Sender>, String> {
     let connections = usize::from(args.target.connections);
     let partitions: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
@@ -288,19 +291,19 @@ fn connect(
         requests,
     });
     let sender = |position: usize| {
-        let turns = match args.keys.is_none() && args.skew > 0.0 {
-            true => Turns::by_zipf(&partitions, args.skew)?,
+        let selector = match args.keys.is_none() && args.skew > 0.0 {
+            true => RequestSelector::by_zipf(&partitions, args.skew)?,
             // Each connection starts at a different request, so that they do not all write to the same partition at
             // once.
-            false => Turns::in_order(position * count / connections, count),
+            false => RequestSelector::in_order(position * count / connections, count),
         };
         Ok(Sender {
             router: Router::connect(target, topic, &partitions)?,
             workload: Arc::clone(&workload),
-            turns,
+            selector,
             in_flight_max: usize::from(args.in_flight),
             request_records: shape.records,
-            pace: pace.map(|interval| Pace {
+            send_schedule: send_schedule.map(|interval| Schedule {
                 interval: interval * args.target.connections.into(),
                 offset: interval * position as u32,
             }),

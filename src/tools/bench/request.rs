@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
 use ringmain_client::error::is_retriable;
-use ringmain_client::produced::{ProducedPartition, read_produce_answer_with_throttle};
+use ringmain_client::produced::{ProducedPartition, parse_produce_response_with_throttle};
 use ringmain_client::{ClientError, ConnectOptions};
 use ringmain_protocol::frame::patch_length;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
@@ -157,7 +157,7 @@ pub fn put_header(
 
 /// A parsed Produce response.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ProduceAnswer {
+pub struct ProduceReply {
     pub correlation_id: i32,
     /// The first error that is not retriable.
     pub refusal: Option<String>,
@@ -167,16 +167,16 @@ pub struct ProduceAnswer {
 }
 
 /// Reads a response of versions 3 to 12.
-pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceAnswer, WireError> {
+pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceReply, WireError> {
     let mut reader = Reader::new(frame);
     let correlation_id = reader.read_i32()?;
     reader.skip_tagged_fields(version >= 9)?;
     let (partitions, throttle_ms) =
-        read_produce_answer_with_throttle(reader.take(reader.remaining())?, version)?;
+        parse_produce_response_with_throttle(reader.take(reader.remaining())?, version)?;
     let is_fatal = |code| code != 0 && !is_retriable(code);
     let refused = partitions.iter().find(|it| is_fatal(it.error_code));
     let refusal = refused.map(|refused| batch_error(refused).to_string());
-    Ok(ProduceAnswer {
+    Ok(ProduceReply {
         correlation_id,
         refusal,
         partitions,

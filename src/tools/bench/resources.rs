@@ -168,7 +168,7 @@ pub struct Bottleneck {
 
 impl Bottleneck {
     /// A run that sustained its target rate has no bottleneck.
-    pub fn of_kept_rate() -> Self {
+    pub fn of_sustained_rate() -> Self {
         Self::none("none: the rate was kept")
     }
 

@@ -237,7 +237,7 @@ impl<C: Connection> Router<C> {
                 *silent_since = None;
             } else if silent_since.get_or_insert_with(Instant::now).elapsed() >= RESPONSE_WAIT_MAX {
                 let (address, after) = (address.clone(), RESPONSE_WAIT_MAX);
-                events.push((broker, Err(ClientError::NoAnswer { address, after })));
+                events.push((broker, Err(ClientError::Timeout { address, after })));
             }
         }
         Ok(())
@@ -304,7 +304,7 @@ impl<C: Connection> Router<C> {
     }
 
     fn record(&mut self, error: &ClientError) -> Result<(), String> {
-        if !error.is_passing() {
+        if !error.is_transient() {
             return Err(error.to_string());
         }
         self.last_error = error.to_string();

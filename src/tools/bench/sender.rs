@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::flights::{Departure, Flights};
+use super::flights::{BatchTracker, SendTime};
 use super::load::Load;
 use super::pipeline::{Attempt, Pipeline};
-use super::request::{ProduceAnswer, batch_error};
+use super::request::{ProduceReply, batch_error};
 use super::router::Router;
-use super::skew::Turns;
+use super::skew::RequestSelector;
 use super::workload::Workload;
 use ringmain_base::time::nanoseconds;
 use ringmain_client::ClientError;
@@ -27,7 +27,7 @@ const SPIN_BEFORE_SEND: Duration = Duration::from_micros(100);
 
 /// The send schedule: one request every `interval`, starting at `offset`.
 #[derive(Debug)]
-pub struct Pace {
+pub struct Schedule {
     pub interval: Duration,
     pub offset: Duration,
 }
@@ -37,12 +37,12 @@ pub struct Pace {
 pub struct Sender {
     pub router: Router<Pipeline>,
     pub workload: Arc<Workload>,
-    pub turns: Turns,
+    pub selector: RequestSelector,
     pub in_flight_max: usize,
     pub request_records: u64,
-    pub pace: Option<Pace>,
+    pub send_schedule: Option<Schedule>,
     /// Receives each batch's offset, if consumers are waiting for the batches.
-    pub flights: Option<Arc<Flights>>,
+    pub flights: Option<Arc<BatchTracker>>,
 }
 
 /// A worker's latencies in nanoseconds, measured from the send time or, with a schedule, the scheduled time.
@@ -81,7 +81,7 @@ impl Timing {
 /// A request from its first attempt until all of its batches are acknowledged.
 #[derive(Debug, Clone)]
 struct InFlight {
-    departure: Departure,
+    send_time: SendTime,
     bytes: u64,
     /// Attempts that are outstanding or wait for a route.
     attempts: usize,
@@ -106,7 +106,7 @@ impl Sender {
     pub fn send_until_over(self, load: &Load) -> Result<Timing, String> {
         let begun = Instant::now();
         let unused = InFlight {
-            departure: Departure {
+            send_time: SendTime {
                 due: begun,
                 counts: false,
             },
@@ -130,8 +130,8 @@ impl Sender {
 
     /// Returns the scheduled time of the given request, if there is a schedule.
     fn due(&self, begun: Instant, number: u64) -> Option<Instant> {
-        let pace = self.pace.as_ref()?;
-        Some(begun + pace.offset + pace.interval.mul_f64(number as f64))
+        let send_schedule = self.send_schedule.as_ref()?;
+        Some(begun + send_schedule.offset + send_schedule.interval.mul_f64(number as f64))
     }
 }
 
@@ -190,9 +190,9 @@ impl Run<'_> {
             }
             self.started += 1;
             self.free_slots.pop();
-            let request = self.sender.turns.take();
+            let request = self.sender.selector.take();
             self.slots[slot] = InFlight {
-                departure: Departure { due, counts },
+                send_time: SendTime { due, counts },
                 bytes: self.sender.workload.requests[request].bytes,
                 attempts: 1,
                 failed_at: None,
@@ -268,11 +268,7 @@ impl Run<'_> {
     }
 
     /// Reports the offsets of the accepted batches to the consumers, and retries the others.
-    fn handle_response(
-        &mut self,
-        attempt: &Attempt,
-        response: ProduceAnswer,
-    ) -> Result<(), String> {
+    fn handle_response(&mut self, attempt: &Attempt, response: ProduceReply) -> Result<(), String> {
         self.load.note_throttle(response.throttle_ms);
         if let Some(refusal) = response.refusal {
             return Err(format!(
@@ -280,7 +276,7 @@ impl Run<'_> {
                 self.sender.workload.topic
             ));
         }
-        let departure = self.slots[attempt.slot].departure;
+        let send_time = self.slots[attempt.slot].send_time;
         let mut failed = Vec::new();
         for batch in response.partitions {
             if batch.error_code != 0 {
@@ -289,7 +285,7 @@ impl Run<'_> {
                     .suspend(batch.partition, &batch_error(&batch))?;
                 failed.push(batch.partition);
             } else if let Some(flights) = &self.sender.flights
-                && let Some(took) = flights.sent(batch.partition, batch.base_offset, departure)
+                && let Some(took) = flights.sent(batch.partition, batch.base_offset, send_time)
             {
                 self.timing.delivery.saturating_record(nanoseconds(took));
             }
@@ -310,8 +306,8 @@ impl Run<'_> {
             return;
         }
         self.free_slots.push(slot);
-        if request.departure.counts {
-            let latency = nanoseconds(request.departure.due.elapsed());
+        if request.send_time.counts {
+            let latency = nanoseconds(request.send_time.due.elapsed());
             self.timing.latency.saturating_record(latency);
             self.load.add(self.sender.request_records, request.bytes);
         }

@@ -7,7 +7,7 @@ use rand::{SeedableRng, rng};
 
 /// Selects the next request of a connection.
 #[derive(Debug)]
-pub enum Turns {
+pub enum RequestSelector {
     InOrder {
         next: usize,
         requests: usize,
@@ -18,7 +18,7 @@ pub enum Turns {
     },
 }
 
-impl Turns {
+impl RequestSelector {
     pub fn in_order(first: usize, requests: usize) -> Self {
         Self::InOrder {
             next: first,
@@ -55,24 +55,24 @@ impl Turns {
 mod tests {
     use super::*;
 
-    fn shares(mut turns: Turns, requests: usize) -> Vec<f64> {
-        const TURNS: usize = 100_000;
+    fn shares(mut selector: RequestSelector, requests: usize) -> Vec<f64> {
+        const DRAWS: usize = 100_000;
         let mut counts = vec![0_u32; requests];
-        (0..TURNS).for_each(|_| counts[turns.take()] += 1);
-        let share = |count| f64::from(count) / TURNS as f64;
+        (0..DRAWS).for_each(|_| counts[selector.take()] += 1);
+        let share = |count| f64::from(count) / DRAWS as f64;
         counts.into_iter().map(share).collect()
     }
 
     #[test]
     fn without_skew_all_have_the_same_share() {
-        assert_eq!(shares(Turns::in_order(1, 4), 4), [0.25; 4]);
+        assert_eq!(shares(RequestSelector::in_order(1, 4), 4), [0.25; 4]);
     }
 
     #[test]
     fn zipf_s_law_gives_the_first_partition_the_most() {
         // 1 + 1/2 + 1/4 = 7/4; the tolerance is over ten standard deviations.
-        let turns = Turns::by_zipf(&[0, 1, 3], 1.0).unwrap();
-        for (found, wanted) in shares(turns, 3)
+        let selector = RequestSelector::by_zipf(&[0, 1, 3], 1.0).unwrap();
+        for (found, wanted) in shares(selector, 3)
             .iter()
             .zip([4.0 / 7.0, 2.0 / 7.0, 1.0 / 7.0])
         {

@@ -122,7 +122,7 @@ impl Target {
         let mut retry = None;
         loop {
             let error = match step() {
-                Err(error) if error.is_passing() => error,
+                Err(error) if error.is_transient() => error,
                 result => return result.map_err(|error| error.to_string()),
             };
             let retry = retry.get_or_insert_with(|| Retry::new(self.retry_time));

@@ -121,7 +121,7 @@ fn response_frame(api: messages::ApiKey, version: i16, body: &impl Encodable) ->
 }
 
 #[test]
-fn a_refused_batch_is_told_with_the_broker_s_reason() {
+fn a_rejected_batch_is_reported_with_the_broker_s_reason() {
     for version in 3..=12 {
         let partition = |index, code| {
             PartitionProduceResponse::default()
@@ -238,7 +238,7 @@ fn a_partition_is_read_as_often_as_asked() {
 }
 
 #[test]
-fn a_refused_fetch_is_told_with_the_broker_s_reason() {
+fn a_rejected_fetch_is_reported_with_the_broker_s_reason() {
     let frame = fetch_frame(12, 1, Bytes::new());
     let fetched = read_fetch_response(&frame, 12, &mut BTreeMap::new(), |_, _| {}).unwrap();
     let refusal = fetched.refusal.unwrap();
@@ -298,7 +298,7 @@ fn requests_cover_all_partitions_equally_and_stay_with_a_leader_where_they_can()
 }
 
 #[test]
-fn partitions_are_shared_out_without_overlap_while_they_last() {
+fn partition_assignments_are_disjoint_if_there_are_enough_partitions() {
     let topic = topic_of_two_leaders();
     let share = |connections| super::produce::share_partitions(&topic, connections);
     assert_eq!(share(1), [[0, 1, 2, 3, 4, 5, 6, 7]]);
@@ -324,7 +324,7 @@ fn proc_files_are_read() {
 }
 
 #[test]
-fn a_listener_of_ours_is_found_by_its_port() {
+fn a_local_listener_is_found_by_its_port() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     assert_eq!(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
-use super::skew::Turns;
+use super::skew::RequestSelector;
 use ringmain_base::TimestampMs;
 use ringmain_base::units::show_bytes;
 use ringmain_client::TopicInfo;
@@ -148,7 +148,7 @@ impl Records {
 
     /// Requests that each have these records under keys drawn from `keys`, in the partitions that Kafka's producer
     /// would choose.
-    pub fn keyed_requests(&self, partitions: usize, mut keys: Turns) -> Vec<Request> {
+    pub fn keyed_requests(&self, partitions: usize, mut keys: RequestSelector) -> Vec<Request> {
         let request = |_| {
             let mut builders = BTreeMap::new();
             for value in &self.values {

@@ -340,7 +340,7 @@ impl CommandConfigArgs {
 
     pub fn explain_failure(&self, failure: impl Into<Failure>) -> Failure {
         match failure.into() {
-            Failure::Told { message, code } => Failure::Told {
+            Failure::Message { message, code } => Failure::Message {
                 message: self.explain(&message),
                 code,
             },

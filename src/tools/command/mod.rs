@@ -36,7 +36,7 @@ pub use target::Target;
 #[derive(Debug)]
 pub enum Failure {
     /// A one-line message for the user, and the exit code.
-    Told { message: String, code: u8 },
+    Message { message: String, code: u8 },
     /// Standard output was closed (`| head`), which ends the command without an error. A command with side effects
     /// finishes them first.
     NoReader,
@@ -47,7 +47,7 @@ pub enum Failure {
 impl Failure {
     /// Something went wrong while running.
     pub fn run(message: impl ToString) -> Self {
-        Self::Told {
+        Self::Message {
             message: message.to_string(),
             code: 1,
         }
@@ -55,7 +55,7 @@ impl Failure {
 
     /// The command line or the configuration is wrong.
     pub fn usage(message: impl ToString) -> Self {
-        Self::Told {
+        Self::Message {
             message: message.to_string(),
             code: 2,
         }

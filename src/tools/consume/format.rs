@@ -310,13 +310,13 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_is_shown_bytes_that_it_would_obey() {
+    fn control_characters_are_escaped_for_a_terminal() {
         assert_eq!(printed("{key}", true), "k\\u{1b}\\xff\n");
         assert_eq!(printed("{key}", false), "k\u{1b}\u{fffd}\n");
     }
 
     #[test]
-    fn a_wrong_template_is_told_with_what_there_is() {
+    fn an_invalid_template_error_lists_the_valid_choices() {
         let table = [
             ("%k %s", "names no part"),
             ("{valeu}", "there is no {valeu}; use {topic}"),

@@ -11,14 +11,14 @@ use super::printing::Printing;
 use super::{ConsumeArgs, led_topics, stretches_of};
 use crate::command::Failure;
 use ringmain_base::compact::CollectCompact;
-use ringmain_client::consumer::{Consumer, Stretch};
+use ringmain_client::consumer::{Consumer, PartitionRange};
 use ringmain_client::groups::GroupOffsets;
 use ringmain_client::member::Membership;
 use ringmain_client::{Cluster, TopicInfo};
 
 const COMMIT_EVERY: Duration = Duration::from_secs(5);
 /// How often to check for a rebalance while this member has no partitions.
-const LOOK_AROUND: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the records of the assigned partitions, starting at the group's committed offsets.
 pub fn read_in_group(
@@ -37,10 +37,10 @@ pub fn read_in_group(
             None => names.to_vec(),
         };
         // Refresh the metadata, since partitions may have been added.
-        let topics = &match cluster.patiently(|it| led_topics(it, &names, None)) {
+        let topics = &match cluster.with_retries(|it| led_topics(it, &names, None)) {
             Ok(topics) => topics,
             Err(error) => {
-                excuse(watch.as_mut(), cluster, error.into())?;
+                tolerate_topic_change(watch.as_mut(), cluster, error.into())?;
                 continue;
             }
         };
@@ -63,15 +63,16 @@ pub fn read_in_group(
             membership: &membership,
             watch: watch.as_mut(),
         };
-        let end = read_while_stable(args, cluster, &mut round, printing)
-            .or_else(|error| excuse(round.watch.as_deref_mut(), cluster, error).map(|()| false));
+        let end = read_while_stable(args, cluster, &mut round, printing).or_else(|error| {
+            tolerate_topic_change(round.watch.as_deref_mut(), cluster, error).map(|()| false)
+        });
         let committed = match end {
             Ok(_) | Err(Failure::Signal(_)) => commit(cluster, &round, printing),
             // It is unknown which records were written, so commit nothing.
             Err(_) => Ok(()),
         };
         if let Ok(false) = end {
-            committed.or_else(|error| excuse(watch.as_mut(), cluster, error))?;
+            committed.or_else(|error| tolerate_topic_change(watch.as_mut(), cluster, error))?;
             continue;
         }
         // Leave explicitly, so that the other members get the partitions without waiting for the session timeout.
@@ -94,13 +95,13 @@ struct Round<'a> {
     watch: Option<&'a mut TopicWatch>,
 }
 
-fn excuse(
+fn tolerate_topic_change(
     watch: Option<&mut TopicWatch>,
     cluster: &mut Cluster,
     error: ReadError,
 ) -> Result<(), Failure> {
     match watch {
-        Some(watch) => watch.excuse(cluster, error),
+        Some(watch) => watch.tolerate_topic_change(cluster, error),
         None => Err(error.failure),
     }
 }
@@ -113,7 +114,7 @@ fn read_while_stable(
     printing: &mut Printing,
 ) -> Result<bool, ReadError> {
     let (group, topics, membership) = (round.group, round.topics, round.membership);
-    let committed = cluster.ask_coordinator(group, |it| it.group_offsets(group))?;
+    let committed = cluster.call_coordinator(group, |it| it.group_offsets(group))?;
     let mut reads = Vec::new();
     for (index, topic) in topics.iter().enumerate() {
         let own = membership.partitions.iter();
@@ -134,7 +135,7 @@ fn read_while_stable(
         }
         for stretch in stretches_of(args, None, cluster, topic, &known)? {
             let next = next(stretch.partition).unwrap_or(stretch.next);
-            stretches.push(Stretch { next, ..stretch });
+            stretches.push(PartitionRange { next, ..stretch });
         }
         reads.push((topic, stretches));
     }
@@ -143,13 +144,13 @@ fn read_while_stable(
     let mut committed_at = Instant::now();
     // Without a partition there is nothing to read until the group changes.
     let waits = reads.iter().all(|(_, it)| it.is_empty()) && args.follows();
-    while printing.turn(&mut consumer)? || (waits && !printing.has_enough()) {
+    while printing.print_next(&mut consumer)? || (waits && !printing.has_enough()) {
         if !membership.is_stable() || round.watch.as_mut().is_some_and(|it| it.poll(cluster)) {
             return Ok(false);
         }
         if waits {
             printing.flush()?;
-            thread::sleep(LOOK_AROUND);
+            thread::sleep(POLL_INTERVAL);
         }
         if committed_at.elapsed() >= COMMIT_EVERY {
             commit(cluster, round, printing)?;

@@ -14,8 +14,8 @@ use super::printing::Printing;
 use crate::command::Failure;
 use crate::command::topic_selection::TopicPatterns;
 use ringmain_base::TopicId;
-use ringmain_client::consumer::{Consumer, Stretch};
-use ringmain_client::positions::PlaceError;
+use ringmain_client::consumer::{Consumer, PartitionRange};
+use ringmain_client::positions::PositionError;
 use ringmain_client::retry::{BACKOFF, Retry};
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 
@@ -26,7 +26,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long brokers may disagree on whether a topic exists.
 const PROPAGATION_TIME: Duration = Duration::from_secs(2);
 
-/// A read failure, with the information that [`TopicWatch::excuse`] needs about its cause.
+/// A read failure, with the information that [`TopicWatch::tolerate_topic_change`] needs about its cause.
 pub struct ReadError {
     pub failure: Failure,
     /// Whether the cluster responded as it does for a deleted topic. False for output and decoding failures.
@@ -42,10 +42,10 @@ impl From<ClientError> for ReadError {
     }
 }
 
-impl From<PlaceError> for ReadError {
-    fn from(error: PlaceError) -> Self {
+impl From<PositionError> for ReadError {
+    fn from(error: PositionError) -> Self {
         match error {
-            PlaceError::Client(error) => error.into(),
+            PositionError::Client(error) => error.into(),
             other => Failure::from(other).into(),
         }
     }
@@ -129,7 +129,7 @@ impl TopicWatch {
             loop {
                 let started = Instant::now();
                 // Ignore errors here, since the consumer reports an outage.
-                let found = cluster.patiently(|it| wanted.find(it));
+                let found = cluster.with_retries(|it| wanted.find(it));
                 let pause = started.elapsed() * PAUSE_FACTOR;
                 if found.is_ok_and(|it| sender.send(it).is_err()) {
                     return;
@@ -160,7 +160,11 @@ impl TopicWatch {
     }
 
     /// Returns the error, unless the creation or deletion of a topic may have caused it.
-    pub fn excuse(&mut self, cluster: &mut Cluster, error: ReadError) -> Result<(), Failure> {
+    pub fn tolerate_topic_change(
+        &mut self,
+        cluster: &mut Cluster,
+        error: ReadError,
+    ) -> Result<(), Failure> {
         if !error.suggests_deletion || matches!(self.watched, Watched::Named(_)) {
             return Err(error.failure);
         }
@@ -182,12 +186,12 @@ impl TopicWatch {
         let Watched::Matching(patterns) = &self.watched else {
             return Ok(vec![true; topics.len()]);
         };
-        let now = cluster.patiently(|it| patterns.find(it))?;
+        let now = cluster.with_retries(|it| patterns.find(it))?;
         Ok(topics.iter().map(|it| find(&now, it).is_some()).collect())
     }
 
     fn refresh(&mut self, cluster: &mut Cluster) -> bool {
-        match cluster.patiently(|it| self.watched.find(it)) {
+        match cluster.with_retries(|it| self.watched.find(it)) {
             Ok(topics) if differs(&self.topics, &topics) => {
                 (self.topics, self.changed_at) = (topics, Instant::now());
                 true
@@ -220,7 +224,7 @@ pub fn follow(
     args: &ConsumeArgs,
     cluster: &mut Cluster,
     mut watch: TopicWatch,
-    reads: &[(&TopicInfo, Vec<Stretch>)],
+    reads: &[(&TopicInfo, Vec<PartitionRange>)],
     printing: &mut Printing,
 ) -> Result<(), Failure> {
     let mut positions = Positions::new();
@@ -235,7 +239,7 @@ pub fn follow(
             .collect();
         printing.set_topics(&topics);
         if let Err(error) = read_until_change(args, cluster, &mut watch, &reads, printing) {
-            watch.excuse(cluster, error)?;
+            watch.tolerate_topic_change(cluster, error)?;
         }
         for ((index, partition), next) in std::mem::take(&mut printing.positions) {
             let key = (topics[index].name.clone(), topics[index].id);
@@ -253,13 +257,13 @@ pub fn follow(
 /// The next offset, by topic and partition.
 type Positions = BTreeMap<(String, TopicId), BTreeMap<i32, i64>>;
 
-fn resumed(args: &ConsumeArgs, topic: &TopicInfo, positions: &Positions) -> Vec<Stretch> {
+fn resumed(args: &ConsumeArgs, topic: &TopicInfo, positions: &Positions) -> Vec<PartitionRange> {
     let known = positions.get(&(topic.name.clone(), topic.id));
     // The watch reports when a leaderless partition gets a leader.
     let led = topic.partitions.iter().filter(|it| it.leader.is_some());
     led.map(|it| it.index)
         .filter(|index| (args.partition.as_ref()).is_none_or(|it| it.0.contains(index)))
-        .map(|partition| Stretch {
+        .map(|partition| PartitionRange {
             partition,
             next: known.and_then(|it| it.get(&partition)).map_or(0, |it| *it),
             end: None,
@@ -271,12 +275,12 @@ fn read_until_change(
     args: &ConsumeArgs,
     cluster: &mut Cluster,
     watch: &mut TopicWatch,
-    reads: &[(&TopicInfo, Vec<Stretch>)],
+    reads: &[(&TopicInfo, Vec<PartitionRange>)],
     printing: &mut Printing,
 ) -> Result<(), ReadError> {
     let mut consumer = Consumer::start_topics(cluster, reads, args.options())?;
     while !printing.has_enough() && !watch.poll(cluster) {
-        if !printing.turn(&mut consumer)? && !printing.has_enough() {
+        if !printing.print_next(&mut consumer)? && !printing.has_enough() {
             // There is no partition to read.
             printing.flush()?;
             thread::sleep(BACKOFF);

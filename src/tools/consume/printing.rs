@@ -15,13 +15,13 @@ use crate::command::interrupt::{die_of, on_signal};
 use crate::command::{Failure, is_watched, tell};
 use crate::output::Output;
 use ringmain_client::TopicInfo;
-use ringmain_client::consumer::{Consumer, Event, FetchedBatch, Next, Stretch};
+use ringmain_client::consumer::{Consumer, Event, FetchedBatch, Next, PartitionRange};
 use ringmain_client::fetched::whole_batches;
 use ringmain_client::share_member::Delivery;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 /// How long to wait for records before checking for Ctrl-C and a closed pipe.
-const LOOK_AROUND: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const UNCOMMITTED_WARNING: &str = "these records may include aborted or open transactions, so `ringmain produce` would \
     refuse them; for a copy, add --read-committed";
@@ -42,11 +42,11 @@ pub struct Printing {
     pub printed: u64,
     /// The offset after the last printed or skipped record, by topic index and partition.
     pub positions: BTreeMap<(usize, i32), i64>,
-    patience: Duration,
+    poll_timeout: Duration,
     /// The signal that was caught, or 0.
     signal: Arc<AtomicI32>,
     /// If set, no cleanup is pending, so a signal ends the process at once.
-    may_die: Arc<AtomicBool>,
+    exits_on_signal: Arc<AtomicBool>,
     bar: ProgressBar,
 }
 
@@ -58,8 +58,8 @@ impl Printing {
         reads_committed: bool,
     ) -> Result<Self, Failure> {
         let signal = Arc::new(AtomicI32::new(0));
-        let may_die = Arc::new(AtomicBool::new(false));
-        let (caught, dies) = (Arc::clone(&signal), Arc::clone(&may_die));
+        let exits_on_signal = Arc::new(AtomicBool::new(false));
+        let (caught, dies) = (Arc::clone(&signal), Arc::clone(&exits_on_signal));
         on_signal(move |signal| match dies.load(Ordering::Relaxed) {
             true => die_of(signal),
             false => caught.store(signal, Ordering::Relaxed),
@@ -78,9 +78,9 @@ impl Printing {
             left: count.unwrap_or(u64::MAX),
             printed: 0,
             positions: BTreeMap::new(),
-            patience: Duration::ZERO,
+            poll_timeout: Duration::ZERO,
             signal,
-            may_die,
+            exits_on_signal,
             bar: ProgressBar::hidden(),
         })
     }
@@ -95,14 +95,14 @@ impl Printing {
 
     /// Runs a potentially long operation, during which a signal ends the command at once.
     pub fn interruptibly<T>(&self, act: impl FnOnce() -> T) -> T {
-        self.may_die.store(true, Ordering::Relaxed);
+        self.exits_on_signal.store(true, Ordering::Relaxed);
         let outcome = act();
-        self.may_die.store(false, Ordering::Relaxed);
+        self.exits_on_signal.store(false, Ordering::Relaxed);
         outcome
     }
 
     /// Shows a progress bar, unless the printed records already show the progress.
-    pub fn show_progress(&mut self, reads: &[(&TopicInfo, Vec<Stretch>)]) {
+    pub fn show_progress(&mut self, reads: &[(&TopicInfo, Vec<PartitionRange>)]) {
         if !self.is_terminal && is_watched() {
             let stretches = reads.iter().flat_map(|(_, stretches)| stretches);
             self.bar = progress_bar(&stretches.copied().collect::<Vec<_>>());
@@ -110,14 +110,14 @@ impl Printing {
     }
 
     /// Handles the consumer's next event. Returns false once all requested records are printed.
-    pub fn turn(&mut self, consumer: &mut Consumer) -> Result<bool, ReadError> {
+    pub fn print_next(&mut self, consumer: &mut Consumer) -> Result<bool, ReadError> {
         self.check_signal()?;
         if self.has_enough() {
             return Ok(false);
         }
-        match consumer.next(self.patience)? {
+        match consumer.next(self.poll_timeout)? {
             Next::Event(Event::Batch(batch)) => {
-                self.patience = Duration::ZERO;
+                self.poll_timeout = Duration::ZERO;
                 self.print_batch(consumer.topic_index(), &batch)?;
             }
             Next::Event(Event::Passed { partition, next }) => {
@@ -128,7 +128,7 @@ impl Printing {
             Next::Nothing => {
                 // Flush before waiting, so that the reader sees all records so far.
                 self.flush()?;
-                self.patience = LOOK_AROUND;
+                self.poll_timeout = POLL_INTERVAL;
             }
             Next::End => return Ok(false),
         }
@@ -272,7 +272,7 @@ impl Drop for Printing {
     }
 }
 
-fn progress_bar(stretches: &[Stretch]) -> ProgressBar {
+fn progress_bar(stretches: &[PartitionRange]) -> ProgressBar {
     let (bar, template) = match offset_count(stretches) {
         Some(records) => (
             ProgressBar::new(records),
@@ -290,7 +290,7 @@ fn progress_bar(stretches: &[Stretch]) -> ProgressBar {
 }
 
 /// Returns the number of offsets to read, or `None` if there is no end.
-fn offset_count(stretches: &[Stretch]) -> Option<u64> {
+fn offset_count(stretches: &[PartitionRange]) -> Option<u64> {
     let lengths = stretches
         .iter()
         .map(|stretch| Some(stretch.end?.saturating_sub(stretch.next).max(0) as u64));
@@ -302,8 +302,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_follows_has_no_number_of_offsets() {
-        let stretch = |next, end| Stretch {
+    fn an_unbounded_read_has_no_offset_count() {
+        let stretch = |next, end| PartitionRange {
             partition: 0,
             next,
             end,

@@ -46,7 +46,7 @@ pub fn read_in_share_group(
         // Partitions without a leader were not read, so fail if any remain.
         printing.flush()?;
         for name in &names {
-            cluster.patiently(|it| it.led_topic(name, None))?;
+            cluster.with_retries(|it| it.led_topic(name, None))?;
         }
     }
     printing.finish(&format!(
@@ -71,7 +71,7 @@ fn set_missing_offsets(
     topics: &[TopicInfo],
 ) -> Result<(), Failure> {
     let known = cluster
-        .ask_coordinator(group, |it| it.group_positions(group))?
+        .call_coordinator(group, |it| it.group_positions(group))?
         .offsets;
     let mut starts = GroupOffsets::new();
     for topic in topics {
@@ -89,13 +89,13 @@ fn set_missing_offsets(
     if starts.is_empty() {
         return Ok(());
     }
-    let Err(error) = cluster.ask_coordinator(group, |it| it.reset_share_offsets(group, &starts))
+    let Err(error) = cluster.call_coordinator(group, |it| it.reset_share_offsets(group, &starts))
     else {
         return Ok(());
     };
     // A member that started at the same time may have set the offsets.
     let known = cluster
-        .ask_coordinator(group, |it| it.group_positions(group))?
+        .call_coordinator(group, |it| it.group_positions(group))?
         .offsets;
     match &error {
         _ if starts.keys().all(|it| known.contains_key(it)) => Ok(()),
@@ -112,21 +112,21 @@ fn work(
     member: &mut ShareMember,
     printing: &mut Printing,
 ) -> Result<(), Failure> {
-    let patience = if args.follows() {
+    let retry_timeout = if args.follows() {
         Duration::MAX
     } else {
         args.connect.timeout
     };
-    let (mut retry, mut idle_since) = (Retry::new(patience), None::<Instant>);
+    let (mut retry, mut idle_since) = (Retry::new(retry_timeout), None::<Instant>);
     while !printing.has_enough() {
         printing.check_signal()?;
         printing.flush()?;
         let records_max = printing.left().min(RECORDS_PER_FETCH_MAX) as i32;
-        let deliveries = match cluster.patiently(|it| member.fetch(it, records_max)) {
+        let deliveries = match cluster.with_retries(|it| member.fetch(it, records_max)) {
             Ok(Some(deliveries)) => deliveries,
             Ok(None) if retry.wait() => continue,
             Ok(None) => return Ok(()),
-            Err(error) if error.is_passing() && retry.wait() => continue,
+            Err(error) if error.is_transient() && retry.wait() => continue,
             Err(error) => return Err(error.into()),
         };
         if !deliveries.is_empty() {
@@ -137,7 +137,7 @@ fn work(
         {
             return Ok(());
         }
-        retry = Retry::new(patience);
+        retry = Retry::new(retry_timeout);
         deliveries
             .iter()
             .try_for_each(|it| printing.print_delivery(it))?;

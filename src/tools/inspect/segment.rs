@@ -130,7 +130,7 @@ pub(super) async fn walk_segment(
     let (size_bytes, mut scanner) = (segment.size_bytes, segment.walk());
     let mut indexes = Indexes::read(path, base, size_bytes, findings)?;
     if !is_last {
-        indexes.demand(findings);
+        indexes.report_missing(findings);
     }
     let mut walked = Walked {
         end: base,
@@ -272,7 +272,7 @@ impl Indexes {
     }
 
     /// Reports missing index files. Only the newest segment may have its indexes solely in the broker's memory.
-    fn demand(&self, findings: &mut Vec<Finding>) {
+    fn report_missing(&self, findings: &mut Vec<Finding>) {
         for path in [&self.offsets_path, &self.times_path] {
             if !path.exists() {
                 findings.push(Finding {

@@ -24,7 +24,7 @@ use super::holder::holder;
 use super::segment::Finding;
 use crate::command::Failure;
 use node_dirs::NodeDirs;
-use promise::Promise;
+use promise::DurableState;
 pub(crate) use report::Findings;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::{PartitionIndex, ShardId, TopicId};
@@ -167,10 +167,10 @@ impl Verification {
 
     fn data_dir(&mut self, dir: &Path) -> io::Result<()> {
         let image = self.metadata(dir);
-        let mut promises = self.promises(dir);
+        let mut durable_states = self.durable_states(dir);
         self.read_backlog(dir);
         let mut folders = partition_folders(dir)?;
-        let unmarked = self.missing_from_backlog(dir, &folders, &promises, image.as_ref())?;
+        let unmarked = self.missing_from_backlog(dir, &folders, &durable_states, image.as_ref())?;
         let is_only_marked = self.is_only_marked;
         if is_only_marked {
             folders.retain(|(it, ..)| {
@@ -186,8 +186,8 @@ impl Verification {
                 self.misplaced(&folder, Path::new(&home), id, index);
                 continue;
             }
-            let promise = topic_id.and_then(|id| promises.of.remove(&(id, index)));
-            let promise = promise.unwrap_or_else(|| Promise::none(promises.are_whole));
+            let promise = topic_id.and_then(|id| durable_states.of.remove(&(id, index)));
+            let promise = promise.unwrap_or_else(|| DurableState::none(durable_states.are_whole));
             self.is_only_marked = is_only_marked && !unmarked.contains(&folder);
             self.partition(&folder, Some(promise))?;
         }
@@ -196,7 +196,7 @@ impl Verification {
         }
         let node = read_identity(dir).ok().flatten().map(|it| it.node_id);
         // The remaining partitions have no folder.
-        for ((topic_id, index), promise) in promises.of {
+        for ((topic_id, index), promise) in durable_states.of {
             let topic = image.as_ref().and_then(|image| image.topic_by_id(topic_id));
             let Some(topic) = topic else { continue };
             if topic
@@ -321,13 +321,13 @@ impl Verification {
     }
 
     /// Collects each partition's state from the checkpoints and commit logs.
-    fn promises(&mut self, dir: &Path) -> Promises {
-        let mut promises = Promises::default();
+    fn durable_states(&mut self, dir: &Path) -> DurableStates {
+        let mut durable_states = DurableStates::default();
         let checkpoints = match block_on(checkpoint::read_all(&ReadingDisk, dir)) {
             Ok(checkpoints) => checkpoints,
             Err(error) => {
                 self.add(dir, None, error, true);
-                return promises;
+                return durable_states;
             }
         };
         let core_dirs = expected_core_dirs(dir);
@@ -338,7 +338,7 @@ impl Verification {
         let missing = missing.map(|core| (core.join("checkpoint"), "it is missing".to_owned()));
         let mut unknown = checkpoints.damaged.clone();
         unknown.extend(missing.filter(|(file, _)| !file.exists()));
-        promises.are_whole = unknown.is_empty();
+        durable_states.are_whole = unknown.is_empty();
         for (file, reason) in unknown {
             let what = format!(
                 "{reason}; its partitions are scanned whole at the next start, and records that were deleted singly may be there again"
@@ -352,8 +352,8 @@ impl Verification {
             match block_on(read) {
                 Ok(logged) => {
                     for (key, entries) in logged.partitions {
-                        let none = || Promise::none(promises.are_whole);
-                        let promise = promises.of.entry(key).or_insert_with(none);
+                        let none = || DurableState::none(durable_states.are_whole);
+                        let promise = durable_states.of.entry(key).or_insert_with(none);
                         if promise.is_empty() {
                             promise.log(&entries);
                         }
@@ -366,11 +366,11 @@ impl Verification {
             }
         }
         for (key, checkpoint) in checkpoints.partitions {
-            let none = || Promise::none(promises.are_whole);
-            let promise = promises.of.entry(key).or_insert_with(none);
+            let none = || DurableState::none(durable_states.are_whole);
+            let promise = durable_states.of.entry(key).or_insert_with(none);
             promise.checkpoint = Some(checkpoint);
         }
-        promises
+        durable_states
     }
 
     /// Reports missing commit log files. At startup, only a checkpoint could show what a missing file held.
@@ -393,8 +393,8 @@ impl Verification {
 }
 
 #[derive(Default)]
-struct Promises {
-    of: HashMap<(TopicId, PartitionIndex), Promise>,
+struct DurableStates {
+    of: HashMap<(TopicId, PartitionIndex), DurableState>,
     /// Whether the checkpoints of all cores could be read.
     are_whole: bool,
 }

@@ -110,7 +110,7 @@ fn complete_segments(dir: &Path) -> io::Result<Written> {
         let removed_files = node.usage().files;
         let completed = core.complete_unopened(Completion::Verified).await;
         let completed = completed.and(core.release_unclaimed().await);
-        core.keep_up().await;
+        core.maintain_files().await;
         completed?;
         match node.usage().files {
             0 => Ok(Written {

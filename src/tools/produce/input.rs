@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_does_not_speak_of_json_s_own_lines() {
+    fn a_json_error_omits_the_parser_s_line_number() {
         let line = b"{\"key\":}";
         let error = serde_json::from_slice::<ReadRecord<'_>>(line).unwrap_err();
         let reason = json_reason(line, &error);

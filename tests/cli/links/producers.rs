@@ -7,7 +7,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
 use super::*;
 use crate::clients::{self, Deliveries};
-use crate::support::waiting::PATIENCE;
+use crate::support::waiting::TIMEOUT;
 
 fn new_id(broker: &Broker) -> i64 {
     calls::init_producer_id(&mut broker.wire(), 4).producer_id.0
@@ -17,7 +17,7 @@ fn new_id(broker: &Broker) -> i64 {
 fn values(broker: &Broker) -> Vec<String> {
     let consumer = clients::consumer(&broker.bootstrap(), "t", 1);
     let (count, mut values) = (offset(broker, "t", LATEST) as usize, Vec::new());
-    clients::consume(&consumer, count, PATIENCE, |it| {
+    clients::consume(&consumer, count, TIMEOUT, |it| {
         values.push(String::from_utf8_lossy(it.payload().unwrap()).into_owned());
     });
     values
@@ -48,7 +48,7 @@ fn librdkafka_keeps_running_through_a_failover_and_all_that_is_acknowledged_is_s
         for value in values {
             let record = BaseRecord::with_opaque_to("t", Box::new(0));
             clients::send(producer, record.payload(value.as_bytes()));
-            producer.flush(PATIENCE).unwrap();
+            producer.flush(TIMEOUT).unwrap();
         }
     };
     let (old, address) = (start(&pair.source), pair.source.bootstrap());
@@ -95,7 +95,7 @@ fn no_producer_id_repeats_along_a_chain_of_failovers_and_back() {
 }
 
 #[test]
-fn a_promoted_topic_tells_a_retry_from_another_producer_with_the_same_id() {
+fn a_promoted_topic_distinguishes_a_retry_from_another_producer_with_the_same_id() {
     let pair = Pair::start(&["t"]);
     let stamped = [("message.timestamp.type", "LogAppendTime")];
     calls::create_topic_with(&mut pair.source.wire(), "stamped", 1, &stamped);

@@ -5,7 +5,7 @@ use std::process::{Child, Stdio};
 use std::thread;
 
 use super::{ORDER, Registry};
-use crate::runner::{PATIENCE, command, run};
+use crate::runner::{TIMEOUT, command, run};
 use crate::support::waiting::wait_until;
 use crate::support::{signal, temp_dir, two_cores, wait};
 
@@ -16,7 +16,7 @@ impl Drop for Dev {
     fn drop(&mut self) {
         if let Ok(None) = self.0.try_wait() {
             signal(self.0.id(), "TERM");
-            wait(&mut self.0, PATIENCE);
+            wait(&mut self.0, TIMEOUT);
         }
     }
 }

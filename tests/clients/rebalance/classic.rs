@@ -6,7 +6,7 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupResponse, LeaveGroupRequest};
 use ringmain_io::sim_disk::SimRandom;
 
-use super::{Link, Mischief, PARTITIONS, SESSION, Shared, Trouble, pause};
+use super::{Interruption, Link, MemberFault, PARTITIONS, SESSION, Shared, pause};
 use crate::support::calls::text;
 use crate::support::groups::{self, code, group_id, heartbeat_request, join_request};
 
@@ -28,27 +28,27 @@ impl<'a> Member<'a> {
     pub fn run(mut self) {
         while !self.shared.is_over() {
             match self.live() {
-                Ok(()) | Err(Trouble::Over) => {}
-                Err(Trouble::Refused(code::UNKNOWN_MEMBER_ID)) => self.id.clear(),
-                Err(Trouble::Broken | Trouble::Refused(_)) => pause(20),
+                Ok(()) | Err(Interruption::Over) => {}
+                Err(Interruption::Refused(code::UNKNOWN_MEMBER_ID)) => self.id.clear(),
+                Err(Interruption::Broken | Interruption::Refused(_)) => pause(20),
             }
         }
     }
 
     /// Runs for the lifetime of one connection, and rejoins as often as needed.
-    fn live(&mut self) -> Result<(), Trouble> {
+    fn live(&mut self) -> Result<(), Interruption> {
         let mut link = Link::connect(self.shared)?;
         loop {
             let joined = self.join(&mut link)?;
             let partitions = self.sync(&mut link, &joined)?;
             match self.work(&mut link, &joined, &partitions) {
-                Err(Trouble::Refused(code::REBALANCE_IN_PROGRESS)) => {}
+                Err(Interruption::Refused(code::REBALANCE_IN_PROGRESS)) => {}
                 other => return other,
             }
         }
     }
 
-    fn join(&mut self, link: &mut Link) -> Result<JoinGroupResponse, Trouble> {
+    fn join(&mut self, link: &mut Link) -> Result<JoinGroupResponse, Interruption> {
         let group = &self.shared.topic;
         let session_ms = SESSION.as_millis() as i32;
         loop {
@@ -64,7 +64,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    fn sync(&self, link: &mut Link, joined: &JoinGroupResponse) -> Result<Vec<i32>, Trouble> {
+    fn sync(&self, link: &mut Link, joined: &JoinGroupResponse) -> Result<Vec<i32>, Interruption> {
         let mut assigned: Vec<BytesMut> = joined.members.iter().map(|_| BytesMut::new()).collect();
         // Only the leader knows the members.
         for (partition, place) in (0..PARTITIONS).zip((0..assigned.len()).cycle()) {
@@ -99,7 +99,7 @@ impl<'a> Member<'a> {
         link: &mut Link,
         joined: &JoinGroupResponse,
         partitions: &[i32],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), Interruption> {
         let mut positions = Vec::new();
         for &partition in partitions {
             positions.push((partition, self.shared.committed(link, partition)?));
@@ -114,9 +114,9 @@ impl<'a> Member<'a> {
             let answer = link.call(4, &beat)?.error_code;
             self.shared.check(answer)?;
             pause(10);
-            match self.shared.mischief(&mut self.random, 400) {
+            match self.shared.random_fault(&mut self.random, 400) {
                 None => {}
-                Some(Mischief::Leave) => {
+                Some(MemberFault::Leave) => {
                     let member = MemberIdentity::default().with_member_id(text(&self.id));
                     let request = LeaveGroupRequest::default()
                         .with_group_id(group_id(&self.shared.topic))
@@ -126,12 +126,12 @@ impl<'a> Member<'a> {
                     pause(self.random.below(500));
                     return Ok(());
                 }
-                Some(Mischief::Die) => {
+                Some(MemberFault::Die) => {
                     self.id.clear();
                     return Ok(());
                 }
-                Some(Mischief::Disconnect) => return Ok(()),
-                Some(Mischief::Stall(time)) => std::thread::sleep(time),
+                Some(MemberFault::Disconnect) => return Ok(()),
+                Some(MemberFault::Stall(time)) => std::thread::sleep(time),
             }
         }
     }

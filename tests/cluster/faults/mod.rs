@@ -151,7 +151,7 @@ fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {
     for group in ["classic", "consumer"] {
         let offsets = readers::first_offsets();
         client
-            .ask_coordinator(group, |it| it.commit_offsets(group, ("", -1), &offsets))
+            .call_coordinator(group, |it| it.commit_offsets(group, ("", -1), &offsets))
             .unwrap();
         readers
             .shared
@@ -283,7 +283,7 @@ fn check_committed_offsets(clients: &Worker) {
     let mut client = clients.connect().unwrap();
     for (group, acknowledged) in committed {
         let stored = client
-            .ask_coordinator(&group, |it| it.group_offsets(&group))
+            .call_coordinator(&group, |it| it.group_offsets(&group))
             .unwrap();
         assert!(
             acknowledged

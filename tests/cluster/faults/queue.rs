@@ -58,7 +58,7 @@ impl Queue {
         let reset = reset_request(GROUP, EVENTS, &[0; PARTITIONS as usize]);
         wait_equal("a share group", Some(true), || {
             let response = cluster
-                .ask_coordinator(GROUP, |it| Ok(call(it, 0, &reset)))
+                .call_coordinator(GROUP, |it| Ok(call(it, 0, &reset)))
                 .ok()??;
             let partitions = &response.responses.first()?.partitions;
             Some(partitions.iter().all(|it| it.error_code == 0))

@@ -10,7 +10,7 @@ use ringmain_client::groups::GroupOffsets;
 
 use super::history::FinalState;
 use super::workload::{EVENTS, PARTITIONS, Worker, locate};
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 const POLL: Duration = Duration::from_millis(50);
 const COMMIT_INTERVAL: Duration = Duration::from_millis(200);
@@ -132,7 +132,7 @@ pub fn final_state(worker: &Worker) -> FinalState {
     consumer.assign(&partition_list(&first_offsets())).unwrap();
     let (mut state, mut finished) = (FinalState::default(), BTreeSet::new());
     while finished.len() < PARTITIONS as usize {
-        match consumer.poll(PATIENCE).expect("the rest of the log") {
+        match consumer.poll(TIMEOUT).expect("the rest of the log") {
             Ok(message) => state.records.push(locate(&message)),
             Err(KafkaError::PartitionEOF(partition)) => finished.extend([partition]),
             Err(error) => panic!("the final read: {error}"),
@@ -142,7 +142,7 @@ pub fn final_state(worker: &Worker) -> FinalState {
     let writes = worker.state().history.writes.clone();
     for group in writes.into_iter().filter_map(|write| write.group) {
         let offsets = cluster
-            .ask_coordinator(&group, |it| it.group_offsets(&group))
+            .call_coordinator(&group, |it| it.group_offsets(&group))
             .unwrap();
         if offsets.values().eq([&1]) {
             state.groups_with_offsets.insert(group);

@@ -13,7 +13,7 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
 use super::history::{Outcome, RecordId, Write};
 use super::workload::{COMPACTED, EVENTS, PARTITIONS, Worker, locate};
-use crate::harness::{PATIENCE, wait_equal};
+use crate::harness::{TIMEOUT, wait_equal};
 
 type Writer = ThreadedProducer<Worker>;
 
@@ -104,12 +104,12 @@ pub fn offsets(worker: &Worker) {
     for count in (0..).take_while(|_| worker.pace(200)) {
         let (group, started) = (format!("offsets-{count}"), Instant::now());
         let mut outcome = Outcome::Unknown;
-        match cluster.ask_coordinator(&group, |it| it.commit_offsets(&group, ("", -1), &offsets)) {
+        match cluster.call_coordinator(&group, |it| it.commit_offsets(&group, ("", -1), &offsets)) {
             Ok(()) => {
                 outcome = Outcome::Committed;
                 worker.succeeded(started);
             }
-            Err(error) if error.is_passing() => {}
+            Err(error) if error.is_transient() => {}
             Err(error) => worker.failed(error),
         }
         worker.state().history.writes.push(Write {
@@ -135,10 +135,10 @@ pub fn transactional(worker: &Worker, writer: u32, seed: u64) {
         };
         let has_ended = fill(&producer, &write).and_then(|()| match random.random_range(0..50) {
             0 => Ok(false),
-            1..12 => retry(|| producer.abort_transaction(PATIENCE)).map(|()| true),
+            1..12 => retry(|| producer.abort_transaction(TIMEOUT)).map(|()| true),
             _ => {
                 write.outcome = Outcome::Unknown;
-                retry(|| producer.commit_transaction(PATIENCE))?;
+                retry(|| producer.commit_transaction(TIMEOUT))?;
                 write.outcome = Outcome::Committed;
                 worker.succeeded(started);
                 Ok(true)
@@ -169,7 +169,7 @@ fn transactional_producer(worker: &Worker) -> Arc<Writer> {
         .set("transaction.timeout.ms", "300000")
         .set("request.timeout.ms", "2000");
     let producer: Writer = config.create_with_context(worker.clone()).unwrap();
-    retry(|| producer.init_transactions(PATIENCE)).expect("a producer id");
+    retry(|| producer.init_transactions(TIMEOUT)).expect("a producer id");
     Arc::new(producer)
 }
 
@@ -183,14 +183,14 @@ fn fill(producer: &Arc<Writer>, write: &Write) -> KafkaResult<()> {
     if let Some(group) = &write.group {
         send_offsets(producer, group)?;
     }
-    producer.flush(PATIENCE)
+    producer.flush(TIMEOUT)
 }
 
 /// librdkafka 2.12 looks up a group coordinator again only when some connection goes up or down. If the coordinator is
 /// fenced before the client connects, the call ignores its timeout and never returns. So the call runs on its own
 /// thread, which keeps the stuck producer while a new producer takes over.
 fn send_offsets(producer: &Arc<Writer>, group: &str) -> KafkaResult<()> {
-    let limit = PATIENCE / 3;
+    let limit = TIMEOUT / 3;
     let consumer: BaseConsumer = ClientConfig::new().set("group.id", group).create()?;
     let metadata = consumer.group_metadata().unwrap();
     let mut offsets = TopicPartitionList::new();
@@ -206,7 +206,7 @@ fn send_offsets(producer: &Arc<Writer>, group: &str) -> KafkaResult<()> {
 }
 
 fn retry(call: impl FnMut() -> KafkaResult<()>) -> KafkaResult<()> {
-    retry_for(PATIENCE, call)
+    retry_for(TIMEOUT, call)
 }
 
 fn retry_for(limit: Duration, mut call: impl FnMut() -> KafkaResult<()>) -> KafkaResult<()> {

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::process::{Child, Stdio};
 
 use super::node::{CLIENT_PORT, signal};
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 use crate::support::wait;
 
 /// A command that runs beside the test. Its output must fit into a pipe.
@@ -40,7 +40,7 @@ impl Background {
     }
 
     pub fn exit_code(&mut self) -> Option<i32> {
-        wait(&mut self.0, PATIENCE).and_then(|it| it.code())
+        wait(&mut self.0, TIMEOUT).and_then(|it| it.code())
     }
 
     pub fn finish(mut self) -> String {

@@ -27,7 +27,7 @@ use network::Network;
 use node::{CLIENT_PORT, CONTROLLER_PORT, Node};
 use security::Security;
 
-pub use crate::support::waiting::{PATIENCE, wait_equal, wait_for, wait_until};
+pub use crate::support::waiting::{TIMEOUT, wait_equal, wait_for, wait_until};
 
 const SETTINGS: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),

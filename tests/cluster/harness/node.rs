@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::second_disk::SecondDisk;
 use super::security::ADMIN;
-use super::{PATIENCE, wait_until};
+use super::{TIMEOUT, wait_until};
 use crate::power::filesystem::Mounted;
 use crate::support::backlog::files;
 use crate::support::batch::{Received, read_batches};
@@ -197,7 +197,7 @@ impl Node {
     }
 
     pub fn wait_exit(&mut self) -> Option<i32> {
-        let status = wait(self.process.as_mut().expect("the node runs"), PATIENCE);
+        let status = wait(self.process.as_mut().expect("the node runs"), TIMEOUT);
         let status = status.unwrap_or_else(|| panic!("node {} does not exit", self.id));
         (self.process, self.is_paused) = (None, false);
         status.code()

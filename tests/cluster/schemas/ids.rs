@@ -144,7 +144,7 @@ fn rebuilt_metadata_keeps_the_schemas_and_their_topic_compacted() {
 }
 
 #[test]
-fn the_topic_grows_with_the_cluster_and_status_tells_what_it_lacks() {
+fn the_topic_grows_with_the_cluster_and_status_reports_missing_replicas() {
     let mut cluster = start(Cluster::configure(1, None, SINGLE));
     assert_eq!(cluster[1].registry().register("s", &schema("a")), 1);
     let server = cluster[1].address(CONTROLLER_PORT).to_string();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{SINGLE, code, start};
 use crate::harness::registry::{REGISTRY_PORT, schema};
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, TIMEOUT};
 
 const MIB: u64 = 1 << 20;
 
@@ -62,7 +62,7 @@ fn many_large_registrations_at_once_wait_or_are_refused() {
 
 #[test]
 #[ignore = "gate"]
-fn what_can_never_fit_is_refused_and_deletions_make_room() {
+fn what_can_never_fit_is_refused_and_deletions_free_memory() {
     let cluster = small_node(176 * MIB);
     let registry = cluster[1].registry();
     let nested = json!({"type": "int", "lists": vec![[0]; 225_000]});
@@ -92,7 +92,7 @@ fn clients_that_read_slowly_give_way() {
     let mut readers: Vec<_> = (0..30)
         .map(|_| {
             let mut stream = TcpStream::connect(cluster[1].address(REGISTRY_PORT)).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             (stream.write_all(b"GET /schemas HTTP/1.1\r\nHost: localhost\r\n\r\n")).unwrap();
             stream
         })

@@ -18,7 +18,7 @@ fn consume_all(broker: &Broker, logs: &[Log]) {
     let consumer = clients::consumer(&broker.bootstrap(), logs[0].topic, logs.len() as i32);
     let mut found = BTreeMap::new();
     while unread > 0 {
-        clients::consume(&consumer, unread, PATIENCE, |it| {
+        clients::consume(&consumer, unread, TIMEOUT, |it| {
             // A failed append can still be written after the ends were listed.
             unread -= usize::from(it.offset() < ends[it.partition() as usize]);
             let number = str::from_utf8(&it.payload().unwrap()[..9]).unwrap();
@@ -72,7 +72,7 @@ fn many_partitions_fill_the_disk_with_records_and_leave_the_reserve() {
     let mut logs = Log::all("t", 24);
     let reserve_bytes = disk_bytes / 8;
     let usable_bytes = full.mounted.free_bytes() - reserve_bytes;
-    eventually("a disk full of records", PATIENCE, || {
+    eventually("a disk full of records", TIMEOUT, || {
         while append_to_all(wire, &mut logs) {}
         let free_bytes = full.mounted.free_bytes();
         assert!(
@@ -104,7 +104,7 @@ fn idle_partitions_give_back_what_they_have_preallocated() {
     };
     assert!(!(0..4).any(is_trimmed));
     full.fill_up(NEARLY_FULL_BYTES);
-    eventually("trimmed segments", PATIENCE, || (0..4).all(is_trimmed));
+    eventually("trimmed segments", TIMEOUT, || (0..4).all(is_trimmed));
     resume(wire, &mut logs);
     full.broker.kill_and_restart();
     check_all(&mut full.broker.wire(), &logs);
@@ -139,14 +139,14 @@ fn an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once() {
     };
     assert!(send());
     // A broker that notices the full disk first refuses the batch without a write.
-    eventually("a write without space", PATIENCE, || {
+    eventually("a write without space", TIMEOUT, || {
         let ballast = full.fill_up(0);
         while send() {}
         // A retry while the disk is full must not be acknowledged before the batch is durable.
         send();
         remove(&ballast);
-        eventually("the retry succeeds", PATIENCE, &mut send);
-        eventually("the next batch succeeds", PATIENCE, &mut send);
+        eventually("the retry succeeds", TIMEOUT, &mut send);
+        eventually("the next batch succeeds", TIMEOUT, &mut send);
         full.broker.stderr().contains("no space for the log")
     });
     full.broker.kill_and_restart();
@@ -237,7 +237,7 @@ fn starts_and_deletes_without_a_free_block(kind: Kind, disk_count: usize) {
     assert_eq!(created.topics[0].error_code, 0);
     fill();
     delete_topic(wire, "first");
-    eventually("the topic's files go", PATIENCE, || !has_files("first-"));
+    eventually("the topic's files go", TIMEOUT, || !has_files("first-"));
 
     for stop in [Broker::kill, Broker::stop] {
         fill();
@@ -252,7 +252,7 @@ fn starts_and_deletes_without_a_free_block(kind: Kind, disk_count: usize) {
     let fillers = fill();
     delete_topic(wire, "second");
     let segment = format!("data/shortened-0/{:020}.log", 0);
-    eventually("the deleted files go", PATIENCE, || {
+    eventually("the deleted files go", TIMEOUT, || {
         !has_files("second-") && !disks.iter().any(|it| it.path().join(&segment).exists())
     });
     consume_all(&broker, &kept);
@@ -260,7 +260,7 @@ fn starts_and_deletes_without_a_free_block(kind: Kind, disk_count: usize) {
 
     fillers.iter().for_each(|it| remove(it));
     resume(wire, &mut kept);
-    eventually("the new topic is in service", PATIENCE, || {
+    eventually("the new topic is in service", TIMEOUT, || {
         (0..150).all(|it| list_offsets(wire, "later", it, LATEST).error_code == 0)
     });
     resume(wire, &mut Log::all("later", 2));

@@ -242,7 +242,7 @@ impl Writer<'_> {
 
         groups::find_coordinator(self.wire, "consumer");
         let mut consumer = Consumer::new("member", "consumer");
-        consumer.obey(&self.wire.call(1, &consumer.full_heartbeat("codecs")));
+        consumer.apply_response(&self.wire.call(1, &consumer.full_heartbeat("codecs")));
         assert_eq!(consumer.partitions().count(), 2);
         let Consumer { id, epoch, .. } = consumer;
         self.group("consumer", Member::Consumer { id, epoch }, [5, 6]);

@@ -28,7 +28,7 @@ fn check(input: &[u8]) -> bool {
         return false;
     };
     for (file, _) in &merged.damaged {
-        assert!(!merged.guests_from.contains_key(file.parent().unwrap()));
+        assert!(!merged.foreign_shards.contains_key(file.parent().unwrap()));
     }
     let generations = merged.released_groups.values().map(|it| it.0);
     assert_eq!(generations.max().unwrap_or(0), merged.generation);
@@ -78,7 +78,7 @@ fn seeds() -> Vec<Vec<u8>> {
             generation,
             sequence: 3,
             released_group: 7,
-            guests_from: [ShardId(1)].into(),
+            foreign_shards: [ShardId(1)].into(),
             entries: vec![entry(0, None), entry(1, Some((Offset(8), vec![1, 2, 3])))],
         };
         piece(tag, &checkpoint_file(&checkpoint))

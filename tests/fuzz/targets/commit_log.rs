@@ -18,7 +18,7 @@ use ringmain_storage::commit::format::{
 };
 use ringmain_storage::commit::fuzzing::{check_backlog_table, salvage};
 use ringmain_storage::commit::{LoggedEntries, replay};
-use ringmain_storage::{KEPT_ENTRIES, read_kept};
+use ringmain_storage::{SPILL_FILE, read_spill_file};
 
 ringmain_fuzz::target!(check, seeds);
 
@@ -46,7 +46,7 @@ fn check(input: &[u8]) -> bool {
             continue;
         }
         let path = match number {
-            KEPT => dir.join(KEPT_ENTRIES),
+            KEPT => dir.join(SPILL_FILE),
             _ => file_path(&dir, number.into()),
         };
         let file = files.entry(path).or_default();
@@ -109,7 +109,7 @@ fn check_group(group: Bytes) -> Vec<Entry> {
         },
         header
     );
-    assert_eq!(read_kept(encoded).as_ref(), Ok(&entries));
+    assert_eq!(read_spill_file(encoded).as_ref(), Ok(&entries));
     entries
 }
 

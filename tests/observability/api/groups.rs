@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{assert_says, column, create};
 use crate::clients;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::http::Http;
 
 const ODD_ID: &str = "../<b>a&b";
@@ -37,7 +37,7 @@ fn commit(consumer: &BaseConsumer, offsets: &[i64]) {
 fn committed(consumer: &BaseConsumer) -> Value {
     let mut list = TopicPartitionList::new();
     list.add_partition_range("jobs", 0, 2);
-    let list = consumer.committed_offsets(list, PATIENCE).unwrap();
+    let list = consumer.committed_offsets(list, TIMEOUT).unwrap();
     let offsets = list.elements().into_iter().map(|it| match it.offset() {
         Offset::Offset(offset) => json!(offset),
         _ => Value::Null,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{column, create, values};
 use crate::clients;
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 use crate::http::Http;
 use crate::support::batch::{Batch, ZSTD, now_ms};
 use crate::support::calls::produce_ok;
@@ -99,16 +99,16 @@ fn emptying_a_topic_counts_its_committed_records() {
     let (broker, http) = start(1);
     let mut config = clients::config(&broker.bootstrap());
     let producer: BaseProducer = config.set("transactional.id", "writer").create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     for commits in [true, false, true] {
         producer.begin_transaction().unwrap();
         producer
             .send(BaseRecord::<(), _>::to("t").payload("v"))
             .unwrap();
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
         match commits {
-            true => producer.commit_transaction(PATIENCE).unwrap(),
-            false => producer.abort_transaction(PATIENCE).unwrap(),
+            true => producer.commit_transaction(TIMEOUT).unwrap(),
+            false => producer.abort_transaction(TIMEOUT).unwrap(),
         }
     }
     crate::harness::wait_equal("the records", 2, || values(&newest(&http, "")).len());

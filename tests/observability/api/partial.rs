@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{assert_says, column, create, values};
 use crate::clients;
 use crate::harness::security::{ADMIN, APP, Operation, Peers, Resource, log_in};
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for};
 use crate::http::Http;
 use crate::support::calls::text;
 
@@ -218,12 +218,12 @@ fn a_hidden_transaction_does_not_hang(cluster: &Cluster, app: &Http) {
         "kafka-cluster",
     );
     let producer: BaseProducer = config.create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     producer.begin_transaction().unwrap();
     producer
         .send(BaseRecord::<(), _>::to("mine").payload("open"))
         .unwrap();
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     let hanging = || app.get("/v1/transactions/hanging?older_than_ms=0").ok();
     wait_equal("the list", json!({"items": [], "errors": []}), hanging);
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{assert_says, bytes, column, create, values};
 use crate::clients;
-use crate::harness::{Cluster, PATIENCE, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_until};
 use crate::http::Http;
 use crate::support::batch::{self, Batch};
 use crate::support::calls::produce_ok;
@@ -70,7 +70,7 @@ fn write(
             .timestamp(base_ms + number);
         producer.send(record).unwrap();
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
 }
 
 pub fn produce_and_read(cluster: &Cluster, http: &Http) {
@@ -161,7 +161,7 @@ pub fn produce_and_read(cluster: &Cluster, http: &Http) {
     );
     let consumer = clients::consumer(&cluster.bootstrap(), "events", 7);
     let mut seen = Vec::new();
-    clients::consume(&consumer, 302, PATIENCE, |it| {
+    clients::consume(&consumer, 302, TIMEOUT, |it| {
         if it.timestamp().to_millis() >= Some(base_ms + 300) {
             let header = it.headers().map(|it| it.get(0).value.unwrap().to_vec());
             seen.push((
@@ -329,18 +329,18 @@ fn transactions(broker: &Broker, http: &Http) {
         .set("transactional.id", "ledger")
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     for outcome in ["committed", "aborted", "committed", "aborted", "open"] {
         producer.begin_transaction().unwrap();
         for _ in 0..2 {
             producer
                 .send(BaseRecord::<(), _>::to("ledger").payload(outcome))
                 .unwrap();
-            producer.flush(PATIENCE).unwrap();
+            producer.flush(TIMEOUT).unwrap();
         }
         match outcome {
-            "committed" => producer.commit_transaction(PATIENCE).unwrap(),
-            "aborted" => producer.abort_transaction(PATIENCE).unwrap(),
+            "committed" => producer.commit_transaction(TIMEOUT).unwrap(),
+            "aborted" => producer.abort_transaction(TIMEOUT).unwrap(),
             _ => {}
         }
     }

@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use super::{assert_says, column, create};
 use crate::clients;
-use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for};
 use crate::http::Http;
 
 /// Names and partition counts, as librdkafka sees them.
 fn topics(cluster: &Cluster) -> Vec<(String, usize)> {
     let admin = clients::admin(&cluster.bootstrap());
-    let metadata = admin.inner().fetch_metadata(None, PATIENCE).unwrap();
+    let metadata = admin.inner().fetch_metadata(None, TIMEOUT).unwrap();
     let topics = metadata.topics().iter();
     topics
         .map(|it| (it.name().to_owned(), it.partitions().len()))

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{assert_says, values};
 use crate::clients;
-use crate::harness::{Cluster, PATIENCE, wait_equal};
+use crate::harness::{Cluster, TIMEOUT, wait_equal};
 use crate::http::Http;
 use crate::support::batch::Batch;
 use crate::support::calls::produce_request;
@@ -29,12 +29,12 @@ pub fn only_hanging_ones_are_aborted(cluster: &Cluster, http: &Http) {
         .set("transactional.id", "running")
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     producer.begin_transaction().unwrap();
     producer
         .send(BaseRecord::<(), _>::to("stuck").payload("kept"))
         .unwrap();
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
 
     assert_eq!(
         http.get("/v1/transactions/hanging").ok()["items"],
@@ -50,7 +50,7 @@ pub fn only_hanging_ones_are_aborted(cluster: &Cluster, http: &Http) {
     };
     assert_says(&abort(1).error(409), "ringmain txn abort");
     abort(5).error(404);
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.commit_transaction(TIMEOUT).unwrap();
     let read = || values(&http.get("/v1/topics/stuck/records").ok());
     assert_eq!(read(), [""; 0]);
 
@@ -58,7 +58,7 @@ pub fn only_hanging_ones_are_aborted(cluster: &Cluster, http: &Http) {
     assert_eq!(hanging()["items"], json!([]));
     wait_equal("the records", vec!["kept".to_owned()], read);
     let consumer = clients::consumer(&cluster.bootstrap(), "stuck", 1);
-    clients::consume(&consumer, 1, PATIENCE, |it| {
+    clients::consume(&consumer, 1, TIMEOUT, |it| {
         assert_eq!(it.payload(), Some(&b"kept"[..]))
     });
     those_that_end_during_the_search_do_not_hang(&producer, http);
@@ -72,7 +72,7 @@ fn those_that_end_during_the_search_do_not_hang(producer: &BaseProducer, http: &
                 producer
                     .send(BaseRecord::<(), _>::to("stuck").payload("brief"))
                     .unwrap();
-                producer.commit_transaction(PATIENCE).unwrap();
+                producer.commit_transaction(TIMEOUT).unwrap();
             }
         });
         while !writer.is_finished() {

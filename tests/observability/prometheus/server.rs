@@ -8,7 +8,7 @@ use fancy_regex::Regex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{PATIENCE, wait_for};
+use crate::harness::{TIMEOUT, wait_for};
 use crate::support::temp_dir;
 
 fn spawn(command: &mut Command) -> Child {
@@ -66,7 +66,7 @@ impl Prometheus {
         let agent = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .proxy(None)
-            .timeout_global(Some(PATIENCE))
+            .timeout_global(Some(TIMEOUT))
             .build()
             .new_agent();
         Self {

@@ -146,7 +146,7 @@ fn set_up(table: &mut Table) -> (World, Vec<Consumer>) {
         let mut member = Consumer::new("member", consumer_group);
         let joined = wire.call(1, &member.full_heartbeat(topic));
         assert_eq!(joined.error_code, 0);
-        member.obey(&joined);
+        member.apply_response(&joined);
         members.push(member);
     }
     for id in [&transactions.open, &transactions.closed] {

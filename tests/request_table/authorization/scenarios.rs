@@ -23,10 +23,10 @@ pub fn ask(table: &mut Table, world: &World) {
 
 fn deletion(table: &mut Table, world: &World) {
     table.log_in("admin");
-    let doomed = table.topic("open-doomed", 1);
+    let to_delete = table.topic("open-doomed", 1);
     table.log_in("tenant");
     table.ask("one of two", 6.., |_, version| {
-        topics::deletion(version, &[&doomed, &world.topics.closed])
+        topics::deletion(version, &[&to_delete, &world.topics.closed])
     });
 }
 
@@ -97,7 +97,7 @@ fn pattern(table: &mut Table, world: &World, admin: &mut Wire) {
                 .with_subscribed_topic_regex(Some(text("(open|closed)-.*")));
             let response = table.wire.call(1, &request);
             assert_eq!(response.error_code, 0, "{response:?}");
-            member.obey(&response);
+            member.apply_response(&response);
             let has = |id: &Uuid| member.has.iter().any(|it| it.topic_id == *id);
             assert!(expected.contains(&closed) || !has(&closed), "{response:?}");
             member.has.len() == expected.len() && expected.iter().all(has)

@@ -24,7 +24,7 @@ use super::tree::change_fields;
 
 const SECRET: &[u8] = b"secret-of-the-tokens";
 const HOUR_MS: i64 = 3_600_000;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const USERS: [&str; 7] = [
     "admin",
     "owner",
@@ -100,7 +100,7 @@ fn issue(table: &Table, user: &str, request: &CreateDelegationTokenRequest) -> T
     let key = hmac::Key::new(hmac::HMAC_SHA512, SECRET);
     hmac::verify(&key, token.id.as_bytes(), &token.hmac).expect("the HMAC of the id");
     let mut stranger = table.wire_of("nobody");
-    eventually("a new token", PATIENCE, || {
+    eventually("a new token", TIMEOUT, || {
         token.is_listed(&mut wire) && stranger.call(2, &token.renewal(-1)).error_code != NOT_FOUND
     });
     token
@@ -116,7 +116,7 @@ fn shared(table: &Table, lifetime_ms: i64) -> Token {
 fn expired(table: &Table) -> Token {
     const EXPIRED: i16 = 66;
     let (token, mut wire) = (shared(table, 1), table.wire_of("nobody"));
-    eventually("the expiry", PATIENCE, || {
+    eventually("the expiry", TIMEOUT, || {
         wire.call(2, &token.renewal(-1)).error_code == EXPIRED
     });
     token
@@ -125,7 +125,7 @@ fn expired(table: &Table) -> Token {
 fn revoke(table: &Table, token: &Token) {
     let mut wire = table.wire_of("owner");
     assert_eq!(wire.call(2, &token.expiry(-1)).error_code, 0);
-    eventually("the revocation", PATIENCE, || !token.is_listed(&mut wire));
+    eventually("the revocation", TIMEOUT, || !token.is_listed(&mut wire));
 }
 
 fn revoked(table: &Table) -> Token {

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use ring::pbkdf2;
 use serde_json::{Value, json};
 
-use super::{HOUR_MS, PATIENCE, expired, in_hours, revoke, revoked, shared, stable};
+use super::{HOUR_MS, TIMEOUT, expired, in_hours, revoke, revoked, shared, stable};
 use crate::sasl::PASSWORD;
 use crate::support::calls::text;
 use crate::support::eventually;
@@ -55,7 +55,7 @@ fn give_owner_a_password(table: &mut Table) {
         .with_salted_password(salted.into());
     let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
     assert_eq!(table.wire.call(0, &request).results[0].error_code, 0);
-    eventually("the password", PATIENCE, || {
+    eventually("the password", TIMEOUT, || {
         scram_log_in(&mut table.broker().wire(), SHA_256, "owner", PASSWORD, "").error_code == 0
     });
 }
@@ -148,7 +148,7 @@ fn revocation(table: &mut Table) {
     revoke(table, &token);
     let request = table.encode(0, &ApiVersionsRequest::default());
     let _ = wire.send_frame(&request);
-    let is_served = matches!(wire.outcome(), Outcome::Answered(_));
+    let is_served = matches!(wire.outcome(), Outcome::Responded(_));
     record(
         table,
         "a session whose token is revoked",

@@ -28,7 +28,7 @@ use crate::support::temp_dir;
 const FILE_NAME: &str = "device";
 const FILE: INodeNo = INodeNo(2);
 /// The kernel may cache the file's attributes, which never change.
-const ATTRIBUTES_KEPT: Duration = Duration::from_secs(3600);
+const ATTRIBUTE_TTL: Duration = Duration::from_secs(3600);
 /// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 /// ext4 writes its two-sector superblock outside its journal, and cannot mount a torn one. That is not the broker's
@@ -242,7 +242,7 @@ impl Filesystem for Files {
     fn lookup(&self, _request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         if parent == INodeNo::ROOT && name == FILE_NAME {
             let attributes = attributes(FILE, self.state.lock().unwrap().image.len());
-            reply.entry(&ATTRIBUTES_KEPT, &attributes, Generation(0));
+            reply.entry(&ATTRIBUTE_TTL, &attributes, Generation(0));
         } else {
             reply.error(Errno::ENOENT);
         }
@@ -256,7 +256,7 @@ impl Filesystem for Files {
         reply: ReplyAttr,
     ) {
         let size = self.state.lock().unwrap().image.len();
-        reply.attr(&ATTRIBUTES_KEPT, &attributes(inode, size));
+        reply.attr(&ATTRIBUTE_TTL, &attributes(inode, size));
     }
 
     fn open(&self, _request: &Request, _inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {

@@ -122,7 +122,7 @@ pub(super) fn measure(
         let file_bytes = args.bytes.unwrap_or(FILE_BYTES_DEFAULT);
         let (limit, report) =
             match disk::find_limit(dir, file_bytes, time.mul_f64(1.5), &on_progress) {
-                Err(Failure::Told { message, .. }) if args.data_dir.is_empty() && !args.save => {
+                Err(Failure::Message { message, .. }) if args.data_dir.is_empty() && !args.save => {
                     survey
                         .warnings
                         .push(format!("A disk's limit is unknown: {message}."));

@@ -44,14 +44,14 @@ const PAGE_CACHE_GRACE: Duration = Duration::from_millis(2500);
 type Offsets = BTreeMap<i32, i64>;
 
 /// The records that were written for the read loads, in batches of 1 MiB.
-pub(super) struct Stock {
+pub(super) struct Dataset {
     target: TargetArgs,
     first: Offsets,
     end: Offsets,
     pub bytes: u64,
 }
 
-impl Stock {
+impl Dataset {
     /// `next` must have been written to the same topic, directly after these records.
     pub fn append(&mut self, next: Self) {
         self.end = next.end;
@@ -83,8 +83,9 @@ impl Bench<'_> {
         let mut last_bytes = 0;
         let found = find(&ramp, bar, |offered| {
             let outstanding_bytes = outstanding(&offered);
-            let room = topic.make_room(setup, (2 * last_bytes).max(4 * outstanding_bytes), bar)?;
-            if room < 2 * outstanding_bytes {
+            let available_bytes =
+                topic.ensure_capacity(setup, (2 * last_bytes).max(4 * outstanding_bytes), bar)?;
+            if available_bytes < 2 * outstanding_bytes {
                 return Err(no_space());
             }
             let (batch, in_flight) = (
@@ -109,7 +110,7 @@ impl Bench<'_> {
                 offered,
                 time,
                 outstanding_bytes,
-                bytes_max: room.min(step_bytes_max) - outstanding_bytes,
+                bytes_max: available_bytes.min(step_bytes_max) - outstanding_bytes,
             };
             let measured = step::run(workers, plan, setup, probes)?;
             last_bytes = measured.bytes;
@@ -135,7 +136,7 @@ impl Bench<'_> {
         target: &TargetArgs,
         bytes: u64,
         time: Option<Duration>,
-    ) -> Result<(Stock, Report), Failure> {
+    ) -> Result<(Dataset, Report), Failure> {
         let best = self.best_of(Kind::Large).map(|it| it.offered);
         let outstanding = best.map_or(16, |it| u32::from(it.connections) * u32::from(it.in_flight));
         let in_flight = outstanding
@@ -151,19 +152,19 @@ impl Bench<'_> {
         let first = ends.offsets(LATEST).map_err(Failure::run)?;
         let link = self.setup.link.as_ref().filter(|it| !it.is_loopback);
         let report = produce::run(&args, link.and_then(|it| it.megabytes_per_second))?;
-        let stock = Stock {
+        let dataset = Dataset {
             target: target.clone(),
             first,
             end: ends.offsets(LATEST).map_err(Failure::run)?,
             bytes: report.number("/bytes").unwrap_or(0.0) as u64,
         };
-        self.topic.note_written(stock.bytes);
-        Ok((stock, report))
+        self.topic.note_written(dataset.bytes);
+        Ok((dataset, report))
     }
 
-    /// Runs consumers that repeatedly read the end of `stock`, which must hold the newest records.
-    pub fn read_tail(&mut self, stock: &Stock, bar: &ProgressBar) -> Result<(), Failure> {
-        let partitions = stock.end.len().max(1) as u64;
+    /// Runs consumers that repeatedly read the end of `dataset`, which must hold the newest records.
+    pub fn read_tail(&mut self, dataset: &Dataset, bar: &ProgressBar) -> Result<(), Failure> {
+        let partitions = dataset.end.len().max(1) as u64;
         let bytes = match self.eviction_bytes() {
             0 => TAIL_BYTES_MAX,
             cached => TAIL_BYTES_MAX.min(cached / partitions / 4),
@@ -175,27 +176,27 @@ impl Bench<'_> {
         let ramp =
             search::consumer_ramp(self.setup.broker_cores(), (4 * partitions as usize).max(64));
         let found = find(&ramp, bar, |offered| {
-            self.read(stock, offered, TAIL_FETCH_BYTES, u64::MAX, &cursor)
+            self.read(dataset, offered, TAIL_FETCH_BYTES, u64::MAX, &cursor)
         })?;
         self.conclude(Kind::Tail, &found);
         Ok(())
     }
 
-    /// Runs catch-up reads of `stock`. No step reads a record twice, and each step starts with none of the records in
-    /// the page cache. `newer_bytes` is the amount written after `stock`.
+    /// Runs catch-up reads of `dataset`. No step reads a record twice, and each step starts with none of the records in
+    /// the page cache. `newer_bytes` is the amount written after `dataset`.
     pub fn catch_up(
         &mut self,
-        stock: &Stock,
+        dataset: &Dataset,
         newer_bytes: u64,
         bar: &ProgressBar,
     ) -> Result<(), Failure> {
         let cursor = |partition, first, end| Cursor::new(partition, first, end, 1);
-        let ramp = search::consumer_ramp(self.setup.broker_cores(), stock.end.len());
+        let ramp = search::consumer_ramp(self.setup.broker_cores(), dataset.end.len());
         // Past this point, some consumers have already finished.
-        let bytes_max = (stock.bytes / 5 * 4).max(1);
+        let bytes_max = (dataset.bytes / 5 * 4).max(1);
         let found = find(&ramp, bar, |offered| {
-            self.empty_page_caches(&stock.target.topic);
-            self.read(stock, offered, CATCH_UP_FETCH_BYTES, bytes_max, &cursor)
+            self.empty_page_caches(&dataset.target.topic);
+            self.read(dataset, offered, CATCH_UP_FETCH_BYTES, bytes_max, &cursor)
         })?;
         self.conclude(Kind::CatchUp, &found);
         let needed_bytes = self.eviction_bytes();
@@ -233,13 +234,13 @@ impl Bench<'_> {
 
     fn read(
         &self,
-        stock: &Stock,
+        dataset: &Dataset,
         offered: Offered,
         fetch_bytes: u64,
         bytes_max: u64,
         cursor: &dyn Fn(i32, i64, i64) -> Option<Cursor>,
     ) -> Result<Measured, Failure> {
-        let (target, _) = Target::connect(&stock.target)?;
+        let (target, _) = Target::connect(&dataset.target)?;
         let topic = target.await_leaders().map_err(Failure::run)?;
         let (mut workers, mut lanes) = (Vec::new(), 0);
         let mut shares = share_partitions(&topic, offered.connections.into());
@@ -249,7 +250,8 @@ impl Bench<'_> {
             shares.retain(|it| seen.insert(it.clone()));
         }
         for partitions in shares {
-            let of = |index: &i32| cursor(*index, *stock.first.get(index)?, *stock.end.get(index)?);
+            let of =
+                |index: &i32| cursor(*index, *dataset.first.get(index)?, *dataset.end.get(index)?);
             let cursors: Vec<Cursor> = partitions.iter().filter_map(of).collect();
             if cursors.is_empty() {
                 continue;

@@ -212,17 +212,17 @@ fn node_use(
     scrapes: Option<(&Timed, &Timed)>,
 ) -> NodeUse {
     let load = |(shard, &core): (usize, &usize)| {
-        let told = scrapes.and_then(|(a, b)| a.1.shard_time(&b.1, shard));
+        let reported_time = scrapes.and_then(|(a, b)| a.1.shard_time(&b.1, shard));
         let own = threads
             .into_iter()
             .flatten()
             .filter(|it| shard_of(it.name) == Some(shard));
         let (busy, delayed) = match own.max_by(|a, b| a.cpu.total_cmp(&b.cpu)) {
             Some(thread) => (
-                thread.cpu - told.map_or(0.0, |it| it.idle_polling),
+                thread.cpu - reported_time.map_or(0.0, |it| it.idle_polling),
                 thread.delayed,
             ),
-            None => told.map(|it| (it.busy, it.delayed))?,
+            None => reported_time.map(|it| (it.busy, it.delayed))?,
         };
         let busy = busy.clamp(0.0, 1.0);
         Some(CoreLoad {

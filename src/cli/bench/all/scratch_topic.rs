@@ -21,16 +21,16 @@ use ringmain_tools::command::{Failure, tell};
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
 
 /// The topic's assumed capacity if a broker does not report its free space.
-pub(super) const ROOM_BYTES_ASSUMED: u64 = 4 << 30;
+pub(super) const CAPACITY_BYTES_ASSUMED: u64 = 4 << 30;
 
 /// The most disk space that logs, backlogs and preallocation take for each byte of batches.
 const SPACE_PER_BYTE: f64 = 1.5;
 
 /// Apache Kafka frees a deleted topic's space after a minute.
 const FREEING_TIME_MAX: Duration = Duration::from_secs(90);
-/// A topic that cannot be emptied must have capacity for this many steps, each limited to `KEPT_STEP_BYTES_MAX`.
-const KEPT_STEPS: u64 = 50;
-const KEPT_STEP_BYTES_MAX: u64 = 512 << 20;
+/// A topic that cannot be emptied must have capacity for this many steps, each limited to `REUSED_TOPIC_STEP_BYTES_MAX`.
+const REUSED_TOPIC_STEPS: u64 = 50;
+const REUSED_TOPIC_STEP_BYTES_MAX: u64 = 512 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,7 +47,7 @@ pub(super) struct ScratchTopic {
     /// Bytes written since the topic was created.
     written_bytes: u64,
     /// Set if the user may not create or may not delete topics. This topic is then reused for all loads.
-    pub is_kept: bool,
+    pub is_reused: bool,
 }
 
 impl ScratchTopic {
@@ -66,7 +66,7 @@ impl ScratchTopic {
             replication_factor,
             exists: Arc::default(),
             written_bytes: 0,
-            is_kept: false,
+            is_reused: false,
         };
         let (args, exists) = (topic.args.clone(), Arc::clone(&topic.exists));
         // Delete on a separate thread, so that a second signal can interrupt a deletion that hangs.
@@ -76,13 +76,13 @@ impl ScratchTopic {
                 if *exists {
                     tell(&format!("deleting topic `{}`", args.topic));
                 }
-                delete_or_tell(&args, &mut exists);
+                delete_or_warn(&args, &mut exists);
                 die_of(signal)
             });
         })?;
         match (topic.create_on_cluster(), fallback) {
             (Err(error), Some(name)) if is_forbidden(&error) => {
-                (topic.args.topic, topic.is_kept) = (name.to_owned(), true);
+                (topic.args.topic, topic.is_reused) = (name.to_owned(), true);
             }
             (created, _) => created?,
         }
@@ -148,8 +148,8 @@ impl ScratchTopic {
     }
 
     pub fn step_bytes_max(&self, setup: &Setup) -> u64 {
-        match self.is_kept {
-            true => KEPT_STEP_BYTES_MAX.min(self.capacity(setup) / KEPT_STEPS),
+        match self.is_reused {
+            true => REUSED_TOPIC_STEP_BYTES_MAX.min(self.capacity(setup) / REUSED_TOPIC_STEPS),
             false => self.capacity(setup),
         }
     }
@@ -164,23 +164,28 @@ impl ScratchTopic {
 
     /// The bytes of batches that fit the topic when it is empty.
     pub fn capacity(&self, setup: &Setup) -> u64 {
-        room(setup, &self.free_bytes, &self.free_bytes, 0)
+        available_bytes(setup, &self.free_bytes, &self.free_bytes, 0)
     }
 
     /// Returns the bytes of batches that may still be written.
-    pub fn room(&self, setup: &Setup) -> Result<u64, Failure> {
+    pub fn available_bytes(&self, setup: &Setup) -> Result<u64, Failure> {
         let now = free_bytes(&self.args, setup)?;
-        Ok(room(setup, &self.free_bytes, &now, self.written_bytes))
+        Ok(available_bytes(
+            setup,
+            &self.free_bytes,
+            &now,
+            self.written_bytes,
+        ))
     }
 
     /// Replaces the topic with an empty one, so that background work left by one load does not slow the next.
     pub fn empty(&mut self) -> Result<(), Failure> {
-        if self.written_bytes == 0 || self.is_kept {
+        if self.written_bytes == 0 || self.is_reused {
             return Ok(());
         }
         let deleted = delete(&self.args, &mut lock(&self.exists));
-        self.is_kept = deleted.as_ref().is_err_and(is_forbidden);
-        if self.is_kept {
+        self.is_reused = deleted.as_ref().is_err_and(is_forbidden);
+        if self.is_reused {
             return Ok(());
         }
         deleted?;
@@ -204,7 +209,7 @@ impl ScratchTopic {
     }
 
     /// Empties the topic if fewer than `wanted_bytes` fit, and returns the bytes that fit afterwards.
-    pub fn make_room(
+    pub fn ensure_capacity(
         &mut self,
         setup: &Setup,
         wanted_bytes: u64,
@@ -213,9 +218,12 @@ impl ScratchTopic {
         let wanted_bytes = wanted_bytes.min(self.capacity(setup) / 4 * 3);
         let began = Instant::now();
         loop {
-            let room = self.room(setup)?;
-            if room >= wanted_bytes || self.is_kept || began.elapsed() > FREEING_TIME_MAX {
-                return Ok(room);
+            let available_bytes = self.available_bytes(setup)?;
+            if available_bytes >= wanted_bytes
+                || self.is_reused
+                || began.elapsed() > FREEING_TIME_MAX
+            {
+                return Ok(available_bytes);
             }
             bar.set_message("waiting for the broker to free disk space");
             self.empty()?;
@@ -226,7 +234,7 @@ impl ScratchTopic {
 
 impl Drop for ScratchTopic {
     fn drop(&mut self) {
-        delete_or_tell(&self.args, &mut lock(&self.exists));
+        delete_or_warn(&self.args, &mut lock(&self.exists));
     }
 }
 
@@ -256,7 +264,7 @@ fn delete(args: &TargetArgs, exists: &mut bool) -> Result<(), ClientError> {
     Ok(())
 }
 
-fn delete_or_tell(args: &TargetArgs, exists: &mut bool) {
+fn delete_or_warn(args: &TargetArgs, exists: &mut bool) {
     if let Err(error) = delete(args, exists) {
         let topic = &args.topic;
         tell(&format!(
@@ -269,21 +277,30 @@ fn delete_or_tell(args: &TargetArgs, exists: &mut bool) {
 /// the smallest value counts.
 fn free_bytes(args: &TargetArgs, setup: &Setup) -> Result<Vec<Option<u64>>, Failure> {
     let mut cluster = args.connect()?;
-    let mut ask = |address: &str| {
+    let mut query_free_bytes = |address: &str| {
         let (_, usable) = cluster.broker(address).ok()?.log_dir_space().ok()??;
         usable
             .into_iter()
             .filter_map(|it| u64::try_from(it).ok())
             .min()
     };
-    Ok(setup.nodes.iter().map(|node| ask(&node.address)).collect())
+    Ok(setup
+        .nodes
+        .iter()
+        .map(|node| query_free_bytes(&node.address))
+        .collect())
 }
 
 /// Returns the bytes of batches that can be written before some node is down to half of its initial free space.
-fn room(setup: &Setup, at_start: &[Option<u64>], now: &[Option<u64>], written_bytes: u64) -> u64 {
+fn available_bytes(
+    setup: &Setup,
+    at_start: &[Option<u64>],
+    now: &[Option<u64>],
+    written_bytes: u64,
+) -> u64 {
     let of_node = |at: usize| {
         let Some((at_start, now)) = at_start[at].zip(now[at]) else {
-            return ROOM_BYTES_ASSUMED.saturating_sub(written_bytes);
+            return CAPACITY_BYTES_ASSUMED.saturating_sub(written_bytes);
         };
         // The nodes of one host may share a disk.
         let host = &setup.nodes[at].remote_host;
@@ -309,7 +326,7 @@ mod tests {
             replica_share: 1.0,
             ..NodeSetup::default()
         };
-        let unknown = ROOM_BYTES_ASSUMED - 7;
+        let unknown = CAPACITY_BYTES_ASSUMED - 7;
         for (hosts, at_start, now, expected) in [
             (["a", "b"], [Some(600); 2], [Some(600); 2], 200),
             (["a", "a"], [Some(600); 2], [Some(600); 2], 100),
@@ -322,7 +339,7 @@ mod tests {
                 ..Setup::default()
             };
             assert_eq!(
-                room(&setup, &at_start, &now, 7),
+                available_bytes(&setup, &at_start, &now, 7),
                 expected,
                 "{hosts:?} {now:?}"
             );

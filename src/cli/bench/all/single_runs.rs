@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_the_better_the_nearer_it_is_to_one() {
+    fn a_share_nearer_to_one_is_better() {
         let row = |found, unit, limit| Row {
             what: "a".to_owned(),
             found,

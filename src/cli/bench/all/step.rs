@@ -18,9 +18,9 @@ use ringmain_tools::command::Failure;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Responses arrive in bursts of up to all outstanding bytes. A window is extended until it has transferred this many
-/// times the outstanding bytes, or lasts `STRETCH_MAX` times as long as planned.
-const LUMPS_MIN: u64 = 8;
-const STRETCH_MAX: u32 = 3;
+/// times the outstanding bytes, or lasts `EXTENSION_FACTOR_MAX` times as long as planned.
+const BURSTS_MIN: u64 = 8;
+const EXTENSION_FACTOR_MAX: u32 = 3;
 
 pub(super) enum Worker {
     Producer(Sender),
@@ -167,9 +167,9 @@ fn watch(
     let warm = (probes.scrape(), probes.read(setup));
     let (bytes, records, delivered) = (load.bytes(), load.records(), load.delivered_bytes());
     wait(plan.time, &|| false);
-    let has_lumps = || load.bytes() - bytes >= LUMPS_MIN * plan.outstanding_bytes;
-    wait(plan.time * (STRETCH_MAX - 1), &has_lumps);
-    let has_enough_responses = has_lumps();
+    let has_bursts = || load.bytes() - bytes >= BURSTS_MIN * plan.outstanding_bytes;
+    wait(plan.time * (EXTENSION_FACTOR_MAX - 1), &has_bursts);
+    let has_enough_responses = has_bursts();
     // If the warm-up used more than half of the step's bytes, measure from the start of the step.
     let ((first_scrapes, before), bytes, records, delivered) = match bytes > plan.bytes_max / 2 {
         true => (start, 0, 0, 0),

@@ -50,7 +50,7 @@ pub(super) fn survey(args: &AllArgs, cluster: &mut Cluster) -> Result<Survey, Fa
     let is_ours = |status: &Status| Some(&status.cluster_id) == info.cluster_id.as_ref();
     let mut given = BTreeMap::new();
     for address in &args.admin {
-        let admin = ask(AdminClient::new(address, &connect)?).map_err(Failure::run)?;
+        let admin = query_admin(AdminClient::new(address, &connect)?).map_err(Failure::run)?;
         if !is_ours(&admin.1) {
             return Err(Failure::usage(format!(
                 "--admin {address} belongs to another cluster than {}",
@@ -60,7 +60,7 @@ pub(super) fn survey(args: &AllArgs, cluster: &mut Cluster) -> Result<Survey, Fa
         given.insert(admin.1.node_id, admin);
     }
     if let Some(address) = connect.config.admin()
-        && let Ok(admin) = ask(AdminClient::new(address, &connect)?)
+        && let Ok(admin) = query_admin(AdminClient::new(address, &connect)?)
         && is_ours(&admin.1)
     {
         given.entry(admin.1.node_id).or_insert(admin);
@@ -83,7 +83,7 @@ pub(super) fn survey(args: &AllArgs, cluster: &mut Cluster) -> Result<Survey, Fa
     let home = resolve(cluster.home().address());
     for broker in &info.brokers {
         let is_home = info.brokers.len() == 1 || resolve(&broker.address) == home;
-        let mut node = look_at(broker, cluster, args.target.broker_pid.filter(|_| is_home));
+        let mut node = inspect_node(broker, cluster, args.target.broker_pid.filter(|_| is_home));
         let mut setting = |name| {
             let client = cluster.broker(&broker.address).ok()?;
             client
@@ -99,7 +99,7 @@ pub(super) fn survey(args: &AllArgs, cluster: &mut Cluster) -> Result<Survey, Fa
                 &broker.address,
                 node.remote_host.is_none(),
             )?;
-            let admin = ask(AdminClient::guessed(&address, &connect).ok()?).ok()?;
+            let admin = query_admin(AdminClient::guessed(&address, &connect).ok()?).ok()?;
             (is_ours(&admin.1) && admin.1.node_id == broker.id).then_some(admin)
         });
         node.is_ringmain |= listener.is_some() || admin.is_some();
@@ -113,14 +113,14 @@ pub(super) fn survey(args: &AllArgs, cluster: &mut Cluster) -> Result<Survey, Fa
             survey.product.get_or_insert_with(|| "Ringmain".to_owned());
         }
         let metrics = admin.as_ref().and_then(|it| scrape(&it.0));
-        let told = metrics.map_or(0.0, |it| {
+        let reported_bytes = metrics.map_or(0.0, |it| {
             it.1.sum("memory_limit_bytes", &["class=\"tail_cache\""])
         });
-        node.tail_cache_bytes = match told as u64 {
+        node.tail_cache_bytes = match reported_bytes as u64 {
             0 => cache_bytes
                 .unwrap_or(0)
                 .saturating_mul(node.shard_cores.len().max(1) as u64),
-            told => told,
+            reported_bytes => reported_bytes,
         };
         survey.setup.nodes.push(node);
         survey.probes.admins.push(admin.map(|it| it.0));
@@ -151,7 +151,7 @@ impl Survey {
     }
 }
 
-fn ask(client: AdminClient) -> Result<Admin, String> {
+fn query_admin(client: AdminClient) -> Result<Admin, String> {
     let body = client.get("/v1/status", ADMIN_TIMEOUT)?;
     match serde_json::from_slice(&body) {
         Ok(status) => Ok((client, status)),
@@ -166,7 +166,7 @@ fn resolve(address: &str) -> Option<std::net::SocketAddr> {
     address.to_socket_addrs().ok()?.next()
 }
 
-fn look_at(broker: &BrokerInfo, cluster: &mut Cluster, given_pid: Option<u32>) -> NodeSetup {
+fn inspect_node(broker: &BrokerInfo, cluster: &mut Cluster, given_pid: Option<u32>) -> NodeSetup {
     let is_loopback = resolve(&broker.address).is_some_and(|it| link::is_loopback(it.ip()));
     let host = host_of(&broker.address).unwrap_or(&broker.address);
     // This request needs an ACL that a user of the topic may lack.

@@ -262,7 +262,7 @@ mod tests {
         for setting in ["node.id=7", "num.partition=1", "num.partitions=x"] {
             let refusal = prepare(&args(dir.path(), None, setting)).err();
             assert!(
-                matches!(refusal, Some(Failure::Told { code: 2, .. })),
+                matches!(refusal, Some(Failure::Message { code: 2, .. })),
                 "{setting}"
             );
         }

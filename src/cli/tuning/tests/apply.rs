@@ -22,7 +22,7 @@ fn apply_advice(machine: &Machine) -> Vec<String> {
 }
 
 #[test]
-fn advice_is_applied_once_and_taken_back() {
+fn advice_is_applied_once_and_can_be_undone() {
     let server = FakeMachine::server();
     let machine = server.machine();
     let told = apply_advice(&machine);
@@ -66,7 +66,7 @@ fn the_first_former_value_survives_a_second_apply() {
 #[test]
 fn a_refused_write_says_what_to_do() {
     let said = |kind: io::ErrorKind| match refusal("/proc/x", &kind.into()) {
-        Failure::Told { message, code: 1 } => message,
+        Failure::Message { message, code: 1 } => message,
         other => panic!("{other:?}"),
     };
     assert!(

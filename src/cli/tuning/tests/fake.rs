@@ -239,24 +239,24 @@ impl FakeMachine {
         Machine::new(self.0.path())
     }
 
-    fn place(&self, path: &str) -> PathBuf {
-        let place = self.0.path().join(path.trim_start_matches('/'));
-        let folder = place.parent().expect("a folder");
+    fn rooted_path(&self, path: &str) -> PathBuf {
+        let rooted_path = self.0.path().join(path.trim_start_matches('/'));
+        let folder = rooted_path.parent().expect("a folder");
         std::fs::create_dir_all(folder).expect("a folder is made");
-        place
+        rooted_path
     }
 
     pub fn write(&self, path: &str, text: &str) {
-        std::fs::write(self.place(path), format!("{text}\n")).expect("a file is written");
+        std::fs::write(self.rooted_path(path), format!("{text}\n")).expect("a file is written");
     }
 
     /// Creates a symbolic link that resolves inside the fake root.
     fn link_inside(&self, path: &str, target: &str) {
-        symlink(self.place(target), self.place(path)).expect("a link is made");
+        symlink(self.rooted_path(target), self.rooted_path(path)).expect("a link is made");
     }
 
     fn link(&self, path: &str, target: &str) {
-        symlink(target, self.place(path)).expect("a link is made");
+        symlink(target, self.rooted_path(path)).expect("a link is made");
     }
 }
 

@@ -132,7 +132,7 @@ fn cores_are_judged_by_their_siblings_nodes_and_devices() {
 }
 
 #[test]
-fn following_the_advice_on_cores_ends_it() {
+fn following_the_advice_on_cores_clears_the_finding() {
     let server = FakeMachine::two_sockets();
     for paths in [&["/a"][..], &["/b"], &["/a", "/b"]] {
         for start in ["0", "0,8", "3-4", "0-3,8-11", "1-12", "all"] {

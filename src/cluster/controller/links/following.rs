@@ -129,17 +129,18 @@ impl LinkDraft<'_> {
         let (image, name) = (self.image, self.name);
         let phase = first_phase(image, name, link);
         let (mut new, mut placer) = (Vec::new(), Placer::new(image));
-        let (mut room, mut seen) = (PARTITIONS_PER_REQUEST_MAX, BTreeSet::new());
+        let (mut partitions_left, mut seen) = (PARTITIONS_PER_REQUEST_MAX, BTreeSet::new());
         for topic in source.topics.iter().filter(|it| seen.insert(&it.name)) {
             match treatment(image, (name, link), phase, (&topic.name, topic.id)) {
                 // The remaining partitions are created by the next command.
-                Treatment::Create(phase) if room > 0 => {
-                    let count = topic.partitions.min(room);
-                    room -= count;
+                Treatment::Create(phase) if partitions_left > 0 => {
+                    let count = topic.partitions.min(partitions_left);
+                    partitions_left -= count;
                     new.push((topic, count, phase));
                 }
                 Treatment::Follow(local) => {
-                    let followed = self.follow_topic(local, topic, &mut room, &mut placer, context);
+                    let followed =
+                        self.follow_topic(local, topic, &mut partitions_left, &mut placer, context);
                     self.reply
                         .extend(followed.err().map(|it| (topic.name.clone(), it)));
                 }
@@ -179,12 +180,13 @@ impl LinkDraft<'_> {
         &mut self,
         local: &TopicImage,
         source: &SourceTopic,
-        room: &mut usize,
+        partitions_left: &mut usize,
         placer: &mut Placer,
         context: &ControllerContext,
     ) -> Result<(), String> {
         let id = local.id;
-        let missing = (source.partitions.saturating_sub(local.partitions.len())).min(*room);
+        let missing =
+            (source.partitions.saturating_sub(local.partitions.len())).min(*partitions_left);
         if missing > 0 {
             schemas::check_partitions(self.image, &local.name, source.partitions)
                 .map_err(|it| it.message)?;
@@ -194,7 +196,7 @@ impl LinkDraft<'_> {
             let replicas = self.image.target_replication_factor(local);
             let placed = placer.place(&local.partitions, missing, replicas);
             let partitions = placed.map_err(|it| it.message)?;
-            *room -= missing;
+            *partitions_left -= missing;
             let added = MetadataRecord::PartitionsAdded { id, partitions };
             self.before.push(MetadataEntry::Record(added));
             if let Some(mirror) = self.mirror(id)

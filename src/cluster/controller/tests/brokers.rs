@@ -25,7 +25,7 @@ fn two_brokers_that_expire_at_once_are_not_elected_for_each_other() {
 }
 
 #[test]
-fn a_paused_or_new_controller_fences_nobody() {
+fn a_paused_or_new_controller_fences_no_broker() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
     cluster.controller.advance(Duration::from_secs(60));
     assert_eq!(cluster.settle(), 0);

@@ -109,7 +109,7 @@ fn only_expired_tokens_are_removed() {
 }
 
 #[test]
-fn tokens_are_bounded_and_one_requester_leaves_room_for_others() {
+fn tokens_are_limited_in_total_and_per_requester() {
     let mut image = fixture();
     let largest = Token {
         renewers: vec!["r".repeat(PRINCIPALS_BYTES_MAX / RENEWERS_MAX); RENEWERS_MAX],
@@ -128,7 +128,7 @@ fn tokens_are_bounded_and_one_requester_leaves_room_for_others() {
         });
         assert_eq!(run(&mut image, &command), Err(TokenError::TooLarge));
     }
-    let room = TOKENS_BYTES_MAX - image.security().tokens.memory_bytes();
+    let free_bytes = TOKENS_BYTES_MAX - image.security().tokens.memory_bytes();
     let mut fill = |requester: usize| {
         for count in 0.. {
             let command = TokenCommand::Create(Token {
@@ -146,5 +146,5 @@ fn tokens_are_bounded_and_one_requester_leaves_room_for_others() {
     let counts: Vec<usize> = (0..6).map(&mut fill).collect();
     let bytes = largest.memory_bytes();
     assert_eq!(counts[..4], [REQUESTER_BYTES_MAX / bytes; 4]);
-    assert_eq!(counts.iter().sum::<usize>(), room / bytes);
+    assert_eq!(counts.iter().sum::<usize>(), free_bytes / bytes);
 }

@@ -39,7 +39,7 @@ fn a_start_gives_features_their_first_level_and_leaves_decided_ones_alone() {
 }
 
 #[test]
-fn levels_change_within_their_range_and_in_the_direction_that_was_said() {
+fn levels_change_within_their_range_and_in_the_requested_direction() {
     use FeatureChange::{Downgrade, Unknown, Upgrade};
     let image = image()
         .with(&[level("new.version", 1), level("old.version", 1)])

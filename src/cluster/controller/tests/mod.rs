@@ -191,7 +191,7 @@ fn the_cluster_has_a_limit_of_partitions() {
 }
 
 #[test]
-fn validation_alone_answers_alike_and_records_nothing() {
+fn validate_only_gives_the_same_reply_and_records_nothing() {
     let topics = vec![
         NewTopic::with_defaults("new"),
         NewTopic::with_defaults("plain"),

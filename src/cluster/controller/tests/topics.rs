@@ -24,7 +24,7 @@ fn configured(configs: &[(&str, Option<&str>)]) -> NewTopic {
 }
 
 #[test]
-fn topics_are_created_with_what_was_asked_or_the_defaults() {
+fn topics_are_created_with_requested_values_or_defaults() {
     let (records, results) = create(
         &image(),
         vec![
@@ -247,7 +247,7 @@ fn creation_is_refused_as_kafka_refuses_it() {
 }
 
 #[test]
-fn a_refused_topic_does_not_keep_the_others_of_its_request_back() {
+fn a_rejected_topic_does_not_fail_the_others_in_its_request() {
     let (records, results) = create(
         &image(),
         vec![

@@ -123,7 +123,7 @@ fn a_refusal_on_a_stale_image_is_decided_again() {
 }
 
 #[test]
-fn slow_shards_delay_the_answer_and_see_a_name_freed_before_it_is_reused() {
+fn slow_shards_delay_the_response_and_see_a_name_freed_before_it_is_reused() {
     let mut network = with_topic();
     network.node(3).is_stuck = true;
     network.node(3).published.clear();
@@ -197,7 +197,7 @@ fn a_restarted_or_wiped_node_registers_before_its_session_expires() {
 }
 
 #[test]
-fn a_node_with_stuck_shards_is_fenced_until_they_answer() {
+fn a_node_with_stuck_shards_is_fenced_until_they_respond() {
     for id in [1, 2] {
         let mut network = with_topic();
         network.node(id).is_stuck = true;

@@ -2,10 +2,15 @@ use super::*;
 use crate::quorum::{QuorumDescription, QuorumRequest};
 use crate::store::sim::Faults;
 
-type Answer = Result<QuorumDescription, ControllerError>;
+type ControlResult = Result<QuorumDescription, ControllerError>;
 
 impl Network {
-    fn begin_set_voter(&mut self, at: i32, node: i32, is_voter: bool) -> flume::Receiver<Answer> {
+    fn begin_set_voter(
+        &mut self,
+        at: i32,
+        node: i32,
+        is_voter: bool,
+    ) -> flume::Receiver<ControlResult> {
         let (reply, answer) = flume::bounded(1);
         let request = QuorumRequest::SetVoter {
             node: NodeId(node),
@@ -15,7 +20,7 @@ impl Network {
         answer
     }
 
-    fn set_voter(&mut self, at: i32, node: i32, is_voter: bool) -> Answer {
+    fn set_voter(&mut self, at: i32, node: i32, is_voter: bool) -> ControlResult {
         let answer = self.begin_set_voter(at, node, is_voter);
         self.within_ms(8000, |_| !answer.is_empty());
         answer.recv().unwrap()

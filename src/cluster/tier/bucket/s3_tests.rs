@@ -291,7 +291,7 @@ fn a_request_times_out_only_when_it_is_silent() {
 }
 
 #[test]
-fn a_store_that_takes_one_upload_at_a_time_gets_few_in_vain() {
+fn a_store_that_takes_one_upload_at_a_time_causes_few_failed_uploads() {
     let active = AtomicUsize::new(0);
     let (url, heads) = mock(move |_, _| {
         let others = active.fetch_add(1, SeqCst);
@@ -368,7 +368,7 @@ fn a_denied_manifest_is_skipped_only_up_to_the_committed_one() {
 }
 
 #[test]
-fn a_protected_object_does_not_keep_the_others() {
+fn a_protected_object_does_not_block_other_deletions() {
     let (url, heads) = mock(|head, _| match head.contains("/t/0 ") {
         true => refusal(403, "AccessDenied"),
         false => stored(),

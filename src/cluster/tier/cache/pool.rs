@@ -18,14 +18,14 @@ use ringmain_storage::log_manager::PartitionKey;
 
 /// An unread entry stays cached for at least this long after its load, so that readers alternate if memory cannot serve
 /// them all.
-const TURN: Duration = Duration::from_secs(2);
+const RESIDENCY_MIN: Duration = Duration::from_secs(2);
 /// A queued load wakes its readers at this interval, to learn from their lookups whether they still wait.
 pub(super) const QUEUE_POLL: Duration = Duration::from_millis(500);
 /// A failed load is not retried for this long.
-pub(super) const FAILURE_KEPT: Duration = Duration::from_secs(1);
+pub(super) const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// After these times without a lookup, an entry in that state counts as abandoned.
-const UNREAD_KEPT: Duration = Duration::from_secs(5);
-const REQUESTED_KEPT: Duration = Duration::from_secs(60);
+const UNREAD_TTL: Duration = Duration::from_secs(5);
+const REQUESTED_TTL: Duration = Duration::from_secs(60);
 /// After these idle times, an entry is freed even if its memory is not needed.
 const PASSED_IDLE_MAX: Duration = Duration::from_secs(30);
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(3600);
@@ -65,7 +65,7 @@ pub(super) enum Claim {
     Miss,
     /// A miss whose fetch has had time to read what was loaded for its other partitions, however long ago.
     Queued,
-    /// A miss whose reader has waited at the head of the queue for [`TURN`].
+    /// A miss whose reader has waited at the head of the queue for [`RESIDENCY_MIN`].
     Overdue,
 }
 
@@ -98,11 +98,11 @@ impl Entry {
         match (self.state, claim) {
             (State::Passed | State::Remainder, _) => true,
             (State::Loading | State::Queued, _) | (State::Requested, Claim::Miss) => false,
-            (State::Unread, Claim::ReadAhead) => now >= self.used_at + UNREAD_KEPT,
+            (State::Unread, Claim::ReadAhead) => now >= self.used_at + UNREAD_TTL,
             (State::Unread, _) | (State::Requested, Claim::Overdue) => {
-                now >= self.inserted_at + TURN
+                now >= self.inserted_at + RESIDENCY_MIN
             }
-            (State::Requested, _) => now >= self.used_at + REQUESTED_KEPT,
+            (State::Requested, _) => now >= self.used_at + REQUESTED_TTL,
         }
     }
 }
@@ -135,7 +135,7 @@ impl Pool {
         entry.used_at = now;
         match &entry.value {
             None | Some(Ok(_)) => return Some(Ok(entry.loaded())),
-            Some(Err(error)) if now < entry.inserted_at + FAILURE_KEPT => {
+            Some(Err(error)) if now < entry.inserted_at + FAILURE_TTL => {
                 return Some(Err(error.clone()));
             }
             Some(Err(_)) => {}
@@ -201,16 +201,16 @@ impl Pool {
 
     /// Admits loads in the order of their misses. Returns false if the reader has stopped its lookups, because a slow
     /// consumer's loads would evict entries that it has yet to read.
-    pub async fn admit_in_turn<R: Runtime>(&self, id: Id, bytes: usize) -> bool {
+    pub async fn admit_in_order<R: Runtime>(&self, id: Id, bytes: usize) -> bool {
         let queued_at = R::now();
         self.insert(id, None, State::Queued, 0, queued_at);
         self.queued.update(|it| it + 1);
-        let _turn = self.queue.acquire(1).await;
-        let overdue_at = R::now() + TURN;
+        let _permit = self.queue.acquire(1).await;
+        let overdue_at = R::now() + RESIDENCY_MIN;
         let is_admitted = loop {
             let now = R::now();
-            let asked_at = self.entries.borrow().get(&id).map_or(now, |it| it.used_at);
-            let claim = match asked_at >= overdue_at {
+            let looked_up_at = self.entries.borrow().get(&id).map_or(now, |it| it.used_at);
+            let claim = match looked_up_at >= overdue_at {
                 true => Claim::Overdue,
                 false if now >= queued_at + QUEUE_POLL => Claim::Queued,
                 false => Claim::Miss,
@@ -218,7 +218,7 @@ impl Pool {
             if self.admit(id, bytes, claim, now) {
                 break true;
             }
-            if now >= asked_at + TURN {
+            if now >= looked_up_at + RESIDENCY_MIN {
                 self.entries.borrow_mut().remove(&id);
                 break false;
             }

@@ -150,7 +150,7 @@ fn a_refused_key_is_left_within_the_same_write() {
 }
 
 #[test]
-fn a_passing_failure_keeps_the_key_that_older_releases_read() {
+fn a_transient_failure_keeps_the_key_that_older_releases_read() {
     let (store, mut writer) = (Versioned::default(), rotation());
     store.save(&mut writer, 0);
     store.failing_writes.set(1);

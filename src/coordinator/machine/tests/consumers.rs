@@ -8,7 +8,7 @@ use super::offsets::to_commit;
 use super::*;
 use crate::consumer::{Partitions, Topic, Topics};
 use crate::embedded::{NamedPartitions, decode_assignment, encode_assignment};
-use crate::messages::{ConsumerBeat, ConsumerHeartbeat, GroupKind};
+use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatResponse, GroupKind};
 use ringmain_base::TopicId;
 use ringmain_base::testing::sized;
 
@@ -137,7 +137,10 @@ fn with_instance(request: ConsumerHeartbeat, instance: &str) -> ConsumerHeartbea
 }
 
 impl Scene {
-    fn beat(&mut self, request: ConsumerHeartbeat) -> Result<ConsumerBeat, GroupError> {
+    fn beat(
+        &mut self,
+        request: ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         match self.answer(Request::ConsumerHeartbeat(Box::new(request))) {
             Reply::ConsumerHeartbeat(outcome) => outcome,
             other => panic!("{other:?}"),
@@ -403,7 +406,7 @@ fn a_static_member_comes_back_to_its_partitions() {
 }
 
 #[test]
-fn silent_members_and_those_that_keep_what_they_should_give_up_are_out() {
+fn members_that_miss_heartbeats_or_do_not_revoke_are_removed() {
     let mut scene = scene(&[("t", 2)]);
     scene.told(joining_one("a", &["t"]));
     scene.told(joining_one("b", &["t"]));
@@ -687,7 +690,7 @@ fn a_group_too_large_for_one_record_is_not_downgraded() {
 }
 
 #[test]
-fn members_of_both_protocols_wait_calmly_for_the_assignment_interval() {
+fn members_of_both_protocols_wait_for_the_assignment_interval() {
     let mut scene = scene(&[("read", 1), ("t", 1)]);
     scene.machine.set_configs(Rc::new(Interval(1000)));
     assert_eq!(
@@ -870,7 +873,7 @@ fn a_group_is_upgraded_at_any_moment_of_a_rebalance() {
 }
 
 #[test]
-fn members_beyond_the_memory_for_them_are_refused_whatever_they_say() {
+fn members_beyond_the_memory_budget_are_rejected_for_any_subscription() {
     let mut scene = scene(&[]);
     scene.budget = MemoryBudget::new(100_000);
     scene.machine = GroupCoordinator::new(Rc::new(settings()), Rc::clone(&scene.budget));
@@ -927,9 +930,9 @@ struct Client {
     id: String,
     epoch: i32,
     has: Partitions,
-    is_to_have: Option<Partitions>,
+    next_assignment: Option<Partitions>,
     /// The client missed a response or is joining, so it sends a full heartbeat.
-    says_all: bool,
+    sends_full_request: bool,
     has_obeyed: bool,
 }
 
@@ -980,7 +983,7 @@ struct Crowd {
 impl Crowd {
     fn beat(&mut self, place: usize, is_lost: bool) {
         let client = &mut self.clients[place];
-        let request = if client.says_all {
+        let request = if client.sends_full_request {
             full(&client.id, client.epoch, &["t", "u"], &client.has)
         } else {
             let owned = client.has_obeyed.then(|| client.has.clone());
@@ -997,24 +1000,24 @@ impl Crowd {
             other => panic!("{other:?}"),
         };
         if is_lost {
-            client.says_all = true;
+            client.sends_full_request = true;
             // Kafka's client may still take partitions from an earlier assignment, although its next heartbeat does not
             // report them. It does so in its former epoch, in which it cannot commit.
-            client.is_to_have = None;
+            client.next_assignment = None;
             return;
         }
         match outcome {
             Ok(beat) => {
                 client.epoch = beat.epoch;
-                client.says_all = false;
+                client.sends_full_request = false;
                 client.has_obeyed = false;
-                client.is_to_have = beat.assignment.or(client.is_to_have.take());
+                client.next_assignment = beat.assignment.or(client.next_assignment.take());
             }
             // The client missed more than one response, so it drops all partitions and rejoins.
             Err(GroupError::FencedMemberEpoch) => {
                 *client = Client {
                     id: client.id.clone(),
-                    says_all: true,
+                    sends_full_request: true,
                     ..Client::default()
                 };
             }
@@ -1025,7 +1028,7 @@ impl Crowd {
 
     fn obey(&mut self, place: usize) {
         let client = &mut self.clients[place];
-        if let Some(assignment) = client.is_to_have.take() {
+        if let Some(assignment) = client.next_assignment.take() {
             client.has = assignment;
             client.has_obeyed = true;
         }
@@ -1039,7 +1042,7 @@ impl Crowd {
                 self.joined += 1;
                 self.clients.push(Client {
                     id: format!("c{:03}", self.joined),
-                    says_all: true,
+                    sends_full_request: true,
                     ..Client::default()
                 });
                 self.beat(self.clients.len() - 1, false);

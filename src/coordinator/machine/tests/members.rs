@@ -158,7 +158,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
 
 /// Expired pending member ids leave no state after the next expiry pass.
 #[test]
-fn a_group_that_nobody_joined_is_forgotten() {
+fn a_group_that_never_had_members_expires() {
     let mut scene = Scene::new();
     scene.ask(Request::Join(JoinRequest {
         needs_known_id: true,
@@ -173,7 +173,7 @@ fn a_group_that_nobody_joined_is_forgotten() {
 }
 
 #[test]
-fn who_joins_a_stable_group_makes_all_join_again() {
+fn joining_a_stable_group_triggers_a_rebalance() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     scene.ask(join("c", "", &["range"]));
@@ -203,7 +203,7 @@ fn who_joins_a_stable_group_makes_all_join_again() {
 }
 
 #[test]
-fn who_does_not_join_again_in_time_is_out() {
+fn a_member_that_does_not_rejoin_in_time_is_removed() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     let (_, decision) = scene.ask(join("a", &ids[0], &["range"]));
@@ -219,7 +219,7 @@ fn who_does_not_join_again_in_time_is_out() {
 }
 
 #[test]
-fn who_does_not_ask_for_its_assignment_in_time_is_out() {
+fn a_member_that_does_not_sync_in_time_is_removed() {
     let mut scene = Scene::new();
     scene.ask(join("a", "", &["range"]));
     scene.ask(join("b", "", &["range"]));
@@ -234,7 +234,7 @@ fn who_does_not_ask_for_its_assignment_in_time_is_out() {
 }
 
 #[test]
-fn silent_members_are_out_but_not_those_that_wait_for_an_answer() {
+fn session_timeout_spares_members_that_await_a_response() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     scene.ask(join("a", &ids[0], &["range"]));
@@ -293,7 +293,7 @@ fn the_protocol_that_all_support_and_most_prefer_is_chosen() {
 }
 
 #[test]
-fn a_member_that_changes_what_it_says_makes_all_join_again() {
+fn changed_member_metadata_triggers_a_rebalance() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     let (_, decision) = scene.ask(join("b", &ids[1], &["range"]));
@@ -455,7 +455,7 @@ fn static_join(instance: &str, new_id: u128, protocols: &[&str]) -> Request {
 
 /// KIP-345: a restart within the session timeout causes no rebalance.
 #[test]
-fn a_static_member_that_comes_back_takes_its_place_again() {
+fn a_returning_static_member_replaces_its_former_id() {
     let mut scene = Scene::new();
     scene.ask(static_join("one", 1, &["range"]));
     scene.ask(static_join("two", 2, &["range"]));
@@ -582,7 +582,7 @@ fn members_go_on_after_a_restart_of_the_broker() {
 }
 
 #[test]
-fn a_client_that_asks_again_frees_its_former_request() {
+fn a_retry_completes_the_former_pending_request() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
     let (first, decision) = scene.ask(join("a", &ids[0], &["range"]));
@@ -609,7 +609,7 @@ fn a_group_goes_on_when_others_took_all_memory() {
 }
 
 #[test]
-fn ids_that_nobody_joins_with_count_until_they_are_forgotten() {
+fn pending_member_ids_count_until_they_expire() {
     let mut scene = Scene::new();
     let before = scene.budget.used_bytes();
     let mut request = join_request("a", "", &["range"]);
@@ -644,7 +644,7 @@ fn groups_of_refused_joins_stay_within_the_budget() {
 }
 
 #[test]
-fn beyond_the_memory_budget_new_members_are_asked_to_come_later() {
+fn beyond_the_memory_budget_new_members_get_a_retriable_error() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a"]);
     let large = |member: &str| {

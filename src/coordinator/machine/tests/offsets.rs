@@ -54,7 +54,7 @@ pub fn ok() -> Reply {
 }
 
 #[test]
-fn an_offset_is_known_with_all_that_was_said_of_it() {
+fn an_offset_is_returned_with_all_its_committed_fields() {
     let mut scene = Scene::new();
     let offsets = vec![
         to_commit("t", 1, 10, "metadata"),
@@ -210,7 +210,7 @@ fn offsets_of_a_deleted_topic_are_gone() {
 }
 
 #[test]
-fn offsets_expire_when_nobody_used_them_for_the_retention_time() {
+fn offsets_expire_when_unused_for_the_retention_time() {
     const RETENTION_MS: i64 = 1_000_000;
     // A group that never had members: the last commit counts.
     let mut scene = Scene::new();

@@ -129,7 +129,7 @@ fn what_was_written_last_counts_not_what_was_committed_last() {
 
 /// The log was rewritten, and the power failed in the middle of it.
 #[test]
-fn an_older_offset_that_the_log_tells_again_does_not_replace_a_pending_one() {
+fn a_rewritten_older_offset_does_not_replace_a_pending_one() {
     let mut scene = Scene::new();
     scene.ask(offsets::commit(-1, "", vec![at(1)]));
     scene.now.0 += 1;

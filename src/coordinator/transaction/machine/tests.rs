@@ -1,7 +1,7 @@
 //! Each step compares the reply, and replays all records so far into a fresh machine, which must reach the same state.
 
 use super::*;
-use crate::transaction::messages::{AddPartitions, EndTransaction, Ending, InitProducer};
+use crate::transaction::messages::{AddPartitions, EndTransaction, InitProducer, PendingMarkers};
 use crate::transaction::{Request, TransactionError as Error};
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TopicPartition};
 use ringmain_protocol::marker::TransactionResult::{self, Abort, Commit};
@@ -16,7 +16,7 @@ fn settings() -> TransactionSettings {
         timeout_ms_max: 60_000,
         id_expiration_ms: EXPIRATION_MS,
         expiry_interval_ms: 0,
-        patience_ms: 100,
+        retry_backoff_max_ms: 100,
     }
 }
 
@@ -100,7 +100,7 @@ struct Scene {
     log: Vec<Record>,
     now: TimestampMs,
     next_caller: Caller,
-    endings: Vec<Ending>,
+    endings: Vec<PendingMarkers>,
     /// The replies to requests that had to wait.
     late: Vec<(Caller, Reply)>,
 }
@@ -183,7 +183,7 @@ impl Scene {
     /// Writes the transaction markers of all partitions. Returns each transaction's producer and result.
     fn mark_all(&mut self) -> Vec<(ProducerSession, TransactionResult)> {
         let endings = std::mem::take(&mut self.endings);
-        let mark = |ending: Ending| {
+        let mark = |ending: PendingMarkers| {
             self.handle(Event::Marked {
                 transactional_id: ending.transactional_id,
                 producer: ending.producer,
@@ -241,7 +241,7 @@ fn a_transaction_is_complete_when_all_partitions_have_their_marker() {
 }
 
 #[test]
-fn what_was_certain_at_a_crash_is_told_to_all_partitions() {
+fn a_transaction_prepared_before_a_crash_gets_all_its_markers() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     scene.restart();
@@ -324,7 +324,7 @@ fn a_producer_goes_on_after_an_error_in_the_next_epoch() {
 /// The table of KIP-890: the result of EndTxn in each state of the last transaction, for a retry (with the previous
 /// epoch) and for a request that ends the next transaction.
 #[test]
-fn ends_with_an_epoch_each_are_told_from_repeated_ones() {
+fn end_txn_with_epoch_bumps_distinguishes_retries_from_new_requests() {
     let rows = [
         ("Empty", Abort, Err(Error::Fenced), Ok(1)),
         (
@@ -388,7 +388,7 @@ fn ends_with_an_epoch_each_are_told_from_repeated_ones() {
 }
 
 #[test]
-fn who_was_fenced_does_not_get_the_session_of_an_older_client() {
+fn a_fenced_producer_does_not_get_the_session_of_an_older_client() {
     let mut scene = Scene::new();
     let fenced = session(1, 0);
     assert_eq!(scene.ask(init(None, 1)), initialized(fenced));
@@ -488,7 +488,7 @@ fn the_next_transaction_may_begin_and_end_before_the_last_one_is_over() {
 }
 
 #[test]
-fn a_producer_id_is_asked_for_only_where_it_is_needed() {
+fn a_producer_id_is_requested_only_when_needed() {
     let mut scene = Scene::new();
     let without = |request| match request {
         Request::InitProducer(request) => Request::InitProducer(InitProducer {
@@ -524,7 +524,7 @@ fn a_transaction_that_takes_too_long_is_aborted() {
 }
 
 #[test]
-fn ids_are_forgotten_when_nobody_uses_them() {
+fn unused_transactional_ids_expire() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     scene.now.0 += 1;
@@ -563,7 +563,7 @@ fn partitions_are_in_the_transaction_that_they_were_added_to() {
 }
 
 #[test]
-fn what_there_is_no_room_for_is_refused_and_the_rest_goes_on() {
+fn only_requests_beyond_the_memory_budget_are_rejected() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     let mut charge = Charge::new(&scene.budget);

@@ -69,14 +69,14 @@ impl Fetcher {
     }
 }
 
-const DECISIONS_KEPT: usize = 32;
+const DECISION_CACHE_SIZE: usize = 32;
 
 /// Authorizes the partitions of one fetch, including those cached in its session: a session grants no permissions.
 pub struct FetchCheck<'a> {
     context: &'a RequestContext,
     fetcher: Fetcher,
     /// A session interleaves the partitions of its topics, so caching only the latest topic is not enough.
-    decisions: [Option<(&'a str, bool)>; DECISIONS_KEPT],
+    decisions: [Option<(&'a str, bool)>; DECISION_CACHE_SIZE],
     decided: usize,
 }
 
@@ -85,7 +85,7 @@ impl<'a> FetchCheck<'a> {
         Self {
             context,
             fetcher,
-            decisions: [None; DECISIONS_KEPT],
+            decisions: [None; DECISION_CACHE_SIZE],
             decided: 0,
         }
     }
@@ -109,7 +109,7 @@ impl<'a> FetchCheck<'a> {
             return is_allowed;
         }
         let is_allowed = self.context.authorize(Read, Topic, topic);
-        self.decisions[self.decided % DECISIONS_KEPT] = Some((topic, is_allowed));
+        self.decisions[self.decided % DECISION_CACHE_SIZE] = Some((topic, is_allowed));
         self.decided += 1;
         is_allowed
     }

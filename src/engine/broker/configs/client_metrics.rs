@@ -1,6 +1,6 @@
 //! Config requests for client metrics subscriptions.
 
-use super::{Refusal, Wish, invalid_request, refused};
+use super::{Refusal, RequestedChange, invalid_request, refused};
 use crate::broker::admin::AdminAccess;
 use crate::broker::errors::alter_code;
 use ringmain_cluster::controller::ConfigEdit;
@@ -26,23 +26,26 @@ pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
 pub(super) async fn edit(
     broker: &AdminAccess,
     name: &str,
-    wish: Wish,
+    requested_change: RequestedChange,
 ) -> Result<ConfigEdit, Refusal> {
     check_name(name)?;
     let present = Named::ClientMetrics
         .overrides(&broker.image(), name)
         .clone();
-    let trial = move || Subscription::compile(&altered(&present, &wish)?).map(|_| wish);
-    let wish = broker.run(trial).await;
-    let wish = wish.map_err(|error| (alter_code(&error), error.to_string()))?;
+    let trial = move || {
+        Subscription::compile(&altered(&present, &requested_change)?).map(|_| requested_change)
+    };
+    let requested_change = broker.run(trial).await;
+    let requested_change =
+        requested_change.map_err(|error| (alter_code(&error), error.to_string()))?;
     Ok(ConfigEdit::from_fn(move |present| {
-        altered(present, &wish).map_err(refused)
+        altered(present, &requested_change).map_err(refused)
     }))
 }
 
-fn altered(present: &Entries, wish: &Wish) -> Result<Entries, AlterError> {
-    match wish {
-        Wish::Replace(given) => client_metrics::replace(given),
-        Wish::Change(changes) => client_metrics::alter(present, changes),
+fn altered(present: &Entries, requested_change: &RequestedChange) -> Result<Entries, AlterError> {
+    match requested_change {
+        RequestedChange::Replace(given) => client_metrics::replace(given),
+        RequestedChange::Change(changes) => client_metrics::alter(present, changes),
     }
 }

@@ -3,7 +3,7 @@
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
-use super::{BROKER, Wish, alter_broker, refused};
+use super::{BROKER, RequestedChange, alter_broker, refused};
 use crate::broker::admin::AdminAccess;
 use ringmain_base::NodeId;
 use ringmain_cluster::ConfigResource;
@@ -35,8 +35,12 @@ pub(super) fn describe(
 }
 
 /// Returns `None` unless the request changes only this setting of one broker.
-pub(super) fn alter(broker: &AdminAccess, name: &str, wish: &Wish) -> Option<ConfigChange> {
-    if !matches!(wish, Wish::Change(changes) if matches!(&changes[..], [it] if it.name == CORDONED))
+pub(super) fn alter(
+    broker: &AdminAccess,
+    name: &str,
+    requested_change: &RequestedChange,
+) -> Option<ConfigChange> {
+    if !matches!(requested_change, RequestedChange::Change(changes) if matches!(&changes[..], [it] if it.name == CORDONED))
     {
         return None;
     }
@@ -45,7 +49,7 @@ pub(super) fn alter(broker: &AdminAccess, name: &str, wish: &Wish) -> Option<Con
         &broker.config(),
         BrokerScope::ThisBroker,
         &Entries::new(),
-        wish,
+        requested_change,
     );
     let edit = ConfigEdit::from_fn(move |present| {
         let mut entries = present.clone();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringmain_base::log::warn;
 
-use super::{Refusal, Wish, invalid_request, refused};
+use super::{Refusal, RequestedChange, invalid_request, refused};
 use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
 use ringmain_cluster::controller::ConfigEdit;
 use ringmain_config::{BrokerConfig, group_overrides};
@@ -21,11 +21,13 @@ pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
     }
 }
 
-pub(super) fn edit(config: Arc<BrokerConfig>, wish: Wish) -> ConfigEdit {
+pub(super) fn edit(config: Arc<BrokerConfig>, requested_change: RequestedChange) -> ConfigEdit {
     ConfigEdit::from_fn(move |present| {
-        let altered = match &wish {
-            Wish::Replace(given) => group_overrides::replace(&config.settings, given),
-            Wish::Change(changes) => group_overrides::alter(&config.settings, present, changes),
+        let altered = match &requested_change {
+            RequestedChange::Replace(given) => group_overrides::replace(&config.settings, given),
+            RequestedChange::Change(changes) => {
+                group_overrides::alter(&config.settings, present, changes)
+            }
         };
         let altered = altered.map_err(refused)?;
         for warning in altered.warnings {

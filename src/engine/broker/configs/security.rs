@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{BROKER, Refusal, Wish, alter_broker};
+use super::{BROKER, Refusal, RequestedChange, alter_broker};
 use crate::broker::admin::AdminAccess;
 use crate::broker::errors::ResponseError;
 use ringmain_base::NodeId;
@@ -18,15 +18,15 @@ pub(super) fn proposed_settings(
     broker: &AdminAccess,
     kind: i8,
     name: &str,
-    wish: &Wish,
+    requested_change: &RequestedChange,
 ) -> Option<BrokerSettings> {
     if kind != BROKER || !broker.security().has_secured_listener() {
         return None;
     }
     let scope = BrokerScope::of_resource(name, broker.node_id().0).ok()?;
-    let is_concerned = match wish {
-        Wish::Replace(_) => true,
-        Wish::Change(changes) => changes.iter().any(|it| is_security_key(&it.name)),
+    let is_concerned = match requested_change {
+        RequestedChange::Replace(_) => true,
+        RequestedChange::Change(changes) => changes.iter().any(|it| is_security_key(&it.name)),
     };
     if !is_concerned || scope != BrokerScope::ThisBroker {
         return None;
@@ -36,7 +36,7 @@ pub(super) fn proposed_settings(
         &config,
         scope,
         &config.settings.dynamic_broker_entries,
-        wish,
+        requested_change,
     )
     .ok()?;
     Some(BrokerSettings {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
-use super::{BrokerOutcome, Request, answer};
+use super::{BrokerOutcome, Request, route_request};
 use crate::broker::Broker;
 use crate::broker::authorization::Call;
 use crate::broker::context::RequestContext;
@@ -53,7 +53,7 @@ pub(super) fn is_repeatable(api: ApiKey) -> bool {
 
 impl Postponed {
     /// `bytes` is the size of the response that was dropped.
-    pub async fn answer(
+    pub async fn route_request(
         self,
         api: ApiKey,
         mut bytes: usize,
@@ -72,7 +72,7 @@ impl Postponed {
             _permits: Vec::new(),
         };
         loop {
-            let _first = charge.wait_for_turn(bytes).await;
+            let _first = charge.wait_for_admission(bytes).await;
             let call = Call {
                 broker: &self.broker,
                 context: &self.context,
@@ -80,7 +80,7 @@ impl Postponed {
                 header: &self.header,
                 usage: charge.usage(),
             };
-            match answer(api, call, &request).await {
+            match route_request(api, call, &request).await {
                 Ok(response) if !charge.admit_repeatable(response.len()) => bytes = response.len(),
                 Ok(response) => return Outcome::Reply(Reply::from_bytes(response)),
                 Err(reason) => return Outcome::Close(reason),

@@ -18,10 +18,12 @@ impl Fetch {
         parts: &[Part],
         charge: &ReplyCharge,
     ) -> Vec<SharedExtent> {
-        let mut room = charge.prefetch_bytes_max().min(self.bytes_max as u64);
+        let mut remaining_bytes = charge.prefetch_bytes_max().min(self.bytes_max as u64);
         let extents = parts.iter().filter_map(Part::read);
         let extents = extents.flat_map(|it| &it.read.extents);
-        if room == 0 || extents.map(Extent::file_bytes).sum::<u64>() < SPLICED_SCATTERED_BYTES_MIN {
+        if remaining_bytes == 0
+            || extents.map(Extent::file_bytes).sum::<u64>() < SPLICED_SCATTERED_BYTES_MIN
+        {
             return Vec::new();
         }
         let served: Vec<bool> = parts.iter().map(|it| it.bytes() > 0).collect();
@@ -30,7 +32,7 @@ impl Fetch {
             parts[at].may_have_records().then_some(ReadStart {
                 key: item.key,
                 offset: Offset(item.offset.0 + found.map_or(0, |it| it.records as i64)),
-                bytes_max: room.min(item.bytes_max as u64),
+                bytes_max: remaining_bytes.min(item.bytes_max as u64),
             })
         });
         let count = served.iter().filter(|it| **it).count() + 1;
@@ -43,8 +45,8 @@ impl Fetch {
         let mut extents: Vec<_> = located.into_iter().flatten().collect();
         extents.retain_mut(|extent| {
             if let Extent::File { len, .. } = extent {
-                *len = room.min(*len);
-                room -= *len;
+                *len = remaining_bytes.min(*len);
+                remaining_bytes -= *len;
             }
             !extent.is_empty()
         });
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_goes_on_with_what_was_left_out_and_other_clients_rotate() {
+    fn a_session_continues_with_unserved_partitions_and_sessionless_clients_rotate() {
         let order = |it| Vec::from_iter(next_order(&[true, true, false, false], it));
         assert_eq!(order(true), [2, 3, 0, 1]);
         assert_eq!(order(false), [1, 2, 3, 0]);

@@ -38,7 +38,7 @@ impl Fetch {
             let unsent = self.broker.shard.unsent();
             let reserved = unsent.reserve_by(&self.memory_deadline, needed, wanted);
             let Some(mut memory) = or(reserved, interrupted).await else {
-                self.ask(parts, &candidates, None, Wanted::Sizes { up_to: 0 })
+                self.call_owners(parts, &candidates, None, Wanted::Sizes { up_to: 0 })
                     .await?;
                 return Ok(None);
             };
@@ -83,15 +83,15 @@ impl Fetch {
         let is_new = |it: &Part| it.may_have_records() && !self.measured.contains_key(&it.slot);
         let candidates = self.candidates(parts, is_new);
         let up_to = self.bytes_min;
-        self.ask(parts, &candidates, None, Wanted::Sizes { up_to })
+        self.call_owners(parts, &candidates, None, Wanted::Sizes { up_to })
             .await?;
-        self.keep_sizes(parts);
+        self.remember_sizes(parts);
         Ok(self.measured.values().sum::<u64>() >= self.bytes_min)
     }
 
     /// Drops the records and remembers their sizes. The records would otherwise stay in memory for as long as the
     /// client chooses to wait.
-    pub(super) fn keep_sizes(&mut self, parts: &mut [Part]) {
+    pub(super) fn remember_sizes(&mut self, parts: &mut [Part]) {
         for part in parts.iter_mut().filter(|it| it.bytes() > 0) {
             self.measured.insert(part.slot, part.bytes());
             part.drop_records();
@@ -125,7 +125,7 @@ impl Fetch {
         let mut first = candidates[0].index;
         let (mut rounds, mut read_bytes) = (Rounds::new(candidates, bytes_max), 0);
         while let Some(round) = rounds.next(read_bytes) {
-            read_bytes += self.ask(parts, &round, Some(first), wanted).await?;
+            read_bytes += self.call_owners(parts, &round, Some(first), wanted).await?;
             if parts[first].read().is_some_and(|it| it.needed_bytes > 0) {
                 break;
             }
@@ -154,9 +154,9 @@ impl Fetch {
         wanted: Wanted,
     ) -> Result<(), SessionError> {
         let mut read_bytes: usize = parts.iter().map(|it| it.bytes() as usize).sum();
-        let room = bytes_max.saturating_sub(read_bytes);
+        let remaining_bytes = bytes_max.saturating_sub(read_bytes);
         let awaited = self.candidates(parts, |it| it.awaited_since().is_some());
-        let fits = |it: &Candidate| is_worth_reading(it.bytes_max, room, bytes_max);
+        let fits = |it: &Candidate| is_worth_reading(it.bytes_max, remaining_bytes, bytes_max);
         if !awaited.iter().any(fits) || !self.wait_for_loads(parts).await {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl Fetch {
         }
         let mut rounds = Rounds::new(awaited, bytes_max);
         while let Some(round) = rounds.next(read_bytes) {
-            read_bytes += self.ask(parts, &round, None, wanted).await?;
+            read_bytes += self.call_owners(parts, &round, None, wanted).await?;
         }
         Ok(())
     }
@@ -179,7 +179,7 @@ impl Fetch {
     }
 
     /// Calls the owners concurrently, and returns the number of bytes found. `first` gets at least one batch.
-    async fn ask(
+    async fn call_owners(
         &mut self,
         parts: &mut [Part],
         round: &[Candidate],
@@ -235,11 +235,11 @@ impl Fetch {
 }
 
 /// Drops the records that no longer fit because of the first partition's oversized batch.
-fn trim(parts: &mut [Part], mut room: u64) {
+fn trim(parts: &mut [Part], mut remaining_bytes: u64) {
     for (index, part) in parts.iter_mut().enumerate() {
-        if index > 0 && part.bytes() > room {
+        if index > 0 && part.bytes() > remaining_bytes {
             part.drop_records();
         }
-        room = room.saturating_sub(part.bytes());
+        remaining_bytes = remaining_bytes.saturating_sub(part.bytes());
     }
 }

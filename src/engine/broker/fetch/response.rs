@@ -39,7 +39,7 @@ impl Fetch {
             if !is_incremental {
                 parts = with_quiet(session, std::mem::take(&mut parts), isolation);
             }
-            parts.retain(|part| answer(session, part, is_incremental));
+            parts.retain(|part| update_for_response(session, part, is_incremental));
         })?;
         self.count_traffic(&parts, charge);
         let (mut read_replicas, mut diverging_epochs) = (BTreeMap::new(), BTreeMap::new());
@@ -58,7 +58,9 @@ impl Fetch {
         match without_id {
             Some(session) => {
                 let cores = broker.shard.connection_cores();
-                broker.kept_sessions.keep(charge.usage(), session, cores);
+                broker
+                    .sessionless_cache
+                    .keep(charge.usage(), session, cores);
             }
             None => broker.record_fetch_session(charge.usage(), session_id),
         }
@@ -110,7 +112,7 @@ fn with_quiet(session: &Session, due: Vec<Part>, isolation: Isolation) -> Vec<Pa
 }
 
 /// Returns whether the response includes the partition.
-fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
+fn update_for_response(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
     let info = part.read().map(|it| it.read.info);
     let outcome = FetchOutcome {
         high_watermark: info.map_or(Offset::UNKNOWN, |it| it.high_watermark),
@@ -124,7 +126,7 @@ fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
     if stays_here && info.map(Status::Quiet) == Some(part.status(session)) {
         session.watch.settle(part.slot);
     }
-    session.answer(part.slot, &outcome, is_incremental)
+    session.update_for_response(part.slot, &outcome, is_incremental)
 }
 
 /// Groups adjacent partitions of the same topic under one topic entry.

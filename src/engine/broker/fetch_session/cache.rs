@@ -23,7 +23,7 @@ pub(in crate::broker) struct Session {
     /// The inputs that the partitions' targets were derived from.
     pub resolution: Option<Resolution>,
     slots: HashMap<PartitionKey, Slot>,
-    next_turn: u64,
+    next_order: u64,
 }
 
 /// A partition's last request parameters, and the offsets last sent to the client.
@@ -32,7 +32,7 @@ pub(in crate::broker) struct CachedPartition {
     pub request: FetchPartition,
     pub target: Result<Target, ResponseError>,
     /// Partitions are fetched in this order.
-    pub turn: u64,
+    pub order: u64,
     /// The last value sent to the client; -1 before the first response and after an error.
     high_watermark: Offset,
     log_start_offset: Offset,
@@ -78,7 +78,7 @@ impl Session {
             watch: WatchSet::default(),
             resolution: None,
             slots: HashMap::new(),
-            next_turn: 0,
+            next_order: 0,
         }
     }
 
@@ -89,7 +89,7 @@ impl Session {
     /// All partitions, in the order in which they are fetched.
     pub fn in_order(&self) -> Vec<Slot> {
         let mut slots: Vec<Slot> = self.partitions.iter().map(|(slot, _)| slot).collect();
-        slots.sort_by_key(|slot| self.partitions[*slot].turn);
+        slots.sort_by_key(|slot| self.partitions[*slot].order);
         slots
     }
 
@@ -110,7 +110,7 @@ impl Session {
         let slot = self.partitions.insert(CachedPartition {
             request,
             target: Err(ResponseError::UnknownTopicOrPartition),
-            turn: 0,
+            order: 0,
             high_watermark: Offset::UNKNOWN,
             log_start_offset: Offset::UNKNOWN,
         });
@@ -123,16 +123,16 @@ impl Session {
     /// Replaces the partitions with those of a full request. A duplicate keeps its first position and takes its last
     /// parameters.
     pub(super) fn replace_all(&mut self, requests: Vec<FetchPartition>) {
-        let first_turn = self.next_turn;
+        let first_order = self.next_order;
         (self.partitions).reserve_exact(requests.len().saturating_sub(self.len()));
         for request in requests {
             let slot = self.put(request);
-            if self.partitions[slot].turn < first_turn {
+            if self.partitions[slot].order < first_order {
                 self.move_to_end(slot);
             }
         }
         self.slots.retain(|_, slot| {
-            let is_named = self.partitions[*slot].turn >= first_turn;
+            let is_named = self.partitions[*slot].order >= first_order;
             if !is_named {
                 self.partitions.remove(*slot);
                 self.watch.remove(*slot);
@@ -180,7 +180,12 @@ impl Session {
     /// Returns whether the response includes the partition, and records what is sent. A partition that returns records
     /// in an incremental response moves to the end of the order, so that the size limit affects another partition next
     /// time.
-    pub fn answer(&mut self, slot: Slot, outcome: &FetchOutcome, is_incremental: bool) -> bool {
+    pub fn update_for_response(
+        &mut self,
+        slot: Slot,
+        outcome: &FetchOutcome,
+        is_incremental: bool,
+    ) -> bool {
         let cached = &mut self.partitions[slot];
         let is_included = !is_incremental || cached.must_respond(outcome);
         cached.note(outcome);
@@ -191,7 +196,7 @@ impl Session {
     }
 
     fn move_to_end(&mut self, slot: Slot) {
-        self.partitions[slot].turn = self.next_turn;
-        self.next_turn += 1;
+        self.partitions[slot].order = self.next_order;
+        self.next_order += 1;
     }
 }

@@ -8,17 +8,17 @@ use crate::net::usage::ConnectionUsage;
 
 /// Limits the sessionless fetch state of one shard. Clones share the limit.
 #[derive(Debug, Clone)]
-pub(in crate::broker) struct KeptSessions {
+pub(in crate::broker) struct SessionlessCache {
     partitions: Rc<Cell<usize>>,
     partitions_max: usize,
 }
 
-struct Kept {
+struct SessionlessEntry {
     session: Box<Session>,
     _counted: Counted,
 }
 
-/// One session's contribution to [`KeptSessions::partitions`].
+/// One session's contribution to [`SessionlessCache::partitions`].
 struct Counted(Rc<Cell<usize>>, usize);
 
 impl Drop for Counted {
@@ -27,7 +27,7 @@ impl Drop for Counted {
     }
 }
 
-impl KeptSessions {
+impl SessionlessCache {
     pub fn new(partitions_max: usize) -> Self {
         Self {
             partitions: Rc::default(),
@@ -40,11 +40,18 @@ impl KeptSessions {
         if self.partitions.get() + session.len() <= self.partitions_max * cores {
             self.partitions.update(|it| it + session.len());
             let _counted = Counted(Rc::clone(&self.partitions), session.len());
-            (usage.last_fetch).replace(Some(Box::new(Kept { session, _counted })));
+            (usage.last_fetch).replace(Some(Box::new(SessionlessEntry { session, _counted })));
         }
     }
 
     pub fn take(usage: &ConnectionUsage) -> Option<Box<Session>> {
-        Some(usage.last_fetch.take()?.downcast::<Kept>().ok()?.session)
+        Some(
+            usage
+                .last_fetch
+                .take()?
+                .downcast::<SessionlessEntry>()
+                .ok()?
+                .session,
+        )
     }
 }

@@ -16,7 +16,7 @@ fn later(ms: i64) -> TimestampMs {
 }
 
 /// Partition `partition` of topic 1, by id, from `offset` on.
-fn ask(partition: i32, offset: i64) -> FetchPartition {
+fn fetch_partition(partition: i32, offset: i64) -> FetchPartition {
     FetchPartition {
         topic: None,
         topic_id: topic_id(1),
@@ -33,7 +33,7 @@ fn by_name(name: &str, partition: i32) -> FetchPartition {
     FetchPartition {
         topic: Some(Arc::from(name)),
         topic_id: TopicId::ZERO,
-        ..ask(partition, 0)
+        ..fetch_partition(partition, 0)
     }
 }
 
@@ -135,7 +135,7 @@ impl Shard {
         let is_incremental = context.fetch.is_incremental();
         let session = self.cache.session_of(&mut context.fetch)?;
         let outcomes = session.in_order().into_iter().zip(outcomes);
-        let answer = |(slot, outcome)| session.answer(slot, outcome, is_incremental);
+        let answer = |(slot, outcome)| session.update_for_response(slot, outcome, is_incremental);
         let included = outcomes.map(answer).collect();
         let draw = || {
             self.draws += 1;
@@ -154,7 +154,10 @@ impl Shard {
     }
 
     fn open_as(&mut self, count: i32, from_follower: bool, now: TimestampMs) -> i32 {
-        let mut request = request((0, 0), (0..count).map(|index| ask(index, 0)).collect());
+        let mut request = request(
+            (0, 0),
+            (0..count).map(|index| fetch_partition(index, 0)).collect(),
+        );
         request.from_follower = from_follower;
         self.fetch(request, QUIET, now).expect("a full fetch").0
     }
@@ -168,13 +171,20 @@ fn numbers(partitions: &[FetchPartition]) -> Vec<i32> {
 fn a_full_fetch_opens_a_session_and_an_empty_incremental_one_fetches_it_all() {
     let mut shard = Shard::new(10);
     let (id, _) = shard
-        .fetch(request((0, 0), vec![ask(0, 5), ask(1, 7)]), QUIET, START)
+        .fetch(
+            request((0, 0), vec![fetch_partition(0, 5), fetch_partition(1, 7)]),
+            QUIET,
+            START,
+        )
         .expect("a full fetch");
     assert_ne!(id, NO_SESSION);
     let context = shard.begin(request((id, 1), vec![]), START);
     let context = context.expect("the epoch is the expected one");
     assert!(context.fetch.is_incremental());
-    assert_eq!(context.partitions, [ask(0, 5), ask(1, 7)]);
+    assert_eq!(
+        context.partitions,
+        [fetch_partition(0, 5), fetch_partition(1, 7)]
+    );
     let answer = shard.finish(context, &[QUIET, QUIET], START);
     assert_eq!(
         answer,
@@ -191,7 +201,11 @@ fn a_final_epoch_fetches_without_a_session_and_closes_the_old_one() {
     let mut shard = Shard::new(10);
     let id = shard.open(2, START);
     let (none, partitions) = shard
-        .fetch(request((id, FINAL_EPOCH), vec![ask(0, 5)]), QUIET, START)
+        .fetch(
+            request((id, FINAL_EPOCH), vec![fetch_partition(0, 5)]),
+            QUIET,
+            START,
+        )
         .expect("a full fetch");
     assert_eq!((none, numbers(&partitions)), (NO_SESSION, vec![0]));
     assert!(shard.cache.is_empty());
@@ -205,7 +219,11 @@ fn a_full_fetch_with_an_id_replaces_that_session() {
     let mut shard = Shard::new(10);
     let first = shard.open(2, START);
     let (second, _) = shard
-        .fetch(request((first, 0), vec![ask(0, 0)]), QUIET, START)
+        .fetch(
+            request((first, 0), vec![fetch_partition(0, 0)]),
+            QUIET,
+            START,
+        )
         .expect("a full fetch");
     assert_ne!(first, second);
     assert_eq!(shard.cache.len(), 1);
@@ -273,7 +291,7 @@ fn sessions_by_name_tell_topics_apart() {
 }
 
 #[test]
-fn an_answer_names_what_has_something_to_say() {
+fn an_incremental_response_includes_only_partitions_with_updates() {
     let with = |change: fn(&mut FetchOutcome)| {
         let mut outcome = QUIET;
         change(&mut outcome);
@@ -326,14 +344,14 @@ fn an_answer_names_what_has_something_to_say() {
 }
 
 #[test]
-fn the_end_of_an_error_is_told_even_if_nothing_else_changed() {
+fn a_cleared_error_is_reported_even_if_nothing_else_changed() {
     let error = FetchOutcome {
         has_error: true,
         ..QUIET
     };
     let mut shard = Shard::new(10);
     let (id, _) = shard
-        .fetch(request((0, 0), vec![ask(0, 0)]), error, START)
+        .fetch(request((0, 0), vec![fetch_partition(0, 0)]), error, START)
         .expect("a full fetch");
     for (epoch, outcome, included) in [
         (1, QUIET, true),
@@ -354,7 +372,11 @@ fn the_newest_request_decides_the_offset() {
     let id = shard.open(2, START);
     // The client requests offset 50. The response's records do not advance that offset.
     shard
-        .fetch(request((id, 1), vec![ask(1, 50)]), RECORDS, START)
+        .fetch(
+            request((id, 1), vec![fetch_partition(1, 50)]),
+            RECORDS,
+            START,
+        )
         .expect("incremental");
     let context = shard.begin(request((id, 2), vec![]), START);
     let offsets: Vec<_> = context
@@ -372,7 +394,7 @@ fn an_older_request_that_finishes_late_is_refused() {
     let id = shard.open(1, START);
     let first = shard.begin(request((id, 1), vec![]), START);
     let first = first.expect("incremental");
-    let second = shard.begin(request((id, 2), vec![ask(0, 9)]), START);
+    let second = shard.begin(request((id, 2), vec![fetch_partition(0, 9)]), START);
     let second = second.expect("the next epoch");
     assert_eq!(
         shard.finish(first, &[RECORDS], START),
@@ -399,10 +421,20 @@ fn a_session_that_was_closed_meanwhile_is_not_found() {
 fn partitions_are_added_changed_and_forgotten() {
     let mut shard = Shard::new(10);
     let id = shard.open(3, START);
-    let mut next = request((id, 1), vec![ask(7, 70), ask(1, 11)]);
+    let mut next = request(
+        (id, 1),
+        vec![fetch_partition(7, 70), fetch_partition(1, 11)],
+    );
     next.forgotten = vec![forget(0), forget(99)];
     let context = shard.begin(next, START).expect("incremental");
-    assert_eq!(context.partitions, [ask(1, 11), ask(2, 0), ask(7, 70)]);
+    assert_eq!(
+        context.partitions,
+        [
+            fetch_partition(1, 11),
+            fetch_partition(2, 0),
+            fetch_partition(7, 70)
+        ]
+    );
     assert_eq!(shard.cache.partition_count(), 3);
     let answer = shard.finish(context, &[QUIET; 3], START).expect("it lives");
     assert_eq!(
@@ -416,7 +448,7 @@ fn partitions_are_added_changed_and_forgotten() {
 fn a_partition_that_is_changed_and_forgotten_at_once_is_gone() {
     let mut shard = Shard::new(10);
     let id = shard.open(2, START);
-    let mut next = request((id, 1), vec![ask(0, 5)]);
+    let mut next = request((id, 1), vec![fetch_partition(0, 5)]);
     next.forgotten = vec![forget(0)];
     let context = shard.begin(next, START).expect("incremental");
     assert_eq!(numbers(&context.partitions), [1]);
@@ -435,7 +467,7 @@ fn a_session_without_partitions_is_closed() {
 }
 
 #[test]
-fn what_got_records_goes_to_the_end() {
+fn a_partition_that_returned_records_moves_to_the_end() {
     let mut shard = Shard::new(10);
     let id = shard.open(3, START);
     let context = shard.begin(request((id, 1), vec![]), START);
@@ -454,14 +486,18 @@ fn what_got_records_goes_to_the_end() {
 }
 
 #[test]
-fn a_partition_named_twice_counts_once_with_its_last_word() {
+fn a_duplicate_partition_counts_once_with_its_last_parameters() {
     let mut shard = Shard::new(10);
     for epoch in [INITIAL_EPOCH, FINAL_EPOCH] {
-        let asked = vec![ask(0, 1), ask(1, 2), ask(0, 3)];
+        let asked = vec![
+            fetch_partition(0, 1),
+            fetch_partition(1, 2),
+            fetch_partition(0, 3),
+        ];
         let (_, partitions) = shard
             .fetch(request((0, epoch), asked), QUIET, START)
             .expect("a full fetch");
-        assert_eq!(partitions, [ask(0, 3), ask(1, 2)]);
+        assert_eq!(partitions, [fetch_partition(0, 3), fetch_partition(1, 2)]);
     }
     assert_eq!(shard.cache.partition_count(), 2);
 }
@@ -544,7 +580,10 @@ fn the_partitions_of_all_sessions_are_limited() {
     shard.cache.partitions_max = 10;
     let id = shard.open(8, START);
     assert_eq!(shard.open(3, START), NO_SESSION, "11 in all");
-    let grown = request((id, 1), (100..103).map(|index| ask(index, 0)).collect());
+    let grown = request(
+        (id, 1),
+        (100..103).map(|index| fetch_partition(index, 0)).collect(),
+    );
     let found = shard.begin(grown, START);
     assert_eq!(found.err(), Some(SessionError::IdNotFound));
     assert_eq!((shard.cache.len(), shard.cache.partition_count()), (0, 0));
@@ -561,7 +600,10 @@ fn unused_sessions_give_their_partitions_to_new_and_growing_ones() {
     let now = later(EVICTION_AGE_MS + 1);
     let id = shard.open(6, now);
     assert_eq!((shard.cache.len(), shard.cache.partition_count()), (2, 9));
-    let grown = request((id, 1), (100..104).map(|index| ask(index, 0)).collect());
+    let grown = request(
+        (id, 1),
+        (100..104).map(|index| fetch_partition(index, 0)).collect(),
+    );
     assert!(shard.begin(grown, now).is_ok());
     assert_eq!((shard.cache.len(), shard.cache.partition_count()), (1, 10));
 }
@@ -605,7 +647,7 @@ proptest! {
     /// A correct client learns of every record and high watermark, whichever partitions it adds and forgets, and
     /// whichever responses are lost (it then starts over).
     #[test]
-    fn a_client_learns_all_that_happens(
+    fn a_client_sees_every_record_and_high_watermark(
         steps in prop::collection::vec((0_u8..6, 0_usize..6, 1_i64..4), 1..80),
     ) {
         let mut shard = Shard::new(2);
@@ -634,9 +676,9 @@ proptest! {
             }
             let full = session.1 == INITIAL_EPOCH;
             let asked: Vec<_> = if full {
-                known.iter().map(|(number, one)| ask(*number, one.offset)).collect()
+                known.iter().map(|(number, one)| fetch_partition(*number, one.offset)).collect()
             } else {
-                changed.iter().map(|number| ask(*number, known[number].offset)).collect()
+                changed.iter().map(|number| fetch_partition(*number, known[number].offset)).collect()
             };
             let mut fetch = request(session, asked);
             if !full {
@@ -692,7 +734,7 @@ proptest! {
 #[test]
 fn a_session_moves_to_a_shard_that_has_a_slot_and_not_its_id() {
     let open = |shard: &mut Shard| {
-        let full = request((NO_SESSION, INITIAL_EPOCH), vec![ask(0, 5)]);
+        let full = request((NO_SESSION, INITIAL_EPOCH), vec![fetch_partition(0, 5)]);
         shard.fetch(full, QUIET, START).unwrap().0
     };
     let mut from = Shard::new(1);
@@ -709,5 +751,5 @@ fn a_session_moves_to_a_shard_that_has_a_slot_and_not_its_id() {
     assert_eq!(free.cache.attach(&mut detached, START), Some(vec![id]));
     assert_eq!(free.cache.partition_count(), 1);
     let next = free.fetch(request((id, 1), Vec::new()), QUIET, START);
-    assert_eq!(next, Ok((id, vec![ask(0, 5)])));
+    assert_eq!(next, Ok((id, vec![fetch_partition(0, 5)])));
 }

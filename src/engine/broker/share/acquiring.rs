@@ -60,7 +60,7 @@ struct Pass {
     /// The partitions that had no records at their last call.
     empty: BTreeSet<Slot>,
     /// Where the next fetch starts: the first non-empty partition, or its successor if it returned records.
-    next_turn: Option<Slot>,
+    next_start: Option<Slot>,
 }
 
 impl Fetch<'_> {
@@ -153,7 +153,7 @@ impl Fetch<'_> {
             if is_over && bytes_min.take().is_none() {
                 session
                     .rotation
-                    .store(pass.next_turn.unwrap_or(first), Ordering::Relaxed);
+                    .store(pass.next_start.unwrap_or(first), Ordering::Relaxed);
                 return;
             }
             if is_over {
@@ -168,7 +168,7 @@ impl Fetch<'_> {
 
     /// Resolves with `None` once the fetch is interrupted.
     async fn interruption<T>(&self) -> Option<T> {
-        if !self.interrupted.is_rung() {
+        if !self.interrupted.is_notified() {
             self.charge.interrupted().await;
         }
         None
@@ -218,7 +218,7 @@ impl Fetch<'_> {
         let deadline = monotonic_now() + PENDING_WAIT;
         loop {
             slots = self
-                .ask_owners(&mut call, slots, watching, partitions, &mut pass)
+                .acquire_from_owners(&mut call, slots, watching, partitions, &mut pass)
                 .await;
             let is_partial = call.demand.has_records && !call.is_satisfied();
             if slots.is_empty() || !is_partial || monotonic_now() >= deadline {
@@ -234,14 +234,14 @@ impl Fetch<'_> {
                 .get(&self.session.partitions[slot])
                 .is_some_and(|it| !it.acquired.is_empty())
         };
-        pass.next_turn = next.map(|slot| slot + usize::from(was_served(*slot)));
+        pass.next_start = next.map(|slot| slot + usize::from(was_served(*slot)));
         pass.is_due |= call.is_satisfied();
         pass
     }
 
     /// Calls the owners sequentially, because they share the limits and no acquired record may be left out of the
     /// response. Returns the partitions that are about to deliver.
-    async fn ask_owners(
+    async fn acquire_from_owners(
         &self,
         call: &mut Acquire,
         mut rest: Vec<Slot>,
@@ -254,7 +254,7 @@ impl Fetch<'_> {
         while let Some(owner) = rest
             .first()
             .map(|it| shard.owner_of(keys[*it]))
-            .filter(|_| !call.is_satisfied() && !call.is_held_up && !self.interrupted.is_rung())
+            .filter(|_| !call.is_satisfied() && !call.is_held_up && !self.interrupted.is_notified())
         {
             let is_its = |it: &mut Slot| shard.owner_of(keys[*it]) == owner;
             let slots: Vec<Slot> = rest.extract_if(.., is_its).collect();

@@ -22,7 +22,7 @@ use crate::broker::errors::{ResponseError, text};
 use crate::broker::members::owned;
 use crate::broker::{Broker, key_of};
 use crate::shard::messages::PartitionKey;
-use crate::shard::watermarks::ask_leaders;
+use crate::shard::watermarks::query_leaders;
 use ringmain_base::{NodeId, Offset};
 use ringmain_coordinator::GroupError;
 use ringmain_coordinator::share::messages::Position;
@@ -60,7 +60,7 @@ pub(in crate::broker) async fn describe(
     }
     let ranges: HashMap<_, _> = match version {
         0 => HashMap::new(),
-        _ => ask_leaders(&broker.shard, by_leader)
+        _ => query_leaders(&broker.shard, by_leader)
             .await
             .into_iter()
             .collect(),

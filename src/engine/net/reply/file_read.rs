@@ -47,7 +47,7 @@ impl<F: DiskFile> FileRead<F> {
         (range.end - range.start).min(bytes_max - range.start % DISK_BLOCK_BYTES as u64) as usize
     }
 
-    /// An urgent read does not queue in the disk's scheduler. If `turns` is given, the read first acquires a permit
+    /// An urgent read does not queue in the disk's scheduler. If `limiter` is given, the read first acquires a permit
     /// from it.
     pub fn start(
         file: &F::Shared,
@@ -55,15 +55,15 @@ impl<F: DiskFile> FileRead<F> {
         len: usize,
         charge: &ReplyCharge,
         is_urgent: bool,
-        turns: Option<Semaphore>,
+        limiter: Option<Semaphore>,
     ) -> io::Result<Self> {
         let (own, permits) = (F::from_shared(file)?, charge.read_permits());
         let scheduler = F::scheduler_of(file);
         let task = executor::spawn_local(async move {
-            let _own_turn = OptionFuture::from(turns.map(|it| it.acquire(1))).await;
+            let _limiter_permit = OptionFuture::from(limiter.map(|it| it.acquire(1))).await;
             let is_urgent = || is_urgent;
             let account = scheduler.account(IoClass::CatchUp, &is_urgent);
-            let _turn = account.read(len).await;
+            let _io_permit = account.read(len).await;
             let _permit = permits.acquire(1).await;
             own.read_at(position, len).await
         });

@@ -17,15 +17,15 @@ use ringmain_io::local::Semaphore;
 const READS_AT_A_TIME: usize = 8;
 
 /// A client may have a second fetch in flight, for other partitions.
-const KEPT_RESPONSES: u64 = 2;
-const KEPT_TIME: Duration = Duration::from_secs(1);
+const RETAINED_RESPONSES: u64 = 2;
+const RETENTION_TIME: Duration = Duration::from_secs(1);
 
 /// The bytes that a connection may prefetch. Bounds the reads that are wasted on an unpredictable client.
 #[derive(Debug, Clone, Copy)]
 struct Credit(u64);
 
 impl Credit {
-    const AT_FIRST: Self = Self(8 << 20);
+    const INITIAL: Self = Self(8 << 20);
     /// A smaller credit is not worth a read.
     const USEFUL_BYTES_MIN: u64 = 1 << 20;
 
@@ -75,7 +75,7 @@ pub struct Prefetch<F: DiskFile> {
 
 impl<F: DiskFile> Prefetch<F> {
     pub fn new(connection: &ReplyCharge) -> Self {
-        let charge = connection.of_core_alone();
+        let charge = connection.core_only_charge();
         charge.mark_bounded(Bounded::ReadAhead);
         let reads = RefCell::default();
         Self {
@@ -83,7 +83,7 @@ impl<F: DiskFile> Prefetch<F> {
             expected: RefCell::default(),
             response: Cell::new(0),
             taken_bytes: Cell::new(0),
-            credit: Cell::new(Credit::AT_FIRST),
+            credit: Cell::new(Credit::INITIAL),
             in_flight: Semaphore::new(READS_AT_A_TIME),
             expiry: Cell::new(None),
         }
@@ -110,7 +110,7 @@ impl<F: DiskFile> Prefetch<F> {
             return;
         }
         let bytes_max = self.credit.get().usable_bytes();
-        let mut room = bytes_max.min(charge.prefetch_room() as u64);
+        let mut remaining_bytes = bytes_max.min(charge.prefetch_capacity() as u64);
         let mut started = Vec::new();
         for extent in &expected {
             let Extent::File {
@@ -135,22 +135,22 @@ impl<F: DiskFile> Prefetch<F> {
                     continue;
                 }
                 let len = FileRead::<F>::len_from(file, position..end, FILE_READ_BYTES);
-                let Some(left) = room.checked_sub(len as u64) else {
+                let Some(left) = remaining_bytes.checked_sub(len as u64) else {
                     break;
                 };
-                let turns = Some(self.in_flight.clone());
-                let Ok(read) = FileRead::start(file, position, len, charge, false, turns) else {
+                let limiter = Some(self.in_flight.clone());
+                let Ok(read) = FileRead::start(file, position, len, charge, false, limiter) else {
                     break;
                 };
                 started.push((self.response.get(), read));
                 self.credit.update(|it| it.after_start(len as u64));
-                (room, position) = (left, position + len as u64);
+                (remaining_bytes, position) = (left, position + len as u64);
             }
         }
         self.untaken.change(|reads| reads.extend(started));
         let untaken = Rc::clone(&self.untaken);
         self.expiry.set(Some(executor::spawn_local(async move {
-            executor::sleep(KEPT_TIME).await;
+            executor::sleep(RETENTION_TIME).await;
             untaken.change(VecDeque::clear);
         })));
     }
@@ -161,7 +161,7 @@ impl<F: DiskFile> Prefetch<F> {
         let (response, taken_bytes) = (self.response.get(), self.taken_bytes.take());
         self.response.set(response + 1);
         self.expected.take();
-        let is_recent = |it: &(u64, FileRead<F>)| it.0 + KEPT_RESPONSES > response;
+        let is_recent = |it: &(u64, FileRead<F>)| it.0 + RETAINED_RESPONSES > response;
         self.untaken.change(|reads| reads.retain(is_recent));
         (self.credit).update(|it| it.after_response(read_bytes, taken_bytes));
         (taken_bytes, self.credit.get().usable_bytes())
@@ -176,7 +176,7 @@ mod tests {
 
     /// The bytes that are read ahead for 100 responses, if this percentage of them is used.
     fn prefetched_bytes(used_percent: u64) -> u64 {
-        let (mut credit, mut all) = (Credit::AT_FIRST, 0);
+        let (mut credit, mut all) = (Credit::INITIAL, 0);
         for _ in 0..100 {
             let bytes = credit.usable_bytes();
             credit = credit.after_start(bytes);

@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-use super::{FirstBatch, REFUSAL_KEPT_MS};
+use super::{FirstBatch, REFUSAL_RETENTION_MS};
 use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
 use ringmain_base::{PartitionIndex, TimestampMs};
 use ringmain_protocol::batch::BatchHeader;
@@ -77,7 +77,7 @@ impl EarlyBatches {
             self.expired_at_ms.set(now.0);
             self.refused
                 .borrow_mut()
-                .retain(|_, (_, at)| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS);
+                .retain(|_, (_, at)| at.clamp_and_age_ms(now) < REFUSAL_RETENTION_MS);
         }
     }
 }

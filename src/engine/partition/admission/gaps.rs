@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::{REFUSAL_KEPT_MS, is_retriable};
+use super::{REFUSAL_RETENTION_MS, is_retriable};
 use crate::partition::producers::verification::precedes;
 use crate::partition::{Busy, PartitionError};
 use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
@@ -83,7 +83,7 @@ impl SequenceGaps {
     }
 
     pub(super) fn expire(&mut self, now: TimestampMs) {
-        let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS;
+        let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_RETENTION_MS;
         self.gaps.retain(|_, gap| is_recent(&mut gap.at));
         self.overflowed_at.take_if(|at| !is_recent(at));
     }

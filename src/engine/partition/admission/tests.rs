@@ -43,7 +43,7 @@ fn out_of_order(found: i32) -> PartitionError {
     }
 }
 
-fn with_room() -> Admission {
+fn with_free_budget() -> Admission {
     let mut admission = Admission::default();
     admission.update(0, 1 << 20, START);
     admission
@@ -78,7 +78,7 @@ fn a_new_producer_begins_with_its_lowest_refused_batch() {
         (&[0], ForeignProducer, (0, 7), false, Ok(())),
     ] {
         let (refused, error, (epoch, sequence), has_failed_over, expected) = row.clone();
-        let mut admission = with_room();
+        let mut admission = with_free_budget();
         for &sequence in refused {
             admission.refuse(
                 KEY,
@@ -101,15 +101,15 @@ fn the_batch_behind_a_refused_one_gets_its_error() {
     // The error for sequence 5, the time since, the batch that is out of order, and its response.
     for row in [
         (NotLeader, 0, (0, 6), NotLeader),
-        (NotLeader, REFUSAL_KEPT_MS - 1, (0, 6), NotLeader),
-        (NotLeader, REFUSAL_KEPT_MS, (0, 6), out_of_order(6)),
+        (NotLeader, REFUSAL_RETENTION_MS - 1, (0, 6), NotLeader),
+        (NotLeader, REFUSAL_RETENTION_MS, (0, 6), out_of_order(6)),
         (Stopping, 0, (0, 6), Stopping),
         (NotLeader, 0, (0, 5), out_of_order(5)),
         (NotLeader, 0, (1, 6), out_of_order(6)),
         (ForeignProducer, 0, (0, 6), out_of_order(6)),
     ] {
         let (error, age_ms, (epoch, sequence), expected) = row.clone();
-        let (mut admission, now) = (with_room(), TimestampMs(age_ms));
+        let (mut admission, now) = (with_free_budget(), TimestampMs(age_ms));
         let response =
             admission.refuse(KEY, &header(1, 0, 5), |_| true, error.clone().into(), START);
         assert_eq!(response, error.into(), "{row:?}");
@@ -123,7 +123,7 @@ fn the_batch_behind_a_refused_one_gets_its_error() {
 
 #[test]
 fn no_batch_behind_a_refused_one_is_out_of_order_however_many_were_refused() {
-    let mut admission = with_room();
+    let mut admission = with_free_budget();
     let unremembered = REFUSED_PRODUCERS_PER_CORE_MAX;
     for id in 0..=unremembered {
         admission.refused_early(first(id, 0, 0), START);
@@ -131,7 +131,7 @@ fn no_batch_behind_a_refused_one_is_out_of_order_however_many_were_refused() {
     for (id, now_ms, expected) in [
         (0, 0, PartitionError::from(PartitionError::NotHere)),
         (unremembered, 0, Busy::EarlierBatch.into()),
-        (unremembered, REFUSAL_KEPT_MS, out_of_order(1).into()),
+        (unremembered, REFUSAL_RETENTION_MS, out_of_order(1).into()),
     ] {
         let (later, now) = (header(id as i64, 0, 1), TimestampMs(now_ms));
         admission.update(0, 1 << 20, now);
@@ -146,8 +146,8 @@ fn the_first_early_batch_is_handed_over_once() {
     // The producer of the early batches 3 and 4; topic, producer, epoch and time of the next batch; and the result.
     for row in [
         (1, "t", 1, 0, 0, Some(3)),
-        (1, "t", 1, 0, REFUSAL_KEPT_MS - 1, Some(3)),
-        (1, "t", 1, 0, REFUSAL_KEPT_MS, None),
+        (1, "t", 1, 0, REFUSAL_RETENTION_MS - 1, Some(3)),
+        (1, "t", 1, 0, REFUSAL_RETENTION_MS, None),
         (1, "u", 1, 0, 0, None),
         (1, "t", 2, 0, 0, None),
         (1, "t", 1, 1, 0, None),
@@ -180,11 +180,11 @@ fn a_truncated_batch_is_awaited_only_while_its_producer_may_send_it_again() {
     }
     // The first uncommitted offset that is cut; the log start, epoch and time at the next batch; and the result.
     for row in [
-        (10, 10, 0, REFUSAL_KEPT_MS - 1, Some(3)),
+        (10, 10, 0, REFUSAL_RETENTION_MS - 1, Some(3)),
         (11, 0, 0, 0, None),
         (10, 11, 0, 0, None),
         (10, 0, 1, 0, None),
-        (10, 0, 0, REFUSAL_KEPT_MS, None),
+        (10, 0, 0, REFUSAL_RETENTION_MS, None),
     ] {
         let (from, start, epoch, now_ms, expected) = row;
         let mut truncated = TruncatedBatches::default();
@@ -202,12 +202,12 @@ fn no_batch_overtakes_a_refused_one_however_many_were_refused() {
         send(&mut admission, id, 0).unwrap_err();
     }
     assert_eq!(admission.refusals.len(), REFUSED_PRODUCERS_PER_CORE_MAX);
-    admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS - 1));
+    admission.update(0, 1 << 20, TimestampMs(REFUSAL_RETENTION_MS - 1));
     for id in [unremembered, 0] {
         send(&mut admission, id, 1).unwrap_err();
         send(&mut admission, id, 0).unwrap();
     }
-    admission.update(0, 1 << 20, TimestampMs(REFUSAL_KEPT_MS));
+    admission.update(0, 1 << 20, TimestampMs(REFUSAL_RETENTION_MS));
     send(&mut admission, 1, 7).unwrap();
 }
 

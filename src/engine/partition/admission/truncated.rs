@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use super::{FirstBatch, REFUSAL_KEPT_MS};
+use super::{FirstBatch, REFUSAL_RETENTION_MS};
 use crate::partition::producers::verification::precedes;
 use crate::partition::producers::{ProducerStates, RememberedBatch};
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
@@ -65,7 +65,7 @@ impl TruncatedBatches {
     }
 
     fn expire(&mut self, now: TimestampMs) {
-        let is_old = |at: &mut TimestampMs| at.clamp_and_age_ms(now) >= REFUSAL_KEPT_MS;
+        let is_old = |at: &mut TimestampMs| at.clamp_and_age_ms(now) >= REFUSAL_RETENTION_MS;
         if self.truncated_at.take_if(is_old).is_some() {
             self.batches.clear();
             self.delayed_since.clear();

@@ -21,9 +21,9 @@ const NEARLY_FULL_DIVISOR: usize = 8;
 
 const EXTRAS_FACTOR: usize = 4;
 
-/// Whether a partition with the limit `wanted` is still read when `room` bytes of `limit` remain.
-pub(crate) fn is_worth_reading(wanted: usize, room: usize, limit: usize) -> bool {
-    room > 0 && room >= wanted.min(limit / NEARLY_FULL_DIVISOR)
+/// Whether a partition with the limit `wanted` is still read when `remaining_bytes` bytes of `limit` remain.
+pub(crate) fn is_worth_reading(wanted: usize, remaining_bytes: usize, limit: usize) -> bool {
+    remaining_bytes > 0 && remaining_bytes >= wanted.min(limit / NEARLY_FULL_DIVISOR)
 }
 
 /// A partition that may have records.
@@ -42,7 +42,7 @@ pub(crate) struct Candidate {
 #[derive(Debug)]
 pub(crate) struct Rounds {
     /// The partitions that have not been read yet, in fetch order.
-    unasked: Vec<Candidate>,
+    unread: Vec<Candidate>,
     bytes_max: usize,
     is_first: bool,
     /// How many partitions with known unread records join the next round without a grant. A consumer that is far behind
@@ -53,7 +53,7 @@ pub(crate) struct Rounds {
 impl Rounds {
     pub fn new(candidates: Vec<Candidate>, bytes_max: usize) -> Self {
         Self {
-            unasked: candidates,
+            unread: candidates,
             bytes_max,
             is_first: true,
             extras_max: EXTRAS_FACTOR,
@@ -62,39 +62,40 @@ impl Rounds {
 
     /// Restarts the rounds with a new first partition.
     pub fn restart(&mut self, candidates: Vec<Candidate>) {
-        (self.unasked, self.is_first) = (candidates, true);
+        (self.unread, self.is_first) = (candidates, true);
     }
 
     /// Returns the partitions of the next round, given that earlier rounds have read `read_bytes`.
     pub fn next(&mut self, read_bytes: usize) -> Option<Vec<Candidate>> {
-        let mut room = self.bytes_max.saturating_sub(read_bytes);
+        let mut remaining_bytes = self.bytes_max.saturating_sub(read_bytes);
         let mut count = 0;
-        for candidate in &mut self.unasked {
+        for candidate in &mut self.unread {
             let wanted = match std::mem::take(&mut self.is_first) {
                 true => candidate.bytes_max.max(FIRST_BATCH_BYTES),
-                false if is_worth_reading(candidate.bytes_max, room, self.bytes_max) => {
+                false if is_worth_reading(candidate.bytes_max, remaining_bytes, self.bytes_max) => {
                     candidate.bytes_max
                 }
                 false => break,
             };
-            candidate.granted_bytes = wanted.min(room);
-            room -= candidate.granted_bytes;
+            candidate.granted_bytes = wanted.min(remaining_bytes);
+            remaining_bytes -= candidate.granted_bytes;
             count += 1;
         }
         if count == 0 {
-            self.unasked.retain(|it| it.is_unknown);
+            self.unread.retain(|it| it.is_unknown);
         }
-        if count == 0 || count == self.unasked.len() {
-            return Some(std::mem::take(&mut self.unasked)).filter(|it| !it.is_empty());
+        if count == 0 || count == self.unread.len() {
+            return Some(std::mem::take(&mut self.unread)).filter(|it| !it.is_empty());
         }
-        let mut owners: Vec<_> = self.unasked[..count].iter().map(|it| it.owner).collect();
+        let mut owners: Vec<_> = self.unread[..count].iter().map(|it| it.owner).collect();
         owners.sort_unstable();
-        let mut places = 0..count.saturating_add(self.extras_max);
+        let mut round_slots = 0..count.saturating_add(self.extras_max);
         self.extras_max = self.extras_max.saturating_mul(EXTRAS_FACTOR);
-        let is_asked = |it: &mut Candidate| {
-            owners.binary_search(&it.owner).is_ok() && (places.next().is_some() || it.is_unknown)
+        let is_in_round = |it: &mut Candidate| {
+            owners.binary_search(&it.owner).is_ok()
+                && (round_slots.next().is_some() || it.is_unknown)
         };
-        Some(self.unasked.extract_if(.., is_asked).collect())
+        Some(self.unread.extract_if(.., is_in_round).collect())
     }
 }
 
@@ -123,51 +124,57 @@ mod tests {
             granted_bytes: 0,
         };
         let mut rounds = Rounds::new((0..available.len()).map(candidate).collect(), bytes_max);
-        let (mut read, mut asked) = (BTreeMap::new(), Vec::new());
+        let (mut read, mut called_owners) = (BTreeMap::new(), Vec::new());
         while let Some(round) = rounds.next(read.values().sum()) {
-            let mut rooms = BTreeMap::<_, usize>::new();
+            let mut remaining_by_owner = BTreeMap::<_, usize>::new();
             for it in round {
-                let room = rooms.entry(it.owner).or_default();
-                *room += it.granted_bytes;
-                let bytes = available[it.index].min(it.bytes_max).min(*room);
-                *room -= bytes;
+                let remaining_bytes = remaining_by_owner.entry(it.owner).or_default();
+                *remaining_bytes += it.granted_bytes;
+                let bytes = available[it.index].min(it.bytes_max).min(*remaining_bytes);
+                *remaining_bytes -= bytes;
                 read.insert(it.index, bytes);
             }
-            asked.push(rooms.into_keys().collect());
+            called_owners.push(remaining_by_owner.into_keys().collect());
         }
-        (read, asked)
+        (read, called_owners)
     }
 
     #[test]
-    fn a_small_fetch_that_is_far_behind_asks_one_of_64_owners() {
-        let (read, asked) = fetch(&[100 * MIB; 128], 64, MIB, false);
+    fn a_small_fetch_that_is_far_behind_calls_one_of_64_owners() {
+        let (read, called_owners) = fetch(&[100 * MIB; 128], 64, MIB, false);
         assert_eq!(read, BTreeMap::from([(0, MIB), (64, 0)]));
-        assert_eq!(asked, [[ShardId(0)]]);
+        assert_eq!(called_owners, [[ShardId(0)]]);
     }
 
     #[test]
-    fn partitions_that_are_behind_are_asked_as_far_as_the_response_has_room() {
+    fn lagging_partitions_are_read_until_the_response_is_full() {
         assert_eq!(fetch(&[100 * MIB; 3_000], 1, MIB, false).0.len(), 5);
-        let (read, asked) = fetch(&[1_000; 3_000], 1, MIB, false);
-        assert_eq!((read.values().sum::<usize>(), asked.len()), (MIB, 5));
+        let (read, called_owners) = fetch(&[1_000; 3_000], 1, MIB, false);
+        assert_eq!(
+            (read.values().sum::<usize>(), called_owners.len()),
+            (MIB, 5)
+        );
     }
 
     #[test]
-    fn default_limits_ask_all_owners_in_one_round() {
-        let (read, asked) = fetch(&[12_000; 200], 8, 50 * MIB, true);
-        assert_eq!((read.values().sum::<usize>(), asked.len()), (2_400_000, 1));
+    fn default_limits_call_all_owners_in_one_round() {
+        let (read, called_owners) = fetch(&[12_000; 200], 8, 50 * MIB, true);
+        assert_eq!(
+            (read.values().sum::<usize>(), called_owners.len()),
+            (2_400_000, 1)
+        );
     }
 
     proptest! {
         #[test]
-        fn each_owner_is_asked_once_and_together_they_stay_within_the_limit(
+        fn each_owner_is_called_once_and_the_total_stays_within_the_limit(
             available in prop::collection::vec(prop_oneof![Just(0), 0..3 * MIB], 1..100),
             owner_count in 1_usize..40,
             bytes_max in 0..60 * MIB,
         ) {
-            let (read, asked) = fetch(&available, owner_count, bytes_max, true);
+            let (read, called_owners) = fetch(&available, owner_count, bytes_max, true);
             prop_assert_eq!(read.len(), available.len());
-            prop_assert_eq!(asked.concat().len(), owner_count.min(available.len()));
+            prop_assert_eq!(called_owners.concat().len(), owner_count.min(available.len()));
             prop_assert!(read.values().sum::<usize>() <= bytes_max);
             prop_assert_eq!(read[&0], available[0].min(MIB).min(bytes_max));
         }

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_answers_for_other_offsets_until_the_partition_changes() {
+    fn a_cached_read_covers_other_offsets_until_the_partition_changes() {
         use Status::{Behind, Quiet, Unknown};
         let mut set = WatchSet::default();
         set.reset(0);

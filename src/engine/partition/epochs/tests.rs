@@ -214,7 +214,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_text_never_panics(text in "[0-9 \n-]{0,60}") {
+    fn arbitrary_text_never_panics(text in "[0-9 \n-]{0,60}") {
         let _ = LeaderEpochs::decode(&text);
     }
 }

@@ -21,10 +21,10 @@ fn partition() -> (PartitionState, LeaderEpochs) {
 }
 
 #[test]
-fn special_timestamps_are_answered_by_version() {
+fn special_timestamps_are_resolved_by_version() {
     let (state, epochs) = partition();
     let answer = |offset, epoch| {
-        Ok(Plan::Answer(ListedOffset {
+        Ok(Plan::Resolved(ListedOffset {
             timestamp: TimestampMs::NONE,
             offset: Offset(offset),
             leader_epoch: LeaderEpoch(epoch),
@@ -42,9 +42,9 @@ fn special_timestamps_are_answered_by_version() {
         (-4, 7, unsupported(-4, 7)),
         (-4, 8, answer(10, 2)),
         (-5, 8, unsupported(-5, 8)),
-        (-5, 9, Ok(Plan::Answer(ListedOffset::NONE))),
+        (-5, 9, Ok(Plan::Resolved(ListedOffset::NONE))),
         (-6, 10, unsupported(-6, 10)),
-        (-6, 11, Ok(Plan::Answer(ListedOffset::NONE))),
+        (-6, 11, Ok(Plan::Resolved(ListedOffset::NONE))),
         (i64::MIN, 10, unsupported(i64::MIN, 10)),
         (
             0,
@@ -72,11 +72,11 @@ fn special_timestamps_are_answered_by_version() {
 fn a_follower_sees_the_log_end_as_latest() {
     let (state, epochs) = partition();
     let found = plan(-1, 5, LeaderEpoch(5), Isolation::LogEnd, &state, &epochs);
-    assert!(matches!(found, Ok(Plan::Answer(listed)) if listed.offset == Offset(30)));
+    assert!(matches!(found, Ok(Plan::Resolved(listed)) if listed.offset == Offset(30)));
 }
 
 #[test]
-fn a_stale_epoch_is_fenced_before_anything_is_answered() {
+fn a_stale_epoch_is_fenced_before_any_lookup() {
     let (state, epochs) = partition();
     let found = plan(
         -2,

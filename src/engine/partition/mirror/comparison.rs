@@ -25,7 +25,7 @@ pub struct Fingerprint {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Likeness {
+pub enum BatchMatch {
     Same,
     /// Both may be compacted forms of the same batch.
     Compacted,
@@ -56,20 +56,20 @@ impl Fingerprint {
     }
 
     /// Whether compaction has removed records from the batch.
-    pub fn is_thinned(&self) -> bool {
+    pub fn has_removed_records(&self) -> bool {
         i64::from(self.records) <= self.last_offset.0 - self.base_offset.0
     }
 
-    pub fn likeness(&self, other: &Self) -> Likeness {
+    pub fn match_with(&self, other: &Self) -> BatchMatch {
         let origin = |it: &Self| (it.base_offset, it.last_offset, it.producer);
         let is_rewritten =
-            |it: &Self| it.is_thinned() || Attributes(it.attributes).has_delete_horizon();
+            |it: &Self| it.has_removed_records() || Attributes(it.attributes).has_delete_horizon();
         if self == other {
-            Likeness::Same
+            BatchMatch::Same
         } else if origin(self) == origin(other) && (is_rewritten(self) || is_rewritten(other)) {
-            Likeness::Compacted
+            BatchMatch::Compacted
         } else {
-            Likeness::Different
+            BatchMatch::Different
         }
     }
 }
@@ -117,14 +117,14 @@ pub fn compare(
             (Some(one), Some(other)) if one.base_offset == other.base_offset => {
                 let [our, their] = [&mut ours, &mut theirs]
                     .map(|side| side.pop_front().map(|it| &it.bytes()[CRC_AT..]));
-                match one.likeness(&other) {
-                    Likeness::Same if our == their => tally.add(Tally {
+                match one.match_with(&other) {
+                    BatchMatch::Same if our == their => tally.add(Tally {
                         batches: 1,
                         records: one.records.unsigned_abs().into(),
                         bytes: one.len as u64,
                         compacted_batches: 0,
                     }),
-                    Likeness::Compacted if is_compacted => tally.compacted_batches += 1,
+                    BatchMatch::Compacted if is_compacted => tally.compacted_batches += 1,
                     _ => return Err(format!("the batches at offset {} differ", one.base_offset)),
                 }
                 continue;

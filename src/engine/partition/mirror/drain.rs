@@ -18,7 +18,7 @@ pub enum Wait {
     Writes(usize),
     Transaction(usize),
     Copy(usize),
-    Stillness,
+    QuietPeriod,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl Drain {
         } else if let Some(at) = find(|it| it.source_last_stable != it.source_high_watermark) {
             Err(Wait::Transaction(at))
         } else {
-            is_still.then_some(()).ok_or(Wait::Stillness)
+            is_still.then_some(()).ok_or(Wait::QuietPeriod)
         }
     }
 }

@@ -12,7 +12,7 @@ mod tests;
 
 use bytes::{Bytes, BytesMut};
 
-use comparison::{Fingerprint, Likeness};
+use comparison::{BatchMatch, Fingerprint};
 use ringmain_base::limits::MIRROR_GAP_OFFSETS_MAX;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::links::{FirstCopy, Stop};
@@ -223,8 +223,8 @@ impl Cursor {
         if begins_anew {
             (self.caught_up_ms, self.goal) = (asked.0, None);
         }
-        let judged_at = if begins_anew { asked } else { now };
-        let accepted_bytes = self.accept(&mut batches, rules, judged_at)?;
+        let lag_checked_at = if begins_anew { asked } else { now };
+        let accepted_bytes = self.accept(&mut batches, rules, lag_checked_at)?;
         batches.truncate(accepted_bytes);
         let missed_until = match BatchView::header(&batches) {
             Ok(first) => first.base_offset().min(start),
@@ -270,10 +270,10 @@ impl Cursor {
             let is_known = theirs.last_offset <= last.last_offset;
             return Ok(if is_known { first.len() } else { 0 });
         }
-        match last.likeness(&theirs) {
-            Likeness::Same => Ok(first.len()),
-            Likeness::Compacted if is_compacted => Ok(first.len()),
-            Likeness::Compacted | Likeness::Different => Err(Stop::Diverged {
+        match last.match_with(&theirs) {
+            BatchMatch::Same => Ok(first.len()),
+            BatchMatch::Compacted if is_compacted => Ok(first.len()),
+            BatchMatch::Compacted | BatchMatch::Different => Err(Stop::Diverged {
                 offset: last.base_offset,
             }),
         }
@@ -324,7 +324,7 @@ impl Cursor {
         if next.base_offset.0 - end.0 > MIRROR_GAP_OFFSETS_MAX {
             return Err(gap_too_large(end));
         }
-        let shows_compaction = next.base_offset > end || next.is_thinned();
+        let shows_compaction = next.base_offset > end || next.has_removed_records();
         let allowed_ms = rules
             .tombstone_retention_ms
             .map(|it| match self.is_uninterrupted {

@@ -31,7 +31,7 @@ fn two(base: i64, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn thinned(batch: &[u8]) -> Vec<u8> {
+fn partly_compacted(batch: &[u8]) -> Vec<u8> {
     let markers = Markers {
         now: NOW,
         retention_ms: 0,
@@ -73,7 +73,7 @@ fn reconnected() -> Cursor {
 }
 
 #[test]
-fn only_the_leader_epoch_of_a_batch_changes_and_a_cut_off_one_waits() {
+fn only_the_leader_epoch_of_a_batch_changes_and_a_partial_batch_waits() {
     let (first, mut second) = (two(0, b"v"), two(2, b"v"));
     second.pop();
     let append = blank().handle_read(read(0, 4, &[first.clone(), second]), &PLAIN, NOW);
@@ -154,8 +154,8 @@ fn the_last_batch_is_compared_after_an_interruption() {
         (PLAIN, two(0, b"v"), Ok(4)),
         (PLAIN, two(0, b"w"), diverged.clone()),
         (COMPACTED, two(0, b"w"), diverged.clone()),
-        (COMPACTED, thinned(&two(0, b"v")), Ok(4)),
-        (PLAIN, thinned(&two(0, b"v")), diverged.clone()),
+        (COMPACTED, partly_compacted(&two(0, b"v")), Ok(4)),
+        (PLAIN, partly_compacted(&two(0, b"v")), diverged.clone()),
         (COMPACTED, Vec::new(), Ok(4)),
         (COMPACTED, gap_filler(Offset(0), 1, EPOCH).to_vec(), Ok(4)),
         (PLAIN, Vec::new(), diverged),
@@ -172,7 +172,7 @@ fn the_last_batch_is_compared_after_an_interruption() {
 }
 
 #[test]
-fn a_fetch_out_of_range_is_judged_by_the_sources_start() {
+fn an_out_of_range_fetch_is_resolved_by_the_source_log_start() {
     let (end, skipping) = (
         Offset(2),
         MirrorRules {
@@ -204,7 +204,7 @@ fn a_fetch_out_of_range_is_judged_by_the_sources_start() {
 }
 
 #[test]
-fn a_source_that_is_one_record_short_is_told_from_one_whose_high_watermark_lags() {
+fn a_source_that_is_one_record_short_is_distinguished_from_a_lagging_high_watermark() {
     let mut cursor = reconnected();
     for offset in [2, 1, 2] {
         assert!(
@@ -233,7 +233,7 @@ fn a_mirror_that_was_behind_for_too_long_stops_only_where_the_source_has_compact
 }
 
 #[test]
-fn a_new_leader_goes_by_the_stored_time_and_not_by_the_last_batchs_timestamp() {
+fn a_new_leader_uses_the_stored_time_and_not_the_last_batch_timestamp() {
     for (now_ms, behind_ms, stops) in [
         (NOW.0 - 600_000, 1_001, true),
         (NOW.0 + 600_000, 1_000, false),
@@ -312,7 +312,7 @@ fn a_comparison_finds_the_first_difference_and_counts_compaction_apart() {
         (ours.clone(), false, Ok((6, 3, 0))),
         (two(0, b"v"), false, Ok((2, 1, 0))),
         (lacking.clone(), true, Ok((6, 2, 1))),
-        (thinned(&two(0, b"v")), true, Ok((2, 0, 1))),
+        (partly_compacted(&two(0, b"v")), true, Ok((2, 0, 1))),
         (
             lacking,
             false,
@@ -333,10 +333,10 @@ fn a_comparison_finds_the_first_difference_and_counts_compaction_apart() {
 }
 
 #[test]
-fn a_drain_ends_when_both_sides_are_level_and_still() {
+fn a_drain_ends_when_the_mirror_has_caught_up_and_the_source_is_idle() {
     let mut drain = Drain::default();
     for (second, [source, stable, own], expected) in [
-        (100, [5, 5, 5], Err(Wait::Stillness)),
+        (100, [5, 5, 5], Err(Wait::QuietPeriod)),
         (104, [6, 5, 5], Err(Wait::Writes(0))),
         (108, [6, 6, 6], Err(Wait::Writes(0))),
         (109, [6, 6, 5], Err(Wait::Copy(0))),

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_was_seen_writing_is_not_judged_by_its_timestamps() {
+    fn a_producer_with_a_known_write_time_is_not_evicted_by_its_timestamps() {
         let (mut states, now) = (ProducerStates::new(), TimestampMs(10_000));
         for id in 0..2 {
             states.apply(batch(id, 0, false), now);

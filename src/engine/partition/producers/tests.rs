@@ -172,7 +172,7 @@ fn a_negative_sequence_is_an_invalid_record() {
 }
 
 #[test]
-fn a_producer_goes_on_through_the_wrap() {
+fn a_producer_continues_across_sequence_wraparound() {
     let mut host = Host::new();
     host.accepts(0, i32::MAX - 2, 5); // MAX-2 … 1
     let again = host.produce(PRODUCER, epoch(0), i32::MAX - 2, 5);
@@ -238,7 +238,7 @@ fn a_marker_of_a_newer_epoch_makes_the_next_batch_start_at_0() {
 }
 
 #[test]
-fn expiry_goes_by_the_brokers_clock() {
+fn expiry_uses_the_broker_clock() {
     let mut host = Host::new();
     host.accepts(0, 0, 10); // its records are from 1970
     let just_before = TimestampMs(NOW.0 + DAY_MS - 1);
@@ -395,7 +395,13 @@ fn a_damaged_snapshot_is_refused_with_its_reason() {
 struct Model(Vec<(ProducerId, ProducerEpoch, i32, i32)>);
 
 impl Model {
-    fn judge(&self, id: ProducerId, epoch: ProducerEpoch, first: i32, last: i32) -> &'static str {
+    fn expected_verdict(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        first: i32,
+        last: i32,
+    ) -> &'static str {
         let of_producer: Vec<_> = self.0.iter().filter(|batch| batch.0 == id).collect();
         let Some(newest) = of_producer.last() else {
             return "accept";
@@ -487,7 +493,7 @@ proptest! {
                 }
             };
             let last = last_sequence(first, count);
-            let expected = model.judge(id, batch_epoch, first, last);
+            let expected = model.expected_verdict(id, batch_epoch, first, last);
             let verdict = host.produce(id, batch_epoch, first, count);
             let found = match &verdict {
                 Ok(Verdict::Accept) => "accept",
@@ -511,7 +517,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_bytes_never_panic(file in prop::collection::vec(any::<u8>(), 0..200), fix_crc: bool) {
+    fn arbitrary_bytes_never_panic(file in prop::collection::vec(any::<u8>(), 0..200), fix_crc: bool) {
         let mut file = file;
         if fix_crc && file.len() >= 10 {
             file[..2].copy_from_slice(&1_i16.to_be_bytes());

@@ -23,7 +23,7 @@ pub struct Guard {
 
 /// A batch that would open a transaction.
 #[derive(Debug, Clone, Copy)]
-pub struct Opening {
+pub struct TransactionStart {
     pub producer: ProducerSession,
     pub first_sequence: i32,
     /// Whether each transaction has its own producer epoch, so that its first batch has sequence 0.
@@ -35,15 +35,15 @@ struct Verification {
     number: u64,
     /// Holds the lowest sequence number seen. A batch with a higher one must wait until that batch is appended, because
     /// after a failure to reach the coordinator, producers may resend batches in any order.
-    opening: Opening,
+    opening: TransactionStart,
     is_confirmed: bool,
-    asked_at: TimestampMs,
+    requested_at: TimestampMs,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Verifications {
     by_producer: HashMap<ProducerId, Verification>,
-    given_out: u64,
+    last_guard_number: u64,
 }
 
 impl Verifications {
@@ -77,7 +77,7 @@ impl Verifications {
         Ok(())
     }
 
-    fn begin(&mut self, opening: Opening, now: TimestampMs) -> Option<Guard> {
+    fn begin(&mut self, opening: TransactionStart, now: TimestampMs) -> Option<Guard> {
         let producer = opening.producer;
         let known = self.by_producer.get_mut(&producer.id);
         if let Some(known) = known.filter(|known| known.opening.producer.epoch >= producer.epoch) {
@@ -96,13 +96,13 @@ impl Verifications {
             // The affected producers retry, and are verified again.
             self.by_producer.clear();
         }
-        self.given_out += 1;
-        let number = self.given_out;
+        self.last_guard_number += 1;
+        let number = self.last_guard_number;
         let verification = Verification {
             number,
             opening,
             is_confirmed: false,
-            asked_at: now,
+            requested_at: now,
         };
         self.by_producer.insert(producer.id, verification);
         Some(Guard { producer, number })
@@ -116,7 +116,7 @@ impl Verifications {
 
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) {
         self.by_producer
-            .retain(|_, known| known.asked_at.clamp_and_age_ms(now) < expiration_ms);
+            .retain(|_, known| known.requested_at.clamp_and_age_ms(now) < expiration_ms);
     }
 }
 
@@ -140,7 +140,11 @@ impl ProducerStates {
 
     /// Returns the guard that the coordinator must confirm before the batch may be appended, or `None` if no
     /// verification is needed.
-    pub fn begin_verification(&mut self, opening: Opening, now: TimestampMs) -> Option<Guard> {
+    pub fn begin_verification(
+        &mut self,
+        opening: TransactionStart,
+        now: TimestampMs,
+    ) -> Option<Guard> {
         match self.is_open(opening.producer) {
             true => None,
             false => self.verifications.begin(opening, now),
@@ -185,8 +189,8 @@ mod tests {
         }
     }
 
-    fn opening(epoch: i16, first_sequence: i32) -> Opening {
-        Opening {
+    fn opening(epoch: i16, first_sequence: i32) -> TransactionStart {
+        TransactionStart {
             producer: producer(epoch),
             first_sequence,
             has_own_epoch: false,
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_batch_of_a_transaction_needs_the_coordinators_word() {
+    fn the_first_batch_of_a_transaction_needs_verification() {
         let mut states = ProducerStates::new();
         assert_eq!(write(&mut states, 0, 0, 0), REFUSED);
         let guard = states.begin_verification(opening(0, 0), NOW).unwrap();
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_voids_what_the_coordinator_said_before() {
+    fn a_marker_invalidates_an_earlier_verification() {
         let mut states = ProducerStates::new();
         let guard = states.begin_verification(opening(0, 0), NOW).unwrap();
         end(&mut states, 0, 0);
@@ -276,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_numbers_may_go_round_meanwhile() {
+    fn sequence_numbers_may_wrap_during_verification() {
         let mut states = ProducerStates::new();
         states.begin_verification(opening(0, 0), NOW).unwrap();
         let guard = states
@@ -291,7 +295,7 @@ mod tests {
     #[test]
     fn a_transaction_with_its_own_epoch_begins_at_sequence_0() {
         let mut states = ProducerStates::new();
-        let opening = Opening {
+        let opening = TransactionStart {
             has_own_epoch: true,
             ..opening(4, 3)
         };
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_replaced_is_refused() {
+    fn a_fenced_producer_is_refused() {
         let mut states = ProducerStates::new();
         end(&mut states, 5, 0);
         let fenced = |found| PartitionError::InvalidProducerEpoch {

@@ -28,11 +28,11 @@ impl<D: Disk> Repairs<D>
 where
     Rc<Partition<D>>: ManagedLog<D>,
 {
-    /// Requests each gap's records from the peers once. `ask` returns `None` for a peer that does not respond. Returns
+    /// Requests each gap's records from the peers once. `send_request` returns `None` for a peer that does not respond. Returns
     /// how many replicas had their last gap filled.
     pub async fn fill_gaps(
         &self,
-        ask: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
+        send_request: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
     ) -> u64 {
         let with_gaps = self
             .unhealthy()
@@ -47,7 +47,10 @@ where
             let (dir, mut has_copied) = (replica.log().dir(), false);
             for mut gap in gaps.iter().cloned() {
                 while !gap.is_empty() {
-                    let (peer, first) = match self.find_copy(replica, gap.clone(), ask).await {
+                    let (peer, first) = match self
+                        .find_copy(replica, gap.clone(), send_request)
+                        .await
+                    {
                         Ok(found) => found,
                         Err(NoCopy { until, is_lost }) => {
                             if is_lost && replica.mark_lost(gap.start..until) {
@@ -64,7 +67,9 @@ where
                         }
                         let more = async |next| {
                             self.gap_due_since.borrow_mut().remove(&replica.key());
-                            let copied = self.ask_peer(replica, peer, next..gap.end, ask).await;
+                            let copied = self
+                                .fetch_from_peer(replica, peer, next..gap.end, send_request)
+                                .await;
                             copied.ok()
                         };
                         replica.log().refill(gap.start, first, more).await
@@ -101,12 +106,15 @@ where
         &self,
         replica: &Partition<D>,
         offsets: Range<Offset>,
-        ask: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
+        send_request: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
     ) -> Result<(NodeId, CopiedBatches), NoCopy> {
         let peers = replica.peers(self.node);
         let (mut until, mut is_lost) = (offsets.end, !peers.is_empty());
         for peer in peers {
-            match self.ask_peer(replica, peer, offsets.clone(), ask).await {
+            match self
+                .fetch_from_peer(replica, peer, offsets.clone(), send_request)
+                .await
+            {
                 Ok(batches) => return Ok((peer, batches)),
                 Err(none) => (until, is_lost) = (until.min(none.until), is_lost && none.is_lost),
             }
@@ -114,12 +122,12 @@ where
         Err(NoCopy { until, is_lost })
     }
 
-    async fn ask_peer(
+    async fn fetch_from_peer(
         &self,
         replica: &Partition<D>,
         peer: NodeId,
         offsets: Range<Offset>,
-        ask: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
+        send_request: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
     ) -> Result<CopiedBatches, NoCopy> {
         let request = GapRequest {
             key: replica.key(),
@@ -130,7 +138,7 @@ where
             until: offsets.end,
             is_lost: false,
         };
-        match ask(peer, request).await {
+        match send_request(peer, request).await {
             Some(GapResponse::Records(records)) => {
                 let accepted = replica.accept_records(offsets, peer, &records);
                 accepted.map_err(|reason| {

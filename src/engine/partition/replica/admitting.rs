@@ -11,20 +11,20 @@ use ringmain_protocol::ingest::Ingested;
 use ringmain_protocol::marker::EndMarker;
 
 impl<D: Disk> Partition<D> {
-    /// Appends a batch unless its producer is new and not admitted. `make_room` runs first for a new producer, and may
+    /// Appends a batch unless its producer is new and not admitted. `evict_producers` runs first for a new producer, and may
     /// borrow `admission`. Pass an error to [`Admission::refuse`].
     pub fn append_admitted(
         &self,
         ingested: Ingested,
         admission: &RefCell<Admission>,
-        make_room: impl FnOnce(),
+        evict_producers: impl FnOnce(),
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
         let header = &ingested.valid.header;
         let Some(first) = FirstBatch::of(self.key(), header, |id| self.knows_producer(id)) else {
             return self.append_ingested(ingested, now);
         };
-        make_room();
+        evict_producers();
         if self.replication.state.borrow().may_lose_committed {
             let batches = &mut self.replication.state.borrow_mut().truncated_batches;
             if batches.delays(first, now) {

@@ -56,7 +56,7 @@ impl<D: Disk> Partition<D> {
         }
         if common == EpochEnd::UNKNOWN || offset < log_start {
             return Err(PartitionError::OffsetOutOfRange {
-                asked: offset,
+                requested: offset,
                 log_start,
                 end: state.log_end(),
             }

@@ -6,7 +6,7 @@ use super::role::Role;
 use super::{Partition, Produced, saturated};
 use crate::partition::Busy;
 use crate::partition::error::PartitionError;
-use crate::partition::producers::verification::{Guard, Opening};
+use crate::partition::producers::verification::{Guard, TransactionStart};
 use crate::partition::producers::{AppendedBatch, Verdict};
 use crate::partition::replication::MarkerStamp;
 use ringmain_base::schema_ids::SchemaValidation;
@@ -113,7 +113,7 @@ impl<D: Disk> Partition<D> {
 
     /// Returns the guard that the coordinator must confirm before a batch may open a transaction, or `None` if no
     /// verification is needed. After the confirmation, the caller calls [`Partition::confirm`] and appends the batch.
-    pub fn begin_verification(&self, opening: Opening, now: TimestampMs) -> Option<Guard> {
+    pub fn begin_verification(&self, opening: TransactionStart, now: TimestampMs) -> Option<Guard> {
         let producers = &mut self.replayed.borrow_mut().producers;
         producers.begin_verification(opening, now)
     }

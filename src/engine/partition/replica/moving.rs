@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use super::role::{Replication, RoleState};
-use super::{Partition, PartitionSetup, first_log_config, log_events, lowest_cut};
+use super::{Partition, PartitionSetup, first_log_config, log_events, truncation_floor};
 use crate::partition::LeaderEpochs;
 use crate::partition::admission::gaps::SequenceGaps;
 use crate::partition::replayed::Replayed;
@@ -50,13 +50,13 @@ impl<D: Disk> FrozenPartition<'_, D> {
 }
 
 impl<D: Disk> Partition<D> {
-    /// See [`Log::keep_segments`].
-    pub async fn keep_segments(&self) -> [Permit; 2] {
-        self.log.keep_segments().await
+    /// See [`Log::lock_segments`].
+    pub async fn lock_segments(&self) -> [Permit; 2] {
+        self.log.lock_segments().await
     }
 
     /// Closes the partition here, with all records flushed to its segments. The caller must [hold the
-    /// segments](Self::keep_segments) and block appends.
+    /// segments](Self::lock_segments) and block appends.
     ///
     /// # Errors
     ///
@@ -126,7 +126,7 @@ impl<D: Disk> Partition<D> {
             events: log_events(&state, &replication, setup.on_failed),
         };
         let log = Log::of_parts(Rc::clone(core), log_setup, parts.log);
-        log.keep_snapshots_from(lowest_cut(&state));
+        log.keep_snapshots_from(truncation_floor(&state));
         Self {
             topic_id: setup.identity.topic_id,
             config: RefCell::new(setup.config),

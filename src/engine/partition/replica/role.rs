@@ -319,7 +319,8 @@ impl<D: Disk> Partition<D> {
         let is_flushing = durable < state.log_end() && !self.log.refuses_appends();
         let unchanged = replication.flush_due.filter(|(from, _)| *from == durable);
         replication.flush_due = is_flushing.then(|| unchanged.unwrap_or((durable, now)));
-        let has_news = std::mem::replace(&mut replication.announced, watermarks) != watermarks;
+        let watermarks_changed =
+            std::mem::replace(&mut replication.announced, watermarks) != watermarks;
         let (mut change, mut moved) = (None, None);
         if let Role::Leader(leadership) = &mut replication.role {
             change = leadership.poll(&state, image, lag_max, now);
@@ -329,7 +330,7 @@ impl<D: Disk> Partition<D> {
         drop((state, replication));
         self.replication.committed(moved);
         self.replication.waiters.wake_all();
-        if has_news || self.replication.watchers.borrow().len() > WATCHERS_MAX {
+        if watermarks_changed || self.replication.watchers.borrow().len() > WATCHERS_MAX {
             self.replication.wake_watchers();
         }
         change

@@ -177,9 +177,9 @@ impl Node {
     async fn move_to_next_core(&mut self) -> Outcome {
         let next = (self.owner + 1) % self.cores.len();
         let Core { storage, logs } = &self.cores[next];
-        logs.expect_guests([ShardId(self.cores.len() as u16 - 1)])
+        logs.expect_partitions_from([ShardId(self.cores.len() as u16 - 1)])
             .await?;
-        let _kept = self.partition.keep_segments().await;
+        let _kept = self.partition.lock_segments().await;
         let parts = self.partition.take_apart().await?;
         self.core().logs.depart(KEY);
         // A checkpoint of the core that began before the move reaches this log only now.

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::*;
 use crate::partition::mirror::MirrorAppend;
 use crate::partition::mirror::replica::MirrorError;
-use crate::partition::producers::verification::Opening;
+use crate::partition::producers::verification::TransactionStart;
 use ringmain_base::testing::sized;
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
@@ -124,7 +124,7 @@ impl World {
                 key,
                 is_transactional,
             } => {
-                let opening = Opening {
+                let opening = TransactionStart {
                     producer: session(*producer),
                     first_sequence: *sequence,
                     has_own_epoch: false,

@@ -36,7 +36,7 @@ impl<D: Disk> Partition<D> {
         };
         let blank = || self.replayed.borrow().without_producers(now);
         self.log
-            .truncate(cut, blank, || self.follow_cut(end), now)
+            .truncate(cut, blank, || self.handle_truncation(end), now)
             .await
     }
 
@@ -60,7 +60,7 @@ impl<D: Disk> Partition<D> {
         };
         let blank = || Replayed::new(epochs, now).of_mirror(was_mirror);
         self.log
-            .truncate(cut, blank, || self.follow_cut(from), now)
+            .truncate(cut, blank, || self.handle_truncation(from), now)
             .await
     }
 
@@ -110,13 +110,13 @@ impl<D: Disk> Partition<D> {
             .truncate(
                 cut,
                 || Replayed::new(epochs, now).of_mirror(was_mirror),
-                || self.follow_cut(Offset::ZERO),
+                || self.handle_truncation(Offset::ZERO),
                 now,
             )
             .await
     }
 
-    fn follow_cut(&self, kept_below: Offset) {
+    fn handle_truncation(&self, kept_below: Offset) {
         let range = LogRange {
             start: self.log.log_start_offset(),
             end: self.log.log_end_offset(),

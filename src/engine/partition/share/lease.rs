@@ -138,13 +138,13 @@ impl Leased {
 
     /// Whether the window is fresh enough to report that there are no records. Only a write detects that the group was
     /// reset.
-    pub fn is_current(&mut self, session_grown_at: Duration, asked_at: Duration) -> bool {
-        self.confirm_since(session_grown_at.max(asked_at.saturating_sub(RESET_CHECK_INTERVAL)))
+    pub fn is_current(&mut self, session_grown_at: Duration, requested_at: Duration) -> bool {
+        self.confirm_since(session_grown_at.max(requested_at.saturating_sub(RESET_CHECK_INTERVAL)))
     }
 
-    /// Whether a request that has arrived at `asked_at` may acquire records.
-    pub fn may_deliver(&mut self, asked_at: Duration, now: Duration) -> bool {
-        (self.confirm_since(asked_at.saturating_sub(LEASE)) && now > self.usable_at)
+    /// Whether a request that has arrived at `requested_at` may acquire records.
+    pub fn may_deliver(&mut self, requested_at: Duration, now: Duration) -> bool {
+        (self.confirm_since(requested_at.saturating_sub(LEASE)) && now > self.usable_at)
             || flaw!(NoShareLease)
     }
 

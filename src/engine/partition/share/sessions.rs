@@ -42,7 +42,7 @@ pub struct Session {
 pub struct SessionEnd(Arc<AtomicBool>);
 
 impl SessionEnd {
-    pub fn has_come(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 

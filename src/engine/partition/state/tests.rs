@@ -55,11 +55,11 @@ fn an_append_that_moves_back_is_a_bug() {
 fn leader_epochs_are_compared() {
     let state = single(0, 10);
     let fenced = Err(PartitionError::FencedLeaderEpoch {
-        asked: LeaderEpoch(4),
+        requested: LeaderEpoch(4),
         current: LeaderEpoch(5),
     });
     let unknown = Err(PartitionError::UnknownLeaderEpoch {
-        asked: LeaderEpoch(6),
+        requested: LeaderEpoch(6),
         current: LeaderEpoch(5),
     });
     let table = [(-1, Ok(())), (5, Ok(())), (4, fenced), (6, unknown)];
@@ -112,7 +112,7 @@ fn fetches_are_bounded_by_the_log_and_by_what_is_visible() {
             None => assert_eq!(
                 found,
                 Err(PartitionError::OffsetOutOfRange {
-                    asked: Offset(offset),
+                    requested: Offset(offset),
                     log_start: Offset(10),
                     end: Offset(30)
                 })

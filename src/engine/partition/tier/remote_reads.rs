@@ -125,7 +125,7 @@ impl<D: Disk> Partition<D> {
         };
         match cache.manifest(place, stamp) {
             Ok(Some(manifest)) => {
-                self.keep_manifest(&manifest);
+                self.cache_manifest(&manifest);
                 Ok(Some(manifest))
             }
             Err(error) if known.as_ref().is_none_or(|it| it.end <= needed) => Err(error),

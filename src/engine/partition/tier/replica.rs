@@ -304,7 +304,7 @@ impl<D: Disk> Partition<D> {
                 Box::pin(rebuild_manifest(store, place, (stamp, tier), error)).await?
             }
         });
-        self.keep_manifest(&manifest);
+        self.cache_manifest(&manifest);
         Ok(Some(manifest))
     }
 
@@ -319,7 +319,7 @@ impl<D: Disk> Partition<D> {
         self.with_tiered(|it| it.manifest.clone())?
     }
 
-    pub(super) fn keep_manifest(&self, manifest: &Arc<Manifest>) {
+    pub(super) fn cache_manifest(&self, manifest: &Arc<Manifest>) {
         let (stamp, known) = (manifest.stamp, self.known_manifest().map(|it| it.stamp));
         let named = self.tier().and_then(|it| it.manifest);
         if named.is_some_and(|it| it.generation == stamp.generation) && known < Some(stamp) {

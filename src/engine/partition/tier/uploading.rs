@@ -257,7 +257,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let is_outdated =
             |it: &Manifest| it.start < tier.start || it.stamp.generation != self.place.generation;
         let needs_manifest = previous.is_some_and(is_outdated)
-            || self.is_named_lost()
+            || self.is_committed_manifest_lost()
             || replica.with_tiered(|it| it.needs_manifest) == Some(true);
         // A restore uses the highest manifest, so while there is another writer, only an upload justifies a new
         // manifest.
@@ -338,7 +338,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         };
         self.commit(stamp, update, |it| it.manifest == Some(stamp))
             .await?;
-        replica.keep_manifest(next);
+        replica.cache_manifest(next);
         let spared_until = H::Runtime::now() + self.tiering.settings.sweep_delay;
         replica.with_tiered(|it| {
             (it.needs_manifest, it.lagging_since) = (false, None);

@@ -127,7 +127,7 @@ impl Host {
     }
 
     /// The outcome of the transaction that contains the record at `offset`, found by scanning the log.
-    fn fate(&self, offset: usize) -> Option<(usize, TransactionResult)> {
+    fn transaction_outcome(&self, offset: usize) -> Option<(usize, TransactionResult)> {
         let producer = self.log[offset].0;
         let rest = self.log.iter().enumerate().skip(offset);
         let mut ends = rest.filter_map(|(at, (of, kind))| match kind {
@@ -140,7 +140,9 @@ impl Host {
     fn is_undecided(&self, offset: usize) -> bool {
         let high_watermark = self.state.high_watermark().0 as usize;
         self.log[offset].1 == Kind::Transactional
-            && self.fate(offset).is_none_or(|(at, _)| at >= high_watermark)
+            && self
+                .transaction_outcome(offset)
+                .is_none_or(|(at, _)| at >= high_watermark)
     }
 
     /// The offsets that a consumer accepts from `from` to `until`, filtering by the list of aborted transactions.
@@ -232,7 +234,7 @@ proptest! {
             let is_committed = |offset: &usize| match host.log[*offset].1 {
                 Kind::Plain => true,
                 Kind::Transactional => {
-                    host.fate(*offset).is_some_and(|(_, result)| result == TransactionResult::Commit)
+                    host.transaction_outcome(*offset).is_some_and(|(_, result)| result == TransactionResult::Commit)
                 }
                 Kind::End(_) => false,
             };

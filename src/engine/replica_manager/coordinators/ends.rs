@@ -35,7 +35,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         hosted: &Rc<Hosted<Groups>>,
         marker: &EndMarker,
     ) -> Result<OneshotReceiver<()>, PartitionError> {
-        self.append_gathered(hosted)?;
+        self.append_outbox(hosted)?;
         let replica = self.0.replicas.get(hosted.key)?;
         let end = replica.place_marker(marker, R::timestamp())?;
         let event = ReplicaEvent::MarkerAppended(marker);

@@ -186,8 +186,8 @@ impl Kind for Groups {
         host.check_offsets(hosted);
     }
 
-    fn is_fleeting((_, reply): &Self::Output) -> bool {
-        reply.is_fleeting()
+    fn can_skip_commit((_, reply): &Self::Output) -> bool {
+        reply.can_skip_commit()
     }
 
     fn deliver<R: Runtime>(
@@ -327,7 +327,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
     fn needs_no_log(&self, key: PartitionKey, request: &Request) -> bool {
         match request {
             Request::Heartbeat(_) => true,
-            _ => only_asks(request) && !self.kind().deleted_topics.borrow().contains_key(&key),
+            _ => is_read_only(request) && !self.kind().deleted_topics.borrow().contains_key(&key),
         }
     }
 
@@ -457,7 +457,7 @@ pub(crate) fn decided(decision: Decision) -> Decided<Groups> {
 }
 
 /// Whether the request writes nothing to the log.
-fn only_asks(request: &Request) -> bool {
+fn is_read_only(request: &Request) -> bool {
     matches!(
         request,
         Request::Heartbeat(_)

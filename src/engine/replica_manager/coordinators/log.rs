@@ -115,7 +115,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         yield_now().await;
         let length = &hosted.length;
         let former_bytes = length.bytes.replace(0);
-        match self.write_all_known(&hosted).await {
+        match self.write_snapshot(&hosted).await {
             Ok(()) => {
                 length.rewritten_bytes.set(length.bytes.get());
                 info!(
@@ -140,14 +140,14 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         length.is_rewriting.set(false);
     }
 
-    async fn write_all_known(&self, hosted: &Rc<Hosted<K>>) -> Result<(), String> {
+    async fn write_snapshot(&self, hosted: &Rc<Hosted<K>>) -> Result<(), String> {
         let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
         // All records below this offset were replayed, so the snapshot covers them.
         let start = partition.log_end();
         let mut last = None;
         loop {
-            let is_complete = push_known(hosted, &mut last, R::timestamp());
+            let is_complete = push_snapshot_batch(hosted, &mut last, R::timestamp());
             if self.expect_commit(hosted).await.is_err() {
                 return Err("the log takes no records".to_owned());
             }
@@ -166,13 +166,17 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             .0
             .hooks
             .observe(hosted.key, ReplicaEvent::Rewritten);
-        let saved = replicas.give_up_segments(&[hosted.key]).await;
+        let saved = replicas.schedule_segment_deletion(&[hosted.key]).await;
         saved.map_err(|error| error.to_string())
     }
 }
 
 /// Adds one batch of the snapshot to the outbox, starting with the id after `last`. Returns true when no id is left.
-fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>, now: TimestampMs) -> bool {
+fn push_snapshot_batch<K: Kind>(
+    hosted: &Hosted<K>,
+    last: &mut Option<Text>,
+    now: TimestampMs,
+) -> bool {
     let machine = hosted.machine.borrow();
     let mut outbox = hosted.outbox.borrow_mut();
     let mut bytes = 0;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
 
-use super::transactions::{HostedEnding, TransactionCoordinators};
+use super::transactions::{HostedPendingMarkers, TransactionCoordinators};
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
@@ -52,7 +52,7 @@ pub trait MarkerSender: 'static {
 pub async fn send_markers(sender: Rc<impl MarkerSender>) {
     let transactions = sender.transactions();
     loop {
-        let endings = transactions.next_endings().await;
+        let endings = transactions.next_pending_markers().await;
         let send = |endings| transactions.spawn(send_all(Rc::clone(&sender), endings));
         if sender.image().brokers().len() > 1 {
             // A partition that waits for a follower must not hold up other transactions.
@@ -63,7 +63,7 @@ pub async fn send_markers(sender: Rc<impl MarkerSender>) {
     }
 }
 
-async fn send_all<S: MarkerSender>(sender: Rc<S>, mut endings: Vec<HostedEnding>) {
+async fn send_all<S: MarkerSender>(sender: Rc<S>, mut endings: Vec<HostedPendingMarkers>) {
     let mut pause = RETRY_PAUSE_MIN;
     for attempt in (1..=ATTEMPTS_PER_LOG_LINE).cycle() {
         endings.retain(|it| it.hosted.is_active());
@@ -88,13 +88,13 @@ struct Outgoing {
 /// Sends a marker to each partition, and removes the partitions that have one from `endings`.
 async fn send_once<S: MarkerSender>(
     sender: &Rc<S>,
-    endings: &mut [HostedEnding],
+    endings: &mut [HostedPendingMarkers],
     logs_failures: bool,
 ) {
     let image = sender.image();
     let mut by_leader: BTreeMap<NodeId, Outgoing> = BTreeMap::new();
     let mut marked = vec![Vec::new(); endings.len()];
-    for (index, HostedEnding { hosted, ending }) in endings.iter_mut().enumerate() {
+    for (index, HostedPendingMarkers { hosted, ending }) in endings.iter_mut().enumerate() {
         let coordinator_epoch = hosted.leader_epoch().0;
         let marker = EndMarker {
             producer: ending.producer,

@@ -119,7 +119,7 @@ pub trait Kind: Sized + 'static {
     /// Called on each tick, to retry deferred work.
     fn catch_up<R: Runtime>(_: &Coordinators<Self, R>, _: &Rc<Hosted<Self>>) {}
     /// Whether the output reveals nothing that a crash could undo, and so need not wait for the commit.
-    fn is_fleeting(output: &Self::Output) -> bool;
+    fn can_skip_commit(output: &Self::Output) -> bool;
     fn deliver<R: Runtime>(
         host: &Coordinators<Self, R>,
         hosted: &Rc<Hosted<Self>>,
@@ -174,7 +174,7 @@ impl<K: Kind, R: Runtime> Clone for Coordinators<K, R> {
 pub struct Inner<K: Kind, R: Runtime> {
     kind: K,
     replicas: ReplicaManager<R>,
-    turns: Turns,
+    write_linger: WriteLinger,
     hosted: RefCell<BTreeMap<PartitionKey, Rc<Hosted<K>>>>,
     timers: RefCell<Timers<TimerKey<K>>>,
     /// Notified when a timer becomes the earliest.
@@ -228,12 +228,12 @@ pub enum Condition {
 
 /// Aligns the writes of a core's coordinators, so that many small commits share a flush and its overhead. The first
 /// write after an idle period does not wait.
-struct Turns {
+struct WriteLinger {
     pause: Duration,
     last: Cell<Option<Instant>>,
 }
 
-impl Turns {
+impl WriteLinger {
     fn new(pause: Duration) -> Self {
         Self {
             pause,
@@ -261,7 +261,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         Self(Rc::new(Inner {
             kind,
             replicas,
-            turns: Turns::new(pause),
+            write_linger: WriteLinger::new(pause),
             hosted: RefCell::default(),
             timers: RefCell::default(),
             timers_changed: Notify::new(),
@@ -301,7 +301,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let hosted = self.0.hosted.borrow().clone();
         for hosted in hosted.values() {
             // These records are unacknowledged, so a log that refuses them loses nothing.
-            let _ = self.append_gathered(hosted);
+            let _ = self.append_outbox(hosted);
             self.abandon(hosted);
         }
     }
@@ -484,7 +484,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();
         let mut ready = Vec::new();
         for output in decided.outputs {
-            if is_settled || K::is_fleeting(&output) || flaw!(OutputBeforeCommit) {
+            if is_settled || K::can_skip_commit(&output) || flaw!(OutputBeforeCommit) {
                 ready.push(output);
             } else {
                 outbox.outputs.push(output);
@@ -531,12 +531,12 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             }
             // Commit waiters alone need no flush, so lingering gains nothing.
             if !hosted.is_urgent.take() && !hosted.outbox.borrow().has_only_marks() {
-                self.0.turns.next::<R>().await;
+                self.0.write_linger.next::<R>().await;
             }
             if hosted.outbox.borrow().is_empty() {
                 continue; // all pending requests have failed meanwhile
             }
-            let Ok(partition) = self.append_gathered(&hosted) else {
+            let Ok(partition) = self.append_outbox(&hosted) else {
                 return;
             };
             let outbox = std::mem::take(&mut *hosted.outbox.borrow_mut());
@@ -559,7 +559,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 
     /// Appends the outbox's batches to the log in memory. If the log rejects them, all pending requests fail.
-    fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
+    fn append_outbox(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
             let partition = self.log_of(hosted)?;

@@ -97,7 +97,7 @@ struct KnownTopics {
 }
 
 impl Topics for KnownTopics {
-    fn host_matches_patterns(&self) -> bool {
+    fn runtime_matches_patterns(&self) -> bool {
         true
     }
 

@@ -15,7 +15,7 @@ use ringmain_cluster::MetadataImage;
 use ringmain_config::TransactionsConfig;
 use ringmain_coordinator::share::records::Encoded;
 use ringmain_coordinator::transaction::messages::{
-    Caller, Decision, Ending, ListedTransaction, Output,
+    Caller, Decision, ListedTransaction, Output, PendingMarkers,
 };
 use ringmain_coordinator::transaction::{
     Event, Record, Reply, Request, TransactionCoordinator, TransactionError, TransactionSettings,
@@ -38,14 +38,14 @@ pub struct Transactions {
     abort_interval: Duration,
     budget: Rc<MemoryBudget>,
     waiting: RefCell<Slab<OneshotSender<Reply>>>,
-    endings: RefCell<Vec<HostedEnding>>,
-    ending_added: Notify,
+    endings: RefCell<Vec<HostedPendingMarkers>>,
+    markers_added: Notify,
 }
 
 /// A transaction whose markers are pending, and the coordinator that tracks their progress.
-pub struct HostedEnding {
+pub struct HostedPendingMarkers {
     pub hosted: Rc<Hosted<Transactions>>,
-    pub ending: Ending,
+    pub ending: PendingMarkers,
 }
 
 impl Transactions {
@@ -137,7 +137,7 @@ impl Kind for Transactions {
     }
 
     /// Every output waits: a reply may reveal other requests' uncommitted changes, and markers need a durable outcome.
-    fn is_fleeting(_: &Output) -> bool {
+    fn can_skip_commit(_: &Output) -> bool {
         false
     }
 
@@ -153,8 +153,8 @@ impl Kind for Transactions {
                 let hosted = Rc::clone(hosted);
                 kind.endings
                     .borrow_mut()
-                    .push(HostedEnding { hosted, ending });
-                kind.ending_added.notify_all();
+                    .push(HostedPendingMarkers { hosted, ending });
+                kind.markers_added.notify_all();
             }
         }
     }
@@ -199,7 +199,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
             budget,
             waiting: RefCell::default(),
             endings: RefCell::default(),
-            ending_added: Notify::new(),
+            markers_added: Notify::new(),
         };
         Self::of_kind(transactions, replicas, Duration::ZERO)
     }
@@ -218,12 +218,12 @@ impl<R: Runtime> Coordinators<Transactions, R> {
         let refusal = request.refuse(TransactionError::NotCoordinator);
         let (sender, reply) = oneshot();
         let hosted = self.hosted(key);
-        let only_asks = matches!(request, Request::Describe { .. });
+        let is_read_only = matches!(request, Request::Describe { .. });
         let error = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
             None | Some(Condition::Gone) => Some(TransactionError::NotCoordinator),
             Some(Condition::Loading) => Some(TransactionError::Loading),
             Some(Condition::Active) => {
-                let is_refused = !only_asks && self.refuses_appends(key);
+                let is_refused = !is_read_only && self.refuses_appends(key);
                 is_refused.then_some(TransactionError::NotAvailable)
             }
         };
@@ -288,9 +288,9 @@ impl<R: Runtime> Coordinators<Transactions, R> {
     }
 
     /// Returns the transactions whose outcome has been committed since the last call. Waits for at least one.
-    pub async fn next_endings(&self) -> Vec<HostedEnding> {
+    pub async fn next_pending_markers(&self) -> Vec<HostedPendingMarkers> {
         loop {
-            let added = self.kind().ending_added.notified();
+            let added = self.kind().markers_added.notified();
             let endings = std::mem::take(&mut *self.kind().endings.borrow_mut());
             if !endings.is_empty() {
                 return endings;
@@ -300,7 +300,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
     }
 
     /// Records that the partitions have their marker, or have been deleted.
-    pub fn note_marked(&self, ending: &HostedEnding, partitions: Vec<TopicPartition>) {
+    pub fn note_marked(&self, ending: &HostedPendingMarkers, partitions: Vec<TopicPartition>) {
         if ending.hosted.is_active() && !partitions.is_empty() {
             let marked = Event::Marked {
                 transactional_id: ending.ending.transactional_id.clone(),
@@ -341,6 +341,6 @@ fn settings(config: &TransactionsConfig) -> TransactionSettings {
         timeout_ms_max: config.timeout_ms_max,
         id_expiration_ms: config.id_expiration_ms,
         expiry_interval_ms: config.expiry_interval_ms,
-        patience_ms: config.patience_ms,
+        retry_backoff_max_ms: config.retry_backoff_max_ms,
     }
 }

@@ -29,8 +29,8 @@ use ringmain_storage::log_manager::{FormerLog, moves_of};
 
 /// The timeout for each disk's part while calls are held. It doubles with each attempt, so that a slow disk eventually
 /// succeeds.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
-const PATIENCE_MAX: Duration = Duration::from_secs(8);
+const DISK_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+const DISK_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     /// Returns the longest time that the replica's clients waited.
@@ -45,7 +45,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
             return Ok(Err(MoveRefusal::TargetUnused));
         };
         let turn = across_threads(mover.dirs.moves.turn.lock()).await;
-        let image_turn = shard.replicas().image_lock().acquire(1).await;
+        let image_permit = shard.replicas().image_lock().acquire(1).await;
         if let Err(refusal) = check_image(shard, owner).await {
             return Ok(Err(refusal));
         }
@@ -58,17 +58,17 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         if self.copy.missing_bytes() > 2 * STEP_BYTES_MAX {
             return Ok(Err(MoveRefusal::CopyBehind));
         }
-        let Ok(segments) = R::timeout(RETRY_PAUSE, partition.keep_segments()).await else {
+        let Ok(segments) = R::timeout(RETRY_PAUSE, partition.lock_segments()).await else {
             return Ok(Err(MoveRefusal::SegmentsInUse));
         };
 
-        let (begun, patience) = (R::now(), PATIENCE_MIN * (1 << attempts.min(8)));
-        let patience = patience.min(PATIENCE_MAX);
+        let (begun, disk_timeout) = (R::now(), DISK_TIMEOUT_MIN * (1 << attempts.min(8)));
+        let disk_timeout = disk_timeout.min(DISK_TIMEOUT_MAX);
         let frozen = async {
             if let Some(refusal) = hold_calls(shard, [key].into()).await.remove(&key) {
                 return Err(refusal);
             }
-            let frozen = R::timeout(patience, partition.freeze(segments)).await;
+            let frozen = R::timeout(disk_timeout, partition.freeze(segments)).await;
             let frozen = frozen.map_err(|_| MoveRefusal::SlowSource)?;
             frozen.map_err(|error| MoveRefusal::Log(error.to_string()))
         };
@@ -82,13 +82,13 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let sealed = {
             let dirs = [self.source.dir, self.target];
             let mut sealing = pin!(self.copy.seal(&seal));
-            match R::timeout(patience, &mut sealing).await {
+            match R::timeout(disk_timeout, &mut sealing).await {
                 Ok(sealed) => sealed,
                 Err(_) => {
                     drop(frozen);
                     let release = async {
                         release_calls(shard, [(key, shard.replicas().shard())]).await;
-                        drop((turn, image_turn));
+                        drop((turn, image_permit));
                     };
                     // This attempt's writes must finish before those of the next attempt begin.
                     let failure = async { Err(Stop::Failed(mover.failure_of(&dirs).await)) };
@@ -109,7 +109,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         if let Err(stop) = committed {
             drop(frozen);
             release_calls(shard, [(key, shard.replicas().shard())]).await;
-            self.tell_shards(None);
+            self.notify_shards(None);
             return Err(stop);
         }
 
@@ -127,14 +127,14 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         release_calls(shard, [(key, owner)]).await;
         let pause = R::now() - begun;
         drop(turn);
-        self.tell_shards(Some(former));
-        self.drop_original(image_turn).await;
+        self.notify_shards(Some(former));
+        self.drop_original(image_permit).await;
         Ok(Ok(pause))
     }
 
     /// Notifies all shards, because they may have attributed the replica to a disk that failed during the commit.
     /// `former` is the log that has moved.
-    fn tell_shards(&self, former: Option<FormerLog>) {
+    fn notify_shards(&self, former: Option<FormerLog>) {
         let (shard, key) = (&self.mover.shard, self.claim.key);
         for other in all_shards(&**shard) {
             // A stopping shard may drop the job, because it opens no more replicas.
@@ -161,7 +161,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
             return Ok(());
         }
         let disk = self.mover.dirs.disk::<R>(target);
-        let installed = R::timeout(PATIENCE_MAX, self.paths.install(&disk));
+        let installed = R::timeout(DISK_TIMEOUT_MAX, self.paths.install(&disk));
         let reason = match installed.await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => CopyError::Target(error).to_string(),
@@ -198,7 +198,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     }
 
     /// Blocks image updates for a limited time, because a new topic may need the folder's name.
-    async fn drop_original(&self, image_turn: Permit) {
+    async fn drop_original(&self, image_permit: Permit) {
         let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
         let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());
         let may_be_last_copy = self.mover.dirs.get(self.target).failure().is_some();
@@ -209,15 +209,16 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                     source.logs.keep_as_stray(partition.log().dir()).await?;
                 } else {
                     let folder = source.using_ballast(|| partition.log().retire()).await?;
-                    (source.doomed).add_folder::<R>(folder, partition.file_delete_delay_ms());
+                    (source.pending_deletions)
+                        .add_folder::<R>(folder, partition.file_delete_delay_ms());
                 }
                 paths.unmark_source(source.disk()).await
             };
             let _ = done.send(retired.await);
         })
         .detach();
-        let early = R::timeout(PATIENCE_MAX, &mut deleted).await;
-        drop(image_turn);
+        let early = R::timeout(DISK_TIMEOUT_MAX, &mut deleted).await;
+        drop(image_permit);
         let deleted = async {
             match early {
                 Ok(deleted) => deleted,

@@ -69,13 +69,13 @@ impl From<CopyError> for Stop {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn keep_moving(shard: Rc<impl Core>) {
+pub(super) async fn run_disk_moves(shard: Rc<impl Core>) {
     let mover = Mover {
         dirs: Arc::clone(shard.replicas().log_dirs()),
         shard,
     };
-    let copies = (0..COPIES_AT_A_TIME).map(|_| mover.keep_copying());
-    zip(mover.keep_folders(), join_all(copies)).await;
+    let copies = (0..COPIES_AT_A_TIME).map(|_| mover.run_copies());
+    zip(mover.maintain_future_folders(), join_all(copies)).await;
 }
 
 struct Mover<C> {
@@ -148,7 +148,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
     }
 
     /// Ensures that each move has a future folder in its destination, and none elsewhere.
-    async fn keep_folders(&self) {
+    async fn maintain_future_folders(&self) {
         loop {
             let is_due = |it: &Move, destination: Option<DirIndex>| {
                 destination.is_none() || it.future_in != destination
@@ -181,7 +181,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
         }
     }
 
-    async fn keep_copying(&self) {
+    async fn run_copies(&self) {
         loop {
             let is_due = |it: &Move, destination: Option<DirIndex>| {
                 destination.is_some() && it.future_in == destination
@@ -356,7 +356,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         loop {
             while !self.step().await? {}
             self.copy.flush().await?;
-            let idle = R::timeout(RETRY_PAUSE, self.partition.keep_segments());
+            let idle = R::timeout(RETRY_PAUSE, self.partition.lock_segments());
             if idle.await.is_ok() && self.copy.missing_bytes() <= STEP_BYTES_MAX {
                 return Ok(());
             }
@@ -366,7 +366,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     /// Returns true if the remainder is small enough for the handover.
     async fn step(&mut self) -> Result<bool, Stop> {
         self.check()?;
-        self.check_room().await?;
+        self.check_target_space().await?;
         let size_bytes = self.partition.size_bytes();
         self.credit_bytes += size_bytes.saturating_sub(self.size_bytes);
         self.size_bytes = size_bytes;
@@ -410,7 +410,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     }
 
     /// The rest of the copy must leave the target's reserve free, or its replicas would refuse appends.
-    async fn check_room(&self) -> Result<(), Stop> {
+    async fn check_target_space(&self) -> Result<(), Stop> {
         let target = self.mover.dirs.get(self.target);
         let Ok(space) = self
             .mover

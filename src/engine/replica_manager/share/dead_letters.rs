@@ -44,7 +44,7 @@ struct Round<'a> {
 }
 
 impl Hosted {
-    pub async fn keep_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
+    pub async fn run_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
         let retry_warnings = RateLimit::<1, 10>::default();
         let drop_warnings = RateLimit::<1, 10>::default();
         loop {

@@ -253,9 +253,9 @@ impl Hosted {
             }
             self.waiting.notify_all();
             self.subscriber.interrupt();
-            or(self.keep_stored(&*shard), self.keep_archiving(&*shard)).await
+            or(self.run_state_writers(&*shard), self.run_archiving(&*shard)).await
         };
-        let error = or(store, self.keep_up(&*shard)).await;
+        let error = or(store, self.run_maintenance(&*shard)).await;
         let is_refusal = self.state.borrow().is_none();
         *self.end.borrow_mut() = Some(error);
         self.committed.notify_all();
@@ -374,12 +374,12 @@ impl Hosted {
 
     /// Runs up to four writes concurrently. A write that waited for its predecessor would miss the coordinator's next
     /// flush, which begins when the predecessor completes.
-    async fn keep_stored<C: ShareHost>(&self, shard: &C) -> ShareError {
-        let pair = || or(self.keep_writing(shard), self.keep_writing(shard));
+    async fn run_state_writers<C: ShareHost>(&self, shard: &C) -> ShareError {
+        let pair = || or(self.run_state_writer(shard), self.run_state_writer(shard));
         or(pair(), pair()).await
     }
 
-    async fn keep_writing<C: ShareHost>(&self, shard: &C) -> ShareError {
+    async fn run_state_writer<C: ShareHost>(&self, shard: &C) -> ShareError {
         let mut has_failed = false;
         loop {
             let requested = self.write_requested.notified();
@@ -423,7 +423,7 @@ impl Hosted {
     }
 
     /// Runs until leadership is lost or the share-partition is idle.
-    async fn keep_up<C: ShareHost>(&self, shard: &C) -> ShareError {
+    async fn run_maintenance<C: ShareHost>(&self, shard: &C) -> ShareError {
         loop {
             let mut has_changed = false;
             self.subscriber.take_changes(|_| has_changed = true);

@@ -23,7 +23,7 @@ const READS_MAX: usize = 8;
 
 /// How long a fetch waits for the lease of the partition that is first in the rotation, beyond the time of a write. A
 /// slow member's acknowledgements renew only the lease of its last partition, which would otherwise always be served.
-const TURN_PATIENCE: Duration = Duration::from_millis(250);
+const LEASE_WAIT_MARGIN: Duration = Duration::from_millis(250);
 
 /// Locks records of the partitions, in their order and within one budget.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ pub struct Acquired {
     /// The size of a first batch that exceeds [`Acquire::reserved_bytes`].
     pub needed_bytes: usize,
     /// The partition has records, and waits only for its lease or for memory.
-    pub keeps_turn: bool,
+    pub keeps_position: bool,
     /// The expected time until its lease is renewed, if it waits for that.
     pub lease_wait: Duration,
     /// The partition returned no records, and will notify the member.
@@ -102,7 +102,7 @@ impl Acquire {
     pub fn is_satisfied(&self) -> bool {
         self.demand.records_max <= 0
             || self.bytes_min == Some(0)
-            || self.session_end.has_come()
+            || self.session_end.is_set()
             || (self.bytes_max == 0 && self.demand.has_records)
     }
 
@@ -116,7 +116,7 @@ impl Acquire {
             .bytes_min
             .map(|it| it.saturating_sub(acquired.measured_bytes));
         self.demand.has_records |= !acquired.records.is_empty();
-        self.is_held_up |= !self.demand.has_records && acquired.keeps_turn;
+        self.is_held_up |= !self.demand.has_records && acquired.keeps_position;
     }
 
     async fn acquire<C: ShareHost>(
@@ -134,7 +134,7 @@ impl Acquire {
             .filter(|it| it.leading_since == leading_since)
         {
             Some(hosted) => hosted,
-            None if !shard.shares().budget.has_room(HOSTED_BYTES) => {
+            None if !shard.shares().budget.has_capacity(HOSTED_BYTES) => {
                 return Err(ShareError::NoMemory);
             }
             None => Hosted::start(host, (self.group.clone(), key), leading_since, None),
@@ -191,7 +191,7 @@ impl Acquire {
         let mut demand = self.demand;
         // Without memory the window does not grow. Its records are still redelivered.
         let full;
-        let config = match shard.shares().budget.has_room(1) {
+        let config = match shard.shares().budget.has_capacity(1) {
             true => config,
             false => {
                 demand.is_exact = true;
@@ -249,8 +249,8 @@ impl Acquire {
                 != Some(true)
             {
                 acquired.lease_wait = hosted.write_time.get().min(config.write_timeout);
-                acquired.keeps_turn =
-                    C::Runtime::now() < self.asked_at + acquired.lease_wait + TURN_PATIENCE;
+                acquired.keeps_position =
+                    C::Runtime::now() < self.asked_at + acquired.lease_wait + LEASE_WAIT_MARGIN;
                 acquired.is_imminent = hosted.is_about_to_deliver(shard);
                 acquired.is_pending = true;
                 return Ok(());
@@ -273,13 +273,13 @@ impl Acquire {
                 .batches
                 .within(from, wanted.bytes_max, wanted.at_least_one);
             hosted.replica(shard)?;
-            if spans.is_empty() || self.session_end.has_come() {
+            if spans.is_empty() || self.session_end.is_set() {
                 acquired.is_pending = found.has_more;
                 return Ok(());
             }
             let first_bytes = found.batches.first_bytes(from);
             if first_bytes > self.reserved_bytes {
-                (acquired.needed_bytes, acquired.keeps_turn) = (first_bytes, true);
+                (acquired.needed_bytes, acquired.keeps_position) = (first_bytes, true);
                 return Ok(());
             }
             let ranges = hosted.with(shard, |it| {

@@ -59,7 +59,7 @@ pub struct Shares {
     hosted: RefCell<BTreeMap<(Text, PartitionKey), Rc<Hosted>>>,
     /// Cached for one image version.
     configs: RefCell<(i64, ConfigsByGroup)>,
-    kept_budget: reads::KeptBudget,
+    read_cache_budget: reads::ReadCacheBudget,
     pub sessions: OnceCell<SharedSessions>,
     /// For creating dead-letter topics.
     pub control: OnceCell<ControlHandle>,
@@ -71,7 +71,7 @@ impl Shares {
             budget,
             hosted: RefCell::default(),
             configs: RefCell::default(),
-            kept_budget: reads::KeptBudget::default(),
+            read_cache_budget: reads::ReadCacheBudget::default(),
             sessions: OnceCell::new(),
             control: OnceCell::new(),
         }

@@ -26,19 +26,19 @@ const READ_BYTES_MAX: usize = 4 << 20;
 const READ_AHEAD_FETCHES: usize = 4;
 const READ_AHEAD_BYTES_MIN: usize = 1 << 20;
 /// The cache limit for all share-partitions of a core. Beyond it, each fetch does its own read.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+const CACHED_BYTES_MAX: usize = 32 << 20;
 
-pub(super) struct KeptBudget(Rc<MemoryBudget>);
+pub(super) struct ReadCacheBudget(Rc<MemoryBudget>);
 
-impl Default for KeptBudget {
+impl Default for ReadCacheBudget {
     fn default() -> Self {
-        Self(MemoryBudget::new(KEPT_BYTES_MAX))
+        Self(MemoryBudget::new(CACHED_BYTES_MAX))
     }
 }
 
 #[derive(Default)]
 pub(super) struct Reads {
-    kept: RefCell<Option<(Rc<Found>, Charge)>>,
+    cached: RefCell<Option<(Rc<Found>, Charge)>>,
     bytes_per_record: Cell<Option<usize>>,
     /// The last read was from the disk.
     is_cold: Cell<bool>,
@@ -70,13 +70,13 @@ pub(super) struct ReadBatches {
 impl Reads {
     /// Drops the cached batches if they are of no use from `next` on.
     pub fn advance(&self, next: Offset, config: &ShareConfig) {
-        self.kept.borrow_mut().take_if(|(it, _)| {
+        self.cached.borrow_mut().take_if(|(it, _)| {
             it.batches.end() <= Some(next) || it.reads_committed != config.reads_committed
         });
     }
 
     pub fn forget(&self) {
-        self.kept.take();
+        self.cached.take();
     }
 }
 
@@ -89,13 +89,13 @@ impl Hosted {
         wanted: Wanted,
         config: &ShareConfig,
     ) -> Result<Rc<Found>, PartitionError> {
-        let (reads, budget) = (&self.reads, &shard.shares().kept_budget.0);
+        let (reads, budget) = (&self.reads, &shard.shares().read_cache_budget.0);
         reads.advance(from, config);
-        let kept = reads.kept.borrow().as_ref().map(|(it, _)| Rc::clone(it));
+        let cached = reads.cached.borrow().as_ref().map(|(it, _)| Rc::clone(it));
         // A redelivery from below the cached batches does not evict them.
-        let may_keep = kept.is_none();
-        if let Some(kept) = kept.filter(|it| it.from <= from) {
-            return Ok(kept);
+        let may_cache = cached.is_none();
+        if let Some(cached) = cached.filter(|it| it.from <= from) {
+            return Ok(cached);
         }
         let bytes_per_record = reads.bytes_per_record.get().unwrap_or(128);
         let bytes = (wanted.records + wanted.records / 4).saturating_mul(bytes_per_record);
@@ -103,7 +103,7 @@ impl Hosted {
             .clamp(READ_BYTES_MIN, READ_BYTES_MAX)
             .min(wanted.bytes_max);
         let ahead = (bytes * READ_AHEAD_FETCHES).clamp(READ_AHEAD_BYTES_MIN, READ_BYTES_MAX);
-        let goes_ahead = may_keep && reads.is_cold.get() && budget.has_room(2 * ahead);
+        let goes_ahead = may_cache && reads.is_cold.get() && budget.has_capacity(2 * ahead);
         let bytes = if goes_ahead { ahead } else { bytes };
         let read = self
             .read(shard, from, isolation(config), bytes, wanted.at_least_one)
@@ -121,10 +121,10 @@ impl Hosted {
             from,
             reads_committed: config.reads_committed,
         });
-        if may_keep && budget.has_room(memory_bytes) {
+        if may_cache && budget.has_capacity(memory_bytes) {
             let mut charge = Charge::new(budget);
             charge.set(memory_bytes);
-            *reads.kept.borrow_mut() = Some((Rc::clone(&found), charge));
+            *reads.cached.borrow_mut() = Some((Rc::clone(&found), charge));
         }
         Ok(found)
     }

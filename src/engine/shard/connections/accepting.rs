@@ -20,7 +20,7 @@ use ringmain_cluster::affinity::Affinity;
 use ringmain_config::security::SecurityProtocol;
 use ringmain_io::executor;
 use ringmain_io::local::Semaphore;
-use ringmain_io::shortage::{ask_for_files, is_out_of_files};
+use ringmain_io::shortage::{is_out_of_files, request_file_release};
 use ringmain_io::socket::{Listener, Socket};
 use ringmain_io::workers::{self, Lane};
 use ringmain_security::listener::ListenerSecurity;
@@ -84,8 +84,8 @@ impl<S: Service<File>> Acceptor<S> {
                 Err(error) => {
                     if is_out_of_files(&error) {
                         self.connections.warn_of_open_files(&error.to_string());
-                        self.connections.close_most_silent();
-                        ask_for_files();
+                        self.connections.close_idlest();
+                        request_file_release();
                     } else {
                         warn!(%error, "cannot accept a connection");
                     }
@@ -95,17 +95,18 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Starts serving a socket that has not been read from. Waits while the connection limits require it. `guest` is
+    /// Starts serving a socket that has not been read from. Waits while the connection limits require it. `packed_core` is
     /// the packed core that accepted the socket for this host core.
-    pub(super) async fn open(self: Rc<Self>, socket: Rc<Socket>, guest: Option<ShardId>) {
+    pub(super) async fn open(self: Rc<Self>, socket: Rc<Socket>, packed_core: Option<ShardId>) {
         if self.takes_peers {
             let ticket = self.admit(&socket).await;
-            executor::spawn_local(self.accept_peer_or_client(socket, ticket, guest)).detach();
+            executor::spawn_local(self.accept_peer_or_client(socket, ticket, packed_core)).detach();
         } else if self.security.protocol() != SecurityProtocol::Plaintext {
             let ticket = self.admit(&socket).await;
-            self.accept_client(socket, None, Some(ticket), guest).await;
+            self.accept_client(socket, None, Some(ticket), packed_core)
+                .await;
         } else {
-            self.accept_client(socket, None, None, guest).await;
+            self.accept_client(socket, None, None, packed_core).await;
         }
     }
 
@@ -121,7 +122,7 @@ impl<S: Service<File>> Acceptor<S> {
         self: Rc<Self>,
         socket: Rc<Socket>,
         ticket: Ticket,
-        guest: Option<ShardId>,
+        packed_core: Option<ShardId>,
     ) {
         let shard = Rc::clone(&self.connections.shard);
         let identified = Box::pin(self.accept_unless_client(&socket, &ticket));
@@ -130,7 +131,7 @@ impl<S: Service<File>> Acceptor<S> {
             Some(None) => return,
             None => return socket.shutdown(),
         };
-        let accepted = self.accept_client(socket, Some(established), Some(ticket), guest);
+        let accepted = self.accept_client(socket, Some(established), Some(ticket), packed_core);
         if executor::timeout(UNDECIDED_TIME_MAX, accepted)
             .await
             .is_err()
@@ -145,17 +146,18 @@ impl<S: Service<File>> Acceptor<S> {
         socket: &Rc<Socket>,
         ticket: &Ticket,
     ) -> Option<Established> {
-        let (shard, places) = (&self.connections.shard, &self.connections.places);
-        let _place = places.take();
+        let (shard, connection_limit) =
+            (&self.connections.shard, &self.connections.connection_limit);
+        let _place = connection_limit.take();
         // Checked before the handshake, whose cost these limits bound. Without TLS, they apply to clients only.
         let _permit = if self.security.protocol().has_tls() {
-            let permit = places
+            let permit = connection_limit
                 .connection_quotas
                 .admit_unidentified(socket.peer().ip());
             if permit.is_none() {
                 shard.metrics().connection_rejected();
             }
-            if permit.is_none() || self.pace_address(socket).await.is_err() {
+            if permit.is_none() || self.throttle_address(socket).await.is_err() {
                 socket.shutdown();
                 return None;
             }
@@ -189,11 +191,11 @@ impl<S: Service<File>> Acceptor<S> {
         socket: Rc<Socket>,
         established: Option<Established>,
         ticket: Option<Ticket>,
-        guest: Option<ShardId>,
+        packed_core: Option<ShardId>,
     ) {
         let connections = Rc::clone(&self.connections);
         let Some(permit) = connections
-            .places
+            .connection_limit
             .connection_quotas
             .admit(self.security.name(), socket.peer().ip())
             .await
@@ -220,8 +222,10 @@ impl<S: Service<File>> Acceptor<S> {
                 context,
                 session: Rc::new(session),
                 unsent,
-                affinity: match (guest, connections.shard.id()) {
-                    (Some(guest), host) => Affinity::on_host(guest, host, monotonic_now()),
+                affinity: match (packed_core, connections.shard.id()) {
+                    (Some(packed_core), host) => {
+                        Affinity::on_host(packed_core, host, monotonic_now())
+                    }
                     (None, here) => Affinity::new(here, monotonic_now()),
                 },
             };
@@ -244,7 +248,7 @@ impl<S: Service<File>> Acceptor<S> {
             .as_ref()
             .is_some_and(|it| it.transport.is_encrypted())
         {
-            self.pace_address(socket).await.ok()?;
+            self.throttle_address(socket).await.ok()?;
         }
         let Established {
             transport,
@@ -296,7 +300,7 @@ impl<S: Service<File>> Acceptor<S> {
     }
 
     /// Applies the `connection_creation_rate` of the client's address.
-    async fn pace_address(&self, socket: &Socket) -> Result<(), OverRate> {
+    async fn throttle_address(&self, socket: &Socket) -> Result<(), OverRate> {
         let (shard, address) = (&self.connections.shard, socket.peer().ip());
         let Some(rate) = shard.security_image().quotas.connection_rate(address) else {
             return Ok(());

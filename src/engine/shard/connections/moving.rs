@@ -73,7 +73,7 @@ pub(super) trait Adopt {
     fn adopt(self: Rc<Self>, moving: Box<Moving>) -> Option<Box<Moving>>;
 
     /// As [`Acceptor::open`]. Returns false if the packed core has to keep the socket.
-    fn open_passed(self: Rc<Self>, socket: Socket, guest: Option<ShardId>) -> Pending<bool>;
+    fn open_passed(self: Rc<Self>, socket: Socket, packed_core: Option<ShardId>) -> Pending<bool>;
 }
 
 /// The acceptors of one core, by the name of their listener.
@@ -104,13 +104,13 @@ impl<S: Service<File>> Acceptor<S> {
         };
         // At the limit, a core closes its idlest connections to admit new ones, and a host core has the most active
         // ones.
-        let may_move = self.connections.may_move && !self.connections.places.are_taken();
+        let may_move = self.connections.may_move && !self.connections.connection_limit.is_reached();
         let host = layout.host_of(own);
         (may_move && host != own && self.pass_to(host, socket, Some(own)).await)
             || (own != shard.id() && self.pass_to(own, socket, None).await)
     }
 
-    async fn pass_to(&self, to: ShardId, socket: &Socket, guest: Option<ShardId>) -> bool {
+    async fn pass_to(&self, to: ShardId, socket: &Socket, packed_core: Option<ShardId>) -> bool {
         let (shard, listener) = (&self.connections.shard, self.security.name());
         let Ok(descriptor) = socket.as_fd().try_clone_to_owned() else {
             return false;
@@ -123,7 +123,7 @@ impl<S: Service<File>> Acceptor<S> {
                 else {
                     return false;
                 };
-                acceptor.open_passed(socket, guest).await
+                acceptor.open_passed(socket, packed_core).await
             })
         };
         let callee = shard.callee(to, Lane::Request);
@@ -189,7 +189,7 @@ impl<S: Service<File>> Acceptor<S> {
         if !affinity.may_stay(at, &usage.bytes()) {
             return affinity.evict(at, id as usize, now);
         }
-        if let Some(to) = affinity.follow_guest(at) {
+        if let Some(to) = affinity.follow_accepting_core(at) {
             return Some(to);
         }
         if !self.connections.may_move
@@ -208,7 +208,7 @@ impl<S: Service<File>> Acceptor<S> {
             return None;
         }
         // At the limit, a core admits a new connection by closing one of its own, so it has to keep them.
-        if self.connections.places.are_taken() {
+        if self.connections.connection_limit.is_reached() {
             return None;
         }
         Some(Departure {
@@ -262,12 +262,12 @@ fn send(shard: &Shard, to: ShardId, moving: Box<Moving>) {
 }
 
 impl<S: Service<File>> Adopt for Acceptor<S> {
-    fn open_passed(self: Rc<Self>, socket: Socket, guest: Option<ShardId>) -> Pending<bool> {
+    fn open_passed(self: Rc<Self>, socket: Socket, packed_core: Option<ShardId>) -> Pending<bool> {
         Box::pin(async move {
             // A login storm needs the admission slots of all cores.
-            let is_taken = guest.is_none() || !self.admission.is_half_full();
+            let is_taken = packed_core.is_none() || !self.admission.is_half_full();
             if is_taken {
-                self.open(Rc::new(socket), guest).await;
+                self.open(Rc::new(socket), packed_core).await;
             }
             is_taken
         })

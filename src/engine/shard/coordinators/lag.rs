@@ -11,7 +11,7 @@ use crate::replica_manager::coordinators::Hosted;
 use crate::replica_manager::coordinators::groups::{GroupCoordinators, Groups};
 use crate::shard::core::Shard;
 use crate::shard::replication::messages::ReadableRange;
-use crate::shard::watermarks::ask_leaders;
+use crate::shard::watermarks::query_leaders;
 use ringmain_base::{NodeId, Offset, PartitionIndex, TopicId};
 use ringmain_cluster::image::NO_LEADER;
 use ringmain_cluster::{MetadataImage, TopicImage};
@@ -162,7 +162,7 @@ async fn refresh(
         }
         executor::yield_if_needed().await;
     }
-    for (key, range) in ask_leaders(shard, by_leader).await {
+    for (key, range) in query_leaders(shard, by_leader).await {
         if let Some(ranges) = topics.get_mut(&key.topic_id)
             && let Some(known) = ranges.partitions.get_mut(key.partition as usize)
         {

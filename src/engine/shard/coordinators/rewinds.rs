@@ -62,7 +62,7 @@ impl PartitionCall for ReadLeaderStarts {
 type Checked = HashMap<PartitionKey, LeaderEpoch>;
 
 /// Runs until the task is dropped.
-pub(in crate::shard) async fn keep_rewinding(shard: Rc<Shard>) {
+pub(in crate::shard) async fn run_rewinds(shard: Rc<Shard>) {
     let (mut checked, mut settled_version) = (Checked::new(), None);
     let mut known: Vec<Weak<Hosted<Groups>>> = Vec::new();
     loop {
@@ -116,7 +116,7 @@ async fn check_topics(
         }
         for (leader, items) in by_leader {
             for items in items.chunks(ITEMS_PER_MESSAGE_MAX) {
-                let is_done = match ask_leader(shard, leader, items).await {
+                let is_done = match query_leader(shard, leader, items).await {
                     Some(takeovers) if is_current(shard, topic) => (all_hosted.iter())
                         .all(|hosted| coordinators.rewind_offsets(hosted, &name, &takeovers)),
                     _ => false,
@@ -136,7 +136,7 @@ fn is_current(shard: &Shard, topic: &TopicImage) -> bool {
 }
 
 /// Returns `None` unless `leader` leads all the partitions.
-async fn ask_leader(
+async fn query_leader(
     shard: &Rc<Shard>,
     leader: NodeId,
     items: &[(PartitionKey, LeaderEpoch)],

@@ -294,7 +294,7 @@ impl Fetcher {
                 executor::yield_if_needed().await;
             }
             let replicas = self.shard.replicas();
-            replicas.wait_for_room(|it| it.dir == self.dir).await;
+            replicas.wait_for_capacity(|it| it.dir == self.dir).await;
         }
     }
 

@@ -69,10 +69,10 @@ pub(super) async fn connect(
         let connected = first_success(addresses, attempt, executor::sleep).await;
         connected.map_err(|errors| {
             // An error from the server is more informative than a closed port.
-            let said = |error: &PeerError| !matches!(error, PeerError::Io(_));
+            let is_from_server = |error: &PeerError| !matches!(error, PeerError::Io(_));
             errors
                 .into_iter()
-                .max_by_key(said)
+                .max_by_key(is_from_server)
                 .unwrap_or(PeerError::Closed)
         })
     })
@@ -164,7 +164,7 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>
         return;
     };
     let socket = transport.socket();
-    let place = shard.peers().places.try_acquire(1);
+    let place = shard.peers().connection_permits.try_acquire(1);
     let serving = async {
         let response = check(&shard, &hello, place.is_some());
         peer::send(&transport, &response).await?;
@@ -203,7 +203,7 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>
     close(&shard, socket, &error);
 }
 
-fn check(shard: &Shard, hello: &Hello, has_place: bool) -> Result<(), String> {
+fn check(shard: &Shard, hello: &Hello, has_permit: bool) -> Result<(), String> {
     let (image, node) = (shard.image(), shard.replicas().config().node_id);
     let (from, to) = (hello.from.node, hello.to);
     if *hello.cluster_id != **image.cluster_id() {
@@ -218,7 +218,7 @@ fn check(shard: &Shard, hello: &Hello, has_place: bool) -> Result<(), String> {
             "node {from} looks for node {to}, but this address is node {node}; check advertised.listeners of node {to}"
         ));
     }
-    if !has_place {
+    if !has_permit {
         return Err(format!(
             "a core of node {node} serves {PEER_CONNECTIONS_PER_CORE_MAX} connections of brokers already"
         ));

@@ -82,7 +82,7 @@ pub(super) struct Peers {
     stopping: Gate,
     /// Also notified when replicas have moved here from another core.
     pub image_changed: Notify,
-    places: Semaphore,
+    connection_permits: Semaphore,
     clients: RefCell<BTreeMap<NodeId, Rc<requests::Client>>>,
     refusals: LogLimit,
     request_failures: LogLimit,
@@ -100,7 +100,7 @@ impl Peers {
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),
             image_changed: Notify::new(),
-            places: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),
+            connection_permits: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),
             clients: RefCell::default(),
             refusals: LogLimit::default(),
             request_failures: LogLimit::default(),
@@ -120,7 +120,7 @@ impl Peers {
     }
 
     pub fn set_hosted_cores(&self, cores: usize) {
-        self.places
+        self.connection_permits
             .set_capacity(PEER_CONNECTIONS_PER_CORE_MAX * cores);
     }
 

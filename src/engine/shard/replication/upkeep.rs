@@ -26,7 +26,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
     quorum_contact.get_or_init(|| Arc::clone(&link.quorum_contact));
     let partitions = shard.replicas().clone();
     let _saving =
-        executor::spawn_local(async move { partitions.keep_saving_high_watermarks().await });
+        executor::spawn_local(async move { partitions.run_high_watermark_checkpoints().await });
     let mut fetchers = BTreeMap::new();
     let mut was_cut_off = false;
     let mut were_silent: Vec<NodeId> = Vec::new();
@@ -36,7 +36,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
         // Idle replicas do not notice a lost quorum or a silent leader by themselves. While its leader is silent, a
         // follower stays in the round.
         let mut silent = shard.replicas().followed_leaders();
-        silent.retain(|leader| !shard.hears_leader(*leader));
+        silent.retain(|leader| !shard.has_leader_contact(*leader));
         if shard.has_lost_quorum() || silent.iter().any(|it| !were_silent.contains(it)) {
             shard.replicas().tick_all_next();
         }
@@ -47,7 +47,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             shard.update_cut_off(key, partition);
             cut_off += usize::from(partition.is_cut_off());
             if let Some((leader, dir)) = leader.zip(shard.replicas().dir_with(key)) {
-                if !shard.hears_leader(leader) {
+                if !shard.has_leader_contact(leader) {
                     partition.notify_consumers();
                 }
                 // A leader that has restarted gets a new connection at once.

@@ -26,35 +26,35 @@ fn set_validation(leader: &Leader, schema_validation: SchemaValidation) {
 
 struct FakeRegistry {
     link: Arc<RegistryLink>,
-    questions: flume::Receiver<IdQuestion>,
+    queries: flume::Receiver<SchemaIdQuery>,
 }
 
 impl FakeRegistry {
     /// Also turns validation on.
     fn of(leader: &Leader) -> Self {
-        let (sender, questions) = flume::bounded(1);
+        let (sender, queries) = flume::bounded(1);
         let link = Arc::new(RegistryLink {
-            questions: sender,
+            queries: sender,
             forwarded: flume::bounded(1).0,
             deletions: 0.into(),
             last_writer: None.into(),
         });
         leader.shard.set_registry(Arc::clone(&link));
         set_validation(leader, VALUES);
-        Self { link, questions }
+        Self { link, queries }
     }
 
-    async fn asked(&self, ids: &[i32]) -> IdQuestion {
-        let question = across_threads(self.questions.recv_async());
-        let question = executor::timeout(Duration::from_secs(60), question).await;
-        let question = question.unwrap().unwrap();
+    async fn asked(&self, ids: &[i32]) -> SchemaIdQuery {
+        let query = across_threads(self.queries.recv_async());
+        let query = executor::timeout(Duration::from_secs(60), query).await;
+        let query = query.unwrap().unwrap();
         let expected: Vec<_> = ids.iter().copied().map(SchemaId::Id).collect();
-        assert_eq!((&*question.topic, question.is_key), (TOPIC, false));
-        assert_eq!(question.ids, expected);
-        question
+        assert_eq!((&*query.topic, query.is_key), (TOPIC, false));
+        assert_eq!(query.ids, expected);
+        query
     }
 
-    async fn answer(&self, ids: &[i32], answer: IdAnswer) {
+    async fn answer(&self, ids: &[i32], answer: SchemaIdVerdict) {
         self.asked(ids).await.answer.send(answer).unwrap();
     }
 
@@ -97,15 +97,15 @@ async fn offset(appending: Appending) -> Result<i64, PartitionError> {
 }
 
 #[test]
-fn later_batches_wait_behind_a_question_and_known_ids_do_not_wait() {
+fn later_batches_wait_behind_a_query_and_known_ids_do_not_wait() {
     with_leader(async |leader| {
         let registry = FakeRegistry::of(&leader);
         let (first, second) = (send(&leader, &[1, 2, 1]), send(&leader, &[2, 3]));
         let third = send(&leader, &[1]);
-        registry.answer(&[1, 2], IdAnswer::Allowed).await;
-        let question = registry.asked(&[3]).await;
+        registry.answer(&[1, 2], SchemaIdVerdict::Allowed).await;
+        let query = registry.asked(&[3]).await;
         assert_eq!(leader.partition.log_end(), Offset(3));
-        question.answer.send(IdAnswer::Allowed).unwrap();
+        query.answer.send(SchemaIdVerdict::Allowed).unwrap();
         for (appending, expected) in [(first, 0), (second, 3), (third, 5)] {
             assert_eq!(offset(appending).await, Ok(expected));
         }
@@ -120,7 +120,7 @@ fn a_refusal_has_the_message_and_the_record_and_is_not_remembered() {
     with_leader(async |leader| {
         let registry = FakeRegistry::of(&leader);
         let refused = send(&leader, &[1, 1, 2]);
-        let answer = IdAnswer::Refused(SchemaId::Id(2), "foreign".to_owned());
+        let answer = SchemaIdVerdict::Refused(SchemaId::Id(2), "foreign".to_owned());
         registry.answer(&[1, 2], answer).await;
         let expected = RecordsError::Records {
             message: "foreign".to_owned(),
@@ -129,7 +129,7 @@ fn a_refusal_has_the_message_and_the_record_and_is_not_remembered() {
         };
         assert_eq!(offset(refused).await, Err(expected.into()));
         let again = send(&leader, &[2]);
-        registry.answer(&[2], IdAnswer::Allowed).await;
+        registry.answer(&[2], SchemaIdVerdict::Allowed).await;
         assert_eq!(offset(again).await, Ok(0));
     });
 }
@@ -153,14 +153,14 @@ fn a_value_without_an_id_is_refused_inline_and_by_a_worker() {
 }
 
 #[test]
-fn no_answer_outlives_a_deletion_or_its_strategy() {
+fn no_verdict_outlives_a_deletion_or_its_strategy() {
     with_leader(async |leader| {
         let registry = FakeRegistry::of(&leader);
         let first = send(&leader, &[1]);
         let overtaken = registry.asked(&[1]).await;
         registry.delete();
-        overtaken.answer.send(IdAnswer::Allowed).unwrap();
-        registry.answer(&[1], IdAnswer::Allowed).await;
+        overtaken.answer.send(SchemaIdVerdict::Allowed).unwrap();
+        registry.answer(&[1], SchemaIdVerdict::Allowed).await;
         assert_eq!(offset(first).await, Ok(0));
 
         registry.delete();
@@ -168,7 +168,7 @@ fn no_answer_outlives_a_deletion_or_its_strategy() {
         let overtaken = registry.asked(&[1]).await;
         let value = Some(SubjectStrategy::RecordName);
         set_validation(&leader, SchemaValidation { key: None, value });
-        overtaken.answer.send(IdAnswer::Allowed).unwrap();
+        overtaken.answer.send(SchemaIdVerdict::Allowed).unwrap();
         assert!(matches!(offset(second).await, Err(PartitionError::Busy(_))));
         let _third = send(&leader, &[1]);
         assert_eq!(Some(registry.asked(&[1]).await.strategy), value);
@@ -180,7 +180,7 @@ fn a_retry_of_a_stored_batch_needs_no_registry() {
     with_leader(async |leader| {
         let registry = FakeRegistry::of(&leader);
         let first = send_in_sequence(&leader, 0, &[1]);
-        registry.answer(&[1], IdAnswer::Allowed).await;
+        registry.answer(&[1], SchemaIdVerdict::Allowed).await;
         assert_eq!(offset(first).await, Ok(0));
         registry.delete();
         drop(registry);
@@ -197,9 +197,9 @@ fn a_new_producer_cannot_overtake_its_batch_that_found_the_registry_unavailable(
         let first = send_in_sequence(&leader, 0, &[1]);
         let second = send_in_sequence(&leader, 1, &[1]);
         registry
-            .answer(&[1], IdAnswer::Unavailable("loading".to_owned()))
+            .answer(&[1], SchemaIdVerdict::Unavailable("loading".to_owned()))
             .await;
-        registry.answer(&[1], IdAnswer::Allowed).await;
+        registry.answer(&[1], SchemaIdVerdict::Allowed).await;
         assert_eq!(offset(first).await, Err(unavailable("loading".to_owned())));
         assert!(offset(second).await.is_err());
         assert_eq!(offset(send_in_sequence(&leader, 0, &[1])).await, Ok(0));
@@ -244,7 +244,7 @@ fn a_silent_or_overloaded_registry_has_producers_retry() {
             .timed_out_at
             .set(Some(Instant::now() + Duration::from_secs(3600)));
         assert_eq!(confirm().await, silent);
-        assert!(registry.questions.is_empty());
+        assert!(registry.queries.is_empty());
     });
 }
 

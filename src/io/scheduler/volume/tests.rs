@@ -35,7 +35,7 @@ struct Core {
 }
 
 #[derive(Default)]
-struct Scene {
+struct Simulation {
     volume: Volume,
     limits: Pair<f64>,
     granted: Pair<f64>,
@@ -60,7 +60,7 @@ struct Figures {
     longest_interval: Duration,
 }
 
-impl Scene {
+impl Simulation {
     fn new(limits: Pair<f64>, cores: usize, load: f64) -> Self {
         Self {
             limits,
@@ -187,15 +187,15 @@ fn a_steady_load_settles_on_the_route_that_fits_and_meets_no_stall() {
             (VOLUME, 1),
             (VOLUME, 4),
         ] {
-            let mut scene = Scene::new(limits, cores, load * limits[BYTES]);
-            scene.reads = reads * limits[BYTES];
-            scene.run(20 * SECOND);
-            let figures = scene.run(30 * SECOND);
+            let mut simulation = Simulation::new(limits, cores, load * limits[BYTES]);
+            simulation.reads = reads * limits[BYTES];
+            simulation.run(20 * SECOND);
+            let figures = simulation.run(30 * SECOND);
             let row = format!(
                 "{load} {reads} {limits:?} {cores}: {figures:?} {:?}",
-                scene.volume.usage()
+                simulation.volume.usage()
             );
-            assert_eq!(scene.volume.advice().writes_once, is_once, "{row}");
+            assert_eq!(simulation.volume.advice().writes_once, is_once, "{row}");
             assert_eq!(figures.route_changes, 0, "{row}");
             assert!(figures.part_of_volume > 0.99 * load, "{row}");
             assert!(figures.p99 < Duration::from_millis(10), "{row}");
@@ -206,11 +206,11 @@ fn a_steady_load_settles_on_the_route_that_fits_and_meets_no_stall() {
 #[test]
 fn at_full_speed_bytes_are_written_once_and_eight_cores_get_what_one_does() {
     let [one, eight] = [1, 8].map(|cores| {
-        let mut scene = Scene::new(VOLUME, cores, 1e9);
-        scene.run(10 * SECOND);
-        let figures = scene.run(20 * SECOND);
+        let mut simulation = Simulation::new(VOLUME, cores, 1e9);
+        simulation.run(10 * SECOND);
+        let figures = simulation.run(20 * SECOND);
         assert!(figures.written_per_byte <= 1.15, "{cores}: {figures:?}");
-        assert_eq!(scene.volume.usage().bottleneck, Some(Resource::Bytes));
+        assert_eq!(simulation.volume.usage().bottleneck, Some(Resource::Bytes));
         figures.part_of_volume
     });
     assert!(one > 0.95 && eight >= 0.9 * one, "{one} {eight}");
@@ -218,9 +218,9 @@ fn at_full_speed_bytes_are_written_once_and_eight_cores_get_what_one_does() {
 
 #[test]
 fn many_small_groups_are_named_as_a_lack_of_operations_and_become_fewer() {
-    let mut scene = Scene::new(VOLUME, 8, 16e6);
-    scene.run(20 * SECOND);
-    let (figures, usage) = (scene.run(20 * SECOND), scene.volume.usage());
+    let mut simulation = Simulation::new(VOLUME, 8, 16e6);
+    simulation.run(20 * SECOND);
+    let (figures, usage) = (simulation.run(20 * SECOND), simulation.volume.usage());
     assert!(figures.p99 < Duration::from_millis(2), "{figures:?}");
     assert_eq!(usage.limits[BYTES], None);
     assert!((2_700..3_300).contains(&usage.limits[OPERATIONS].unwrap()));
@@ -265,49 +265,49 @@ fn a_sample_that_makes_up_for_the_one_before_does_not_hide_the_limit() {
 
 #[test]
 fn a_fast_disk_makes_no_group_wait_and_soon_none_after_a_pause() {
-    let mut scene = Scene::new(NVME, 8, 200e6);
-    assert_eq!(scene.run(10 * SECOND).longest_interval, Duration::ZERO);
-    assert_eq!(scene.volume.advice(), Advice::default());
-    scene.limits = [NVME[BYTES], 100.0];
-    scene.run(3 * SECOND / 2);
-    scene.limits = NVME;
-    scene.run(2 * SECOND);
-    assert_eq!(scene.volume.advice(), Advice::default());
+    let mut simulation = Simulation::new(NVME, 8, 200e6);
+    assert_eq!(simulation.run(10 * SECOND).longest_interval, Duration::ZERO);
+    assert_eq!(simulation.volume.advice(), Advice::default());
+    simulation.limits = [NVME[BYTES], 100.0];
+    simulation.run(3 * SECOND / 2);
+    simulation.limits = NVME;
+    simulation.run(2 * SECOND);
+    assert_eq!(simulation.volume.advice(), Advice::default());
 }
 
 #[test]
 fn a_lower_load_is_written_twice_again_and_a_limit_is_forgotten_more_slowly_each_time() {
-    let mut scene = Scene::new(SMALL_VOLUME, 1, 28e6);
-    scene.run(10 * SECOND);
-    assert!(scene.volume.advice().writes_once);
-    scene.load = 4e6;
-    scene.run(2 * SECOND);
-    let advice = scene.volume.advice();
+    let mut simulation = Simulation::new(SMALL_VOLUME, 1, 28e6);
+    simulation.run(10 * SECOND);
+    assert!(simulation.volume.advice().writes_once);
+    simulation.load = 4e6;
+    simulation.run(2 * SECOND);
+    let advice = simulation.volume.advice();
     assert!(advice.is_limited && !advice.writes_once);
-    scene.run(MEMORY_MIN);
-    assert_eq!(scene.volume.advice(), Advice::default());
-    scene.load = 28e6;
-    scene.run(10 * SECOND);
-    assert_eq!(scene.run(2 * MEMORY_MIN).route_changes, 0);
+    simulation.run(MEMORY_MIN);
+    assert_eq!(simulation.volume.advice(), Advice::default());
+    simulation.load = 28e6;
+    simulation.run(10 * SECOND);
+    assert_eq!(simulation.run(2 * MEMORY_MIN).route_changes, 0);
 }
 
 #[test]
 fn a_limit_follows_a_volume_that_runs_out_of_burst_credits_or_is_enlarged() {
-    let mut scene = Scene::new(VOLUME, 1, 1e9);
+    let mut simulation = Simulation::new(VOLUME, 1, 1e9);
     for rate in [125e6, 40e6, 250e6] {
-        scene.limits[BYTES] = rate;
-        scene.run(15 * SECOND);
-        let limit = scene.volume.usage().limits[BYTES].unwrap() as f64;
+        simulation.limits[BYTES] = rate;
+        simulation.run(15 * SECOND);
+        let limit = simulation.volume.usage().limits[BYTES].unwrap() as f64;
         assert!((0.9..1.1).contains(&(limit / rate)), "{limit} for {rate}");
     }
 }
 
 #[test]
 fn a_stated_limit_counts_without_a_stall() {
-    let mut scene = Scene::new(NVME, 1, 28e6);
-    scene.volume.state_limits([Some(40_000_000), None]);
-    scene.run(2 * SECOND);
-    assert!(scene.volume.advice().writes_once);
+    let mut simulation = Simulation::new(NVME, 1, 28e6);
+    simulation.volume.state_limits([Some(40_000_000), None]);
+    simulation.run(2 * SECOND);
+    assert!(simulation.volume.advice().writes_once);
 }
 
 #[test]

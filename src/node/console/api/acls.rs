@@ -34,7 +34,7 @@ pub(super) async fn list(
     let (window, order) = (query.window()?, query.order("principal", FIELDS)?);
     let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let is_wanted = matcher(&query.search);
-        let mut acls = cluster.patiently(|it| it.home().acls())?;
+        let mut acls = cluster.with_retries(|it| it.home().acls())?;
         acls.retain(|it| is_wanted(&it.principal) || is_wanted(&it.name) || is_wanted(&it.host));
         acls.sort_compact();
         order.sort(&mut acls);

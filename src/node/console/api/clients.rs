@@ -4,12 +4,12 @@ use serde::Serialize;
 
 use super::paging::{ListQuery, Page, matcher};
 use super::sorting::{Field, Key};
-use crate::console::stats::wrong_answer;
+use crate::console::stats::unexpected_response;
 use crate::console::{ApiError, Json, Query, Session};
 use ringmain_base::compact::SortCompact;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 use ringmain_services::admin::stats::query::ClientStats;
-use ringmain_services::admin::stats::{self, Answer};
+use ringmain_services::admin::stats::{self, QueryResponse};
 
 const FIELDS: &[Field<Client>] = &[
     ("client_id", |it| Key::Text(&it.stats.client_id)),
@@ -50,16 +50,16 @@ pub(super) async fn list(
     session.require(Operation::Describe, ResourceType::Cluster, CLUSTER)?;
     let (window, order) = (query.window()?, query.order("client_id", FIELDS)?);
     let (mut clients, mut errors) = (Vec::new(), Vec::new());
-    for (node, answer) in session.ask_nodes(stats::Query::Clients).await {
+    for (node, answer) in session.query_nodes(stats::Query::Clients).await {
         match answer {
-            Ok(Answer::Clients(more)) => {
+            Ok(QueryResponse::Clients(more)) => {
                 clients.extend(more.into_iter().map(|stats| Client {
                     node: node.0,
                     stats,
                 }));
             }
             other => {
-                let reason = other.err().unwrap_or_else(wrong_answer);
+                let reason = other.err().unwrap_or_else(unexpected_response);
                 errors.push(format!("the clients of node {node} are missing: {reason}"));
             }
         }

@@ -20,7 +20,7 @@ use ringmain_client::lag::{LagReader, topics_of};
 use ringmain_client::survey::{GROUPS_PER_REQUEST_MAX, Survey, SurveyedGroup};
 use ringmain_security::acl::{Operation, ResourceType};
 use ringmain_services::admin::stats::query::GroupTotals;
-use ringmain_services::admin::stats::{self, Answer};
+use ringmain_services::admin::stats::{self, QueryResponse};
 
 const FIELDS: &[Field<GroupSummary>] = &[
     ("id", |it| Key::Text(&it.id)),
@@ -154,10 +154,10 @@ enum Ranking {
 async fn measured_totals(session: &Session, topic: Option<String>) -> HashMap<String, GroupTotals> {
     let viewer = session.restricted_viewer();
     let answers = session
-        .ask_nodes(stats::Query::GroupTotals { topic, viewer })
+        .query_nodes(stats::Query::GroupTotals { topic, viewer })
         .await;
     let totals = answers.into_iter().flat_map(|(_, answer)| match answer {
-        Ok(Answer::GroupTotals(totals)) => totals,
+        Ok(QueryResponse::GroupTotals(totals)) => totals,
         _ => Vec::new(),
     });
     totals

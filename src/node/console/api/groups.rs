@@ -117,7 +117,7 @@ pub(super) async fn delete(
     }
     let need = Need::Change(format!("delete group {}", shorten(&id)));
     let delete = move |cluster: &mut Cluster| -> Result<_, ApiError> {
-        cluster.ask_coordinator(&id, |it| it.delete_group(&id))?;
+        cluster.call_coordinator(&id, |it| it.delete_group(&id))?;
         Ok(Json(GroupQuery { id }))
     };
     session.kafka(need, delete).await
@@ -129,7 +129,7 @@ fn no_group(id: &str) -> ApiError {
 }
 
 fn describe_group(cluster: &mut Cluster, id: String) -> Result<Group, ApiError> {
-    let (address, described, committed) = cluster.ask_coordinator(&id, |client| {
+    let (address, described, committed) = cluster.call_coordinator(&id, |client| {
         let described = match client.describe_group(&id) {
             // A group of the consumer protocol is described only to users who may see all its topics.
             Err(ClientError::Refused { code, .. }) if code == TopicAuthorizationFailed.code() => {

@@ -14,7 +14,7 @@ use ringmain_base::TimestampMs;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::groups::GroupOffsets;
 use ringmain_client::offset_reset::{self, PlanError, Reset, Target};
-use ringmain_client::positions::{PlaceError, When};
+use ringmain_client::positions::{PositionError, When};
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 use ringmain_security::acl::{Operation, ResourceType};
 use ringmain_security::audit::shorten;
@@ -175,7 +175,7 @@ pub(super) async fn reset(
         let committed = match has_coordinators {
             true => {
                 cluster
-                    .ask_coordinator(&group, |it| it.group_positions(&group))?
+                    .call_coordinator(&group, |it| it.group_positions(&group))?
                     .offsets
             }
             false => GroupOffsets::new(),
@@ -225,8 +225,8 @@ fn execute(cluster: &mut Cluster, group: &str, resets: &[Reset]) -> Result<(), A
 fn explain(error: PlanError) -> ApiError {
     match error {
         PlanError::Unavailable(error) => unavailable(error),
-        PlanError::Place(PlaceError::Client(error)) => error.into(),
-        PlanError::Place(PlaceError::Outside {
+        PlanError::Place(PositionError::Client(error)) => error.into(),
+        PlanError::Place(PositionError::Outside {
             topic,
             offset,
             partition,

@@ -47,7 +47,7 @@ pub(super) async fn list(
     let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let is_wanted = matcher(&query.search);
         let mut quotas = Vec::new();
-        for (entity, limits) in cluster.patiently(|it| it.home().quotas())? {
+        for (entity, limits) in cluster.with_retries(|it| it.home().quotas())? {
             let is_named = entity.values().flatten().any(|it| is_wanted(it));
             let wanted = limits.into_iter().filter(|it| is_named || is_wanted(&it.0));
             quotas.extend(wanted.map(|(key, limit)| Quota {

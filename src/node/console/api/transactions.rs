@@ -11,7 +11,7 @@ use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_base::TimestampMs;
 use ringmain_client::hanging::{self, HangingTransaction};
 use ringmain_client::survey::Survey;
-use ringmain_client::transactions::OpenWriter;
+use ringmain_client::transactions::OpenTransaction;
 use ringmain_client::{Cluster, TopicInfo};
 use ringmain_security::acl::{Operation, ResourceType};
 
@@ -83,7 +83,7 @@ pub(super) async fn list_hanging(
 fn open_transactions(
     survey: &mut Survey<'_>,
     topics: &[TopicInfo],
-) -> (Vec<(String, OpenWriter)>, Vec<String>) {
+) -> (Vec<(String, OpenTransaction)>, Vec<String>) {
     let mut open = Vec::new();
     let mut gaps: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for (topic, partitions) in survey.open_writers(topics) {
@@ -110,7 +110,7 @@ fn open_transactions(
 fn select(
     session: &Session,
     cluster: &mut Cluster,
-    open: Vec<(String, OpenWriter)>,
+    open: Vec<(String, OpenTransaction)>,
 ) -> Result<Vec<HangingTransaction>, ApiError> {
     if open.is_empty() {
         return Ok(Vec::new());

@@ -47,7 +47,9 @@ pub(super) async fn list(
     let (window, order) = (query.window()?, query.order("name", FIELDS)?);
     let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let is_wanted = matcher(&query.search);
-        let all = cluster.patiently(|it| it.home().users(None))?.into_iter();
+        let all = cluster
+            .with_retries(|it| it.home().users(None))?
+            .into_iter();
         let mut users: Vec<User> = all
             .filter(|(name, _)| is_wanted(name))
             .map(|(name, credentials)| User::new(name, credentials))
@@ -164,7 +166,7 @@ pub(super) async fn delete(
 }
 
 fn find(cluster: &mut Cluster, name: &str) -> Result<Option<Credentials>, ClientError> {
-    let mut users = cluster.patiently(|it| it.home().users(Some(name)))?;
+    let mut users = cluster.with_retries(|it| it.home().users(Some(name)))?;
     Ok(users.remove(name))
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::Patience;
+use super::RegistryTimeout;
 use crate::console::Session;
 use ringmain_base::sync::lock;
 use ringmain_base::text::shortened_to;
@@ -38,7 +38,7 @@ impl PageDecoder {
     /// `None` without a registry.
     pub fn new(session: &Session, topic: &str) -> Option<Self> {
         let registry = Arc::new(Counted {
-            client: session.registry_client(Patience::Short).ok()?,
+            client: session.registry_client(RegistryTimeout::Short).ok()?,
             lookups: AtomicUsize::new(0),
             waited: Mutex::default(),
         });

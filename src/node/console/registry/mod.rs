@@ -1,4 +1,4 @@
-//! Per-user access to the schema registry: the node's built-in registry, or else an external one ([`outside`]).
+//! Per-user access to the schema registry: the node's built-in registry, or else an external one ([`external`]).
 //!
 //! Handlers get a [`RegistryClient`], and need not know which. [`decoding`] uses one for a page of records.
 
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::{ApiError, Session};
 use crate::registry::SchemaRegistry;
 pub(super) use outside::ContextId;
-use outside::Outside;
+use outside::ExternalRegistry;
 use ringmain_base::memory::Reservation;
 use ringmain_base::sync::lock;
 use ringmain_config::BrokerConfig;
@@ -29,13 +29,13 @@ use ringmain_services::admin::http_memory::Lease;
 
 /// The timeout of one call. Once a request's calls have taken that long in total, no further call starts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Patience {
+pub(crate) enum RegistryTimeout {
     /// For records, which can be shown without the registry.
     Short,
     Long,
 }
 
-impl Patience {
+impl RegistryTimeout {
     fn time_max(self) -> Duration {
         match self {
             Self::Short => Duration::from_secs(3),
@@ -51,7 +51,7 @@ pub(crate) struct Registry(Kind);
 #[derive(Clone)]
 enum Kind {
     Own(SchemaRegistry),
-    Outside(Arc<Outside>),
+    External(Arc<ExternalRegistry>),
 }
 
 impl Registry {
@@ -60,12 +60,12 @@ impl Registry {
         own: Option<SchemaRegistry>,
         config: &BrokerConfig,
     ) -> Result<Option<Self>, String> {
-        let kind = match (own, config.outside_schema_registry()) {
+        let kind = match (own, config.external_schema_registry()) {
             (Some(own), _) => Kind::Own(own),
             (None, Some(settings)) => {
-                let outside = Outside::new(&settings)
+                let external = ExternalRegistry::new(&settings)
                     .map_err(|it| format!("cannot use `{CONSOLE_URL}`: {it}"))?;
-                Kind::Outside(Arc::new(outside))
+                Kind::External(Arc::new(external))
             }
             (None, None) => return Ok(None),
         };
@@ -73,12 +73,16 @@ impl Registry {
     }
 
     /// The built-in registry logs its changes itself.
-    pub(super) fn is_outside(&self) -> bool {
-        matches!(self.0, Kind::Outside(_))
+    pub(super) fn is_external(&self) -> bool {
+        matches!(self.0, Kind::External(_))
     }
 
     /// Returns a client for one request. Create it on the runtime, and call it on a thread that may block.
-    pub(super) fn client(&self, session: &Session, patience: Patience) -> RegistryClient {
+    pub(super) fn client(
+        &self,
+        session: &Session,
+        registry_timeout: RegistryTimeout,
+    ) -> RegistryClient {
         let inner: Box<dyn Transport> = match &self.0 {
             Kind::Own(registry) => Box::new(InProcess {
                 registry: registry.clone(),
@@ -87,17 +91,17 @@ impl Registry {
                     address: session.user().address,
                 },
                 runtime: Handle::current(),
-                time_max: patience.time_max(),
+                time_max: registry_timeout.time_max(),
             }),
-            Kind::Outside(outside) => Box::new(outside.for_user(session, patience)),
+            Kind::External(external) => Box::new(external.for_user(session, registry_timeout)),
         };
-        let time_left = Mutex::new(Ok(patience.time_max()));
+        let time_left = Mutex::new(Ok(registry_timeout.time_max()));
         let inner = Box::new(Reserving {
             inner,
             memory: session.memory(),
             reserved_bytes: AtomicUsize::new(0),
         });
-        RegistryClient(Arc::new(Impatient { inner, time_left }))
+        RegistryClient(Arc::new(FailFast { inner, time_left }))
     }
 }
 
@@ -146,12 +150,12 @@ impl Transport for Reserving {
 }
 
 /// Fails all further calls once the registry has been unavailable, or the total timeout has passed.
-struct Impatient {
+struct FailFast {
     inner: Box<dyn Transport>,
     time_left: Mutex<Result<Duration, RegistryError>>,
 }
 
-impl Transport for Impatient {
+impl Transport for FailFast {
     fn send(&self, request: Request) -> Response {
         let (left, began) = (lock(&self.time_left).clone()?, Instant::now());
         let response = self.inner.send(request);

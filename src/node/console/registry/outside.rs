@@ -8,9 +8,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::Patience;
+use super::RegistryTimeout;
 use crate::console::Session;
-use ringmain_config::schema_registry::OutsideRegistry;
+use ringmain_config::schema_registry::ExternalRegistryConfig;
 use ringmain_registry::api::Request;
 use ringmain_registry::client::http::{Authorization, HttpTransport};
 use ringmain_registry::client::{Registered, RegistryClient, Transport, UNREACHABLE, escaped};
@@ -19,14 +19,14 @@ use ringmain_registry::{RegistryError, subject};
 use ringmain_security::acl::Operation::{self, AlterConfigs, Delete, Describe, Write};
 use ringmain_security::acl::ResourceType::Topic;
 
-pub(super) struct Outside {
+pub(super) struct ExternalRegistry {
     short: RegistryClient,
     long: RegistryClient,
 }
 
-impl Outside {
-    pub fn new(settings: &OutsideRegistry) -> Result<Self, String> {
-        let client = |patience: Patience| {
+impl ExternalRegistry {
+    pub fn new(settings: &ExternalRegistryConfig) -> Result<Self, String> {
+        let client = |registry_timeout: RegistryTimeout| {
             let authorization = settings.user_info.as_ref().map(|it| -> Authorization {
                 let header = format!("Basic {}", STANDARD.encode(it));
                 Box::new(move || Ok(header.clone()))
@@ -35,21 +35,21 @@ impl Outside {
                 &settings.url,
                 &settings.tls,
                 authorization,
-                patience.time_max(),
+                registry_timeout.time_max(),
             )
             .map(|it| RegistryClient(Arc::new(AsNode(it))))
         };
         Ok(Self {
-            short: client(Patience::Short)?,
-            long: client(Patience::Long)?,
+            short: client(RegistryTimeout::Short)?,
+            long: client(RegistryTimeout::Long)?,
         })
     }
 
-    pub fn for_user(&self, session: &Session, patience: Patience) -> Guarded {
+    pub fn for_user(&self, session: &Session, registry_timeout: RegistryTimeout) -> Guarded {
         Guarded {
-            unguarded: match patience {
-                Patience::Short => self.short.clone(),
-                Patience::Long => self.long.clone(),
+            unguarded: match registry_timeout {
+                RegistryTimeout::Short => self.short.clone(),
+                RegistryTimeout::Long => self.long.clone(),
             },
             sees_all: session.may_all(Describe, Topic),
             session: session.clone(),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CLUSTER, require_cluster, wrong_answer};
+use super::{CLUSTER, require_cluster, unexpected_response};
 use crate::console::{ApiError, Json, Session};
 use ringmain_security::acl::{Operation, ResourceType};
 use ringmain_services::admin::MovedPartition;
@@ -11,7 +11,9 @@ use ringmain_services::admin::stats::io_classes::IoClassStats;
 use ringmain_services::admin::stats::limits::{self, Resource, Source};
 use ringmain_services::admin::stats::query::{CoreStats, NodeCores};
 use ringmain_services::admin::stats::volume::VolumeStats;
-use ringmain_services::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
+use ringmain_services::admin::stats::{
+    CORE_SAMPLES, HOTTEST_PER_CORE, Query, QueryResponse, shell_word,
+};
 
 /// Per node. Without a limit, padding each core's series could multiply the size of a response.
 const CORES_MAX: usize = 1024;
@@ -71,11 +73,11 @@ pub(super) async fn get(
     super::Query(Parameters { topic }): super::Query<Parameters>,
 ) -> Result<Json<Cores>, ApiError> {
     require_cluster(&session)?;
-    let answers = session.ask_nodes(Query::Cores { topic }).await;
+    let answers = session.query_nodes(Query::Cores { topic }).await;
     let may_see = |topic: &str| session.may(Operation::Describe, ResourceType::Topic, topic);
     let may_see_settings = session.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
     let nodes = answers.into_iter().map(|(id, answer)| match answer {
-        Ok(Answer::Cores(mut node)) => {
+        Ok(QueryResponse::Cores(mut node)) => {
             for core in node.cores.iter_mut().filter(|_| !may_see_settings) {
                 core.settings.clear();
             }
@@ -83,7 +85,7 @@ pub(super) async fn get(
         }
         other => Node {
             id: id.0,
-            error: Some(other.err().unwrap_or_else(wrong_answer)),
+            error: Some(other.err().unwrap_or_else(unexpected_response)),
             ..Node::default()
         },
     });

@@ -18,7 +18,7 @@ use history::{LagHistory, Steps, TopicHistory};
 use missing::Coverage;
 use ringmain_base::TimestampMs;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
-use ringmain_services::admin::stats::{self, Answer};
+use ringmain_services::admin::stats::{self, QueryResponse};
 
 pub(super) fn routes() -> Router<Console> {
     Router::new()
@@ -43,9 +43,9 @@ async fn group_lag(
         Some(viewer) => stats::Query::VisibleGroupLag { group: id, viewer },
         None => stats::Query::GroupLag { group: id },
     };
-    let answers = session.ask_nodes(query).await;
+    let answers = session.query_nodes(query).await;
     let series = answers.into_iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::GroupLag(points)) => Some(points),
+        Ok(QueryResponse::GroupLag(points)) => Some(points),
         _ => None,
     });
     let now_ms = TimestampMs::now().0;
@@ -64,9 +64,9 @@ async fn uptimes(session: &Session, steps: Steps, now_ms: i64) -> Coverage {
         viewer: None,
     };
     let mut coverage = Coverage::new(steps);
-    for (node, answer) in session.ask_nodes(query).await {
+    for (node, answer) in session.query_nodes(query).await {
         let started_ms = match answer {
-            Ok(Answer::Overview(it)) => {
+            Ok(QueryResponse::Overview(it)) => {
                 Some(now_ms.saturating_sub_unsigned(it.summary.uptime_seconds.saturating_mul(1000)))
             }
             _ => None,
@@ -91,13 +91,13 @@ async fn topic_throughput(
     let mut coverage = Coverage::new(Steps::of_topic(now_ms));
     let (mut points, mut errors) = (Vec::new(), Vec::new());
     for (node, answer) in session
-        .ask_nodes(stats::Query::TopicTraffic { topic })
+        .query_nodes(stats::Query::TopicTraffic { topic })
         .await
     {
         let more = match answer {
-            Ok(Answer::TopicTraffic(more)) => more,
+            Ok(QueryResponse::TopicTraffic(more)) => more,
             other => {
-                let reason = other.err().unwrap_or_else(wrong_answer);
+                let reason = other.err().unwrap_or_else(unexpected_response);
                 errors.push(format!("the traffic of node {node} is missing: {reason}"));
                 Vec::new()
             }
@@ -115,6 +115,6 @@ fn require_cluster(session: &Session) -> Result<(), ApiError> {
     session.require(Operation::Describe, ResourceType::Cluster, CLUSTER)
 }
 
-pub(super) fn wrong_answer() -> String {
+pub(super) fn unexpected_response() -> String {
     "it answered another question; upgrade all nodes to the same version".to_owned()
 }

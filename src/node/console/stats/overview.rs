@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, Steps};
 use super::missing::Coverage;
 use super::problems;
-use super::{require_cluster, wrong_answer};
+use super::{require_cluster, unexpected_response};
 use crate::console::{ApiError, Json, Query, Session};
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::{CollectCompact, SortCompact};
@@ -17,7 +17,9 @@ use ringmain_security::acl::{Operation, ResourceType};
 use ringmain_services::admin::cluster::{BrokerState, ClusterStatus, leaders_and_replicas};
 use ringmain_services::admin::problems::{Problem, Severity};
 use ringmain_services::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
-use ringmain_services::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
+use ringmain_services::admin::stats::{
+    self, QueryResponse, TRAFFIC_SAMPLES, latency_bounds_seconds,
+};
 use ringmain_services::tasks::spawn_blocking;
 
 const WINDOW_SECONDS_DEFAULT: u32 = 900;
@@ -93,16 +95,16 @@ pub(super) async fn get(
         step_ms: steps.step_ms,
         viewer,
     };
-    let answers = session.ask_nodes(query).await.into_iter();
+    let answers = session.query_nodes(query).await.into_iter();
     let reports: Reports = answers
         .map(|(id, answer)| match answer {
-            Ok(Answer::Overview(mut report)) => {
+            Ok(QueryResponse::Overview(mut report)) => {
                 // A node of an earlier release reports unfiltered totals to every caller.
                 let growing = &mut report.symptoms.growing_lag;
                 growing.retain(|it| sees_all || it.is_filtered);
                 (id.0, Ok(report))
             }
-            other => (id.0, Err(other.err().unwrap_or_else(wrong_answer))),
+            other => (id.0, Err(other.err().unwrap_or_else(unexpected_response))),
         })
         .collect_compact();
     let summary = spawn_blocking(move || summarize(&session, reports, steps, parameters.node));

@@ -42,7 +42,7 @@ fn listed(ids: &DistinctIds) -> Vec<(SchemaId, i32)> {
 }
 
 #[test]
-fn the_last_header_goes_before_the_prefix() {
+fn the_last_header_takes_precedence_over_the_prefix() {
     const NAME: &str = "__value_schema_id";
     let (one, two, guid) = (&prefixed(1, 3)[..], &prefixed(2, 0)[..], &[1; 19][..]);
     let id = |id| Ok(Some(SchemaId::Id(id)));

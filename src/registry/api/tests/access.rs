@@ -31,7 +31,7 @@ fn machine() -> Machine {
 #[test]
 fn each_request_needs_its_permission() {
     use Operation::{Alter, AlterConfigs, Delete, Describe, Write};
-    let guid = machine().ask("GET /schemas/ids/2")["guid"].take();
+    let guid = machine().request_without_body("GET /schemas/ids/2")["guid"].take();
     let by_guid = format!("GET /schemas/guids/{}", guid.as_str().unwrap());
     let (level, mode) = (
         json!({"compatibility": "NONE"}),

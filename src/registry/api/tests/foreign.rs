@@ -30,8 +30,8 @@ fn own_keys_are_spelled_as_confluents() {
     it.register(":.c:s", record("A"));
     it.send("PUT /config", json!({"compatibility": "NONE"}));
     it.send("PUT /mode/s", json!({"mode": "READONLY"}));
-    it.ask("DELETE /subjects/:.c:s");
-    it.ask("DELETE /subjects/:.c:s?permanent=true");
+    it.request_without_body("DELETE /subjects/:.c:s");
+    it.request_without_body("DELETE /subjects/:.c:s?permanent=true");
     let keys = it.log.iter().map(|it| str::from_utf8(&it.1.key).unwrap());
     let expected = [
         r#"{"keytype":"CONTEXT","tenant":"default","context":".c","magic":0}"#,
@@ -61,20 +61,29 @@ fn the_fixture_of_the_first_format_replays() {
     }
     it.compact_and_restart();
     assert_eq!(
-        it.ask("GET /subjects?deleted=true"),
+        it.request_without_body("GET /subjects?deleted=true"),
         json!([":.c:s", "deleted", "inner", "outer"])
     );
-    assert_eq!(it.ask("GET /subjects"), json!([":.c:s", "inner", "outer"]));
     assert_eq!(
-        it.ask("GET /subjects/inner/versions/1/referencedby"),
+        it.request_without_body("GET /subjects"),
+        json!([":.c:s", "inner", "outer"])
+    );
+    assert_eq!(
+        it.request_without_body("GET /subjects/inner/versions/1/referencedby"),
         json!([2])
     );
     assert_eq!(
-        it.ask("GET /subjects/:.c:s/metadata?key=a&value=b")["schemaType"],
+        it.request_without_body("GET /subjects/:.c:s/metadata?key=a&value=b")["schemaType"],
         "PROTOBUF"
     );
-    assert_eq!(it.ask("GET /config")["compatibilityLevel"], "FULL");
-    assert_eq!(it.ask("GET /mode/inner")["mode"], "READONLY");
+    assert_eq!(
+        it.request_without_body("GET /config")["compatibilityLevel"],
+        "FULL"
+    );
+    assert_eq!(
+        it.request_without_body("GET /mode/inner")["mode"],
+        "READONLY"
+    );
     assert_eq!(it.register("new", record("Z")), 5);
 }
 
@@ -110,8 +119,14 @@ fn junk_and_invalid_schemas_stop_nothing_and_their_producers_keep_their_ids() {
         &value(9, json!({"schemaType": "XML", "schema": "<a/>"})),
     );
     let length = it.log.len();
-    assert_eq!(it.ask("GET /schemas/ids/3")["schema"], invalid["schema"]);
-    assert_eq!(it.ask("GET /config")["compatibilityLevel"], "FULL");
+    assert_eq!(
+        it.request_without_body("GET /schemas/ids/3")["schema"],
+        invalid["schema"]
+    );
+    assert_eq!(
+        it.request_without_body("GET /config")["compatibilityLevel"],
+        "FULL"
+    );
     for (subject, body, id) in [
         ("outer", referring("inner", 1), 2),
         ("invalid", respelled, 3),
@@ -130,7 +145,7 @@ fn junk_and_invalid_schemas_stop_nothing_and_their_producers_keep_their_ids() {
             .message
             .contains("delete that version")
     );
-    it.ask("DELETE /subjects/unparsable/versions/1");
+    it.request_without_body("DELETE /subjects/unparsable/versions/1");
     assert_eq!(it.register("unparsable", new), 10);
 }
 
@@ -165,7 +180,10 @@ fn producers_find_schemas_that_karapace_and_redpanda_have_respelled() {
             it.foreign(&karapace("all", id), &value(id, body(sent))),
             Applied::Done
         );
-        assert_eq!(it.ask(&format!("GET /schemas/ids/{id}"))["schema"], stored);
+        assert_eq!(
+            it.request_without_body(&format!("GET /schemas/ids/{id}"))["schema"],
+            stored
+        );
     }
 }
 
@@ -181,10 +199,13 @@ fn a_permanent_deletion_outlasts_compaction_whatever_the_spellings() {
     // The other registry's tombstone has a different key spelling, and it keeps no record of its highest id.
     it.foreign(&karapace("t", 1), &value(7, record("B")));
     it.foreign(&confluent("t", 1), "");
-    it.ask("DELETE /subjects/s/versions/1");
-    it.ask("DELETE /subjects/s?permanent=true");
+    it.request_without_body("DELETE /subjects/s/versions/1");
+    it.request_without_body("DELETE /subjects/s?permanent=true");
     it.compact_and_restart();
-    assert_eq!(it.ask("GET /subjects?deleted=true"), json!([]));
+    assert_eq!(
+        it.request_without_body("GET /subjects?deleted=true"),
+        json!([])
+    );
     assert_eq!(it.code("GET /config/s"), 40408);
     assert_eq!(it.register("u", record("C")), 8);
 }
@@ -202,10 +223,13 @@ fn redpandas_lost_races_are_skipped_and_its_tombstones_count() {
         r#"{"keytype":"DELETE_SUBJECT","seq":3,"node":0,"subject":"s","magic":0}"#,
         r#"{"subject":"s"}"#,
     );
-    assert_eq!(it.ask("GET /subjects"), json!(["t"]));
+    assert_eq!(it.request_without_body("GET /subjects"), json!(["t"]));
     it.foreign(&redpanda("s", 1, 0), "");
     assert_eq!(it.code("GET /schemas/ids/1"), 40403);
-    assert_eq!(it.ask("GET /subjects/t/versions/1")["id"], 2);
+    assert_eq!(
+        it.request_without_body("GET /subjects/t/versions/1")["id"],
+        2
+    );
 }
 
 #[test]
@@ -213,7 +237,7 @@ fn another_registry_takes_neither_an_id_nor_a_version() {
     let mut it = Machine::default();
     it.register("s", record("A"));
     it.register("s", record("Ab"));
-    let before = it.ask("GET /schemas");
+    let before = it.request_without_body("GET /schemas");
     for (key, id) in [
         (confluent("t", 1), 1),
         (confluent("s", 1), 1),
@@ -228,7 +252,7 @@ fn another_registry_takes_neither_an_id_nor_a_version() {
     it.send("PUT /config", json!({"compatibility": "NONE"}));
     assert!(!it.state.has_conflicts());
     it.compact_and_restart();
-    assert_eq!(it.ask("GET /schemas"), before);
+    assert_eq!(it.request_without_body("GET /schemas"), before);
     let kept = it
         .log
         .iter()
@@ -252,7 +276,7 @@ fn confluents_import_after_a_clearance_keeps_the_imported_id() {
     it.register("other", record("C"));
     it.compact_and_restart();
     assert_eq!(
-        it.ask("GET /schemas/ids/1/subjects?deleted=true"),
+        it.request_without_body("GET /schemas/ids/1/subjects?deleted=true"),
         json!(["new"])
     );
 }
@@ -266,9 +290,10 @@ fn no_record_of_another_registry_changes_what_an_id_was() {
         json!({"schema": r#"{"type":"int","b":2,"a":1}"#}),
     );
     it.register("gone", record("G"));
-    it.ask("DELETE /subjects/gone");
-    it.ask("DELETE /subjects/gone?permanent=true");
-    let before = [1, 2].map(|id| it.ask(&format!("GET /schemas/ids/{id}"))["guid"].take());
+    it.request_without_body("DELETE /subjects/gone");
+    it.request_without_body("DELETE /subjects/gone?permanent=true");
+    let before =
+        [1, 2].map(|id| it.request_without_body(&format!("GET /schemas/ids/{id}"))["guid"].take());
     for (key, value) in [
         (
             confluent("s", 1),
@@ -296,9 +321,12 @@ fn no_record_of_another_registry_changes_what_an_id_was() {
     it.register("next", record("N"));
     it.compact_and_restart();
     assert_eq!(
-        [1, 2].map(|id| it.ask(&format!("GET /schemas/ids/{id}"))["guid"].take()),
+        [1, 2].map(|id| it.request_without_body(&format!("GET /schemas/ids/{id}"))["guid"].take()),
         before
     );
     assert_eq!(it.code("GET /schemas/ids/3"), 40403);
-    assert_eq!(it.ask("GET /subjects"), json!(["next", "s"]));
+    assert_eq!(
+        it.request_without_body("GET /subjects"),
+        json!(["next", "s"])
+    );
 }

@@ -45,8 +45,8 @@ fn a_copy_has_the_same_ids_and_size_whatever_was_deleted() {
     for level in ["NONE", "FULL_TRANSITIVE"] {
         machine.send("PUT /config/s", json!({"compatibility": level}));
     }
-    machine.ask("DELETE /subjects/gone");
-    machine.ask("DELETE /subjects/gone?permanent=true");
+    machine.request_without_body("DELETE /subjects/gone");
+    machine.request_without_body("DELETE /subjects/gone?permanent=true");
     let state = &machine.state;
     let batch = Snapshot::of(state).next_batch(state).unwrap();
     let mut target = Target::default();

@@ -72,7 +72,7 @@ impl Machine {
     }
 
     #[track_caller]
-    fn ask(&mut self, line: &str) -> Value {
+    fn request_without_body(&mut self, line: &str) -> Value {
         self.send(line, Value::Null)
     }
 

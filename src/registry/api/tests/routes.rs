@@ -17,17 +17,29 @@ fn a_schema_has_one_id_under_all_subjects_however_it_is_spelled() {
     assert_eq!(it.send("POST /subjects/a%2Fb/versions/", body), expected);
     assert_eq!(it.register("c", json!({"schema": "\"string\""})), 1);
     assert_eq!(it.log.len(), 2);
-    assert_eq!(it.ask("GET /schemas/ids/1/subjects"), json!(["a/b", "c"]));
     assert_eq!(
-        it.ask("GET /schemas/ids/1/versions?offset=1"),
+        it.request_without_body("GET /schemas/ids/1/subjects"),
+        json!(["a/b", "c"])
+    );
+    assert_eq!(
+        it.request_without_body("GET /schemas/ids/1/versions?offset=1"),
         json!([{"subject": "c", "version": 1}])
     );
-    assert_eq!(it.ask("GET /schemas/ids/1/schema"), "string");
-    assert_eq!(it.ask("GET /schemas/ids/1?fetchMaxId=true")["maxId"], 1);
-    let guid = "/schemas/guids/095d71cf-1255-6b9d-5e33-0ad575b3df5d";
-    assert_eq!(it.ask(&format!("GET {guid}"))["schema"], "\"string\"");
     assert_eq!(
-        it.ask(&format!("GET {guid}/ids")),
+        it.request_without_body("GET /schemas/ids/1/schema"),
+        "string"
+    );
+    assert_eq!(
+        it.request_without_body("GET /schemas/ids/1?fetchMaxId=true")["maxId"],
+        1
+    );
+    let guid = "/schemas/guids/095d71cf-1255-6b9d-5e33-0ad575b3df5d";
+    assert_eq!(
+        it.request_without_body(&format!("GET {guid}"))["schema"],
+        "\"string\""
+    );
+    assert_eq!(
+        it.request_without_body(&format!("GET {guid}/ids")),
         json!([{"context": ".", "id": 1}])
     );
 }
@@ -224,19 +236,25 @@ fn soft_deletion_keeps_the_id_and_permanent_deletion_never_frees_it() {
     it.register("s", record("A"));
     it.register("s", record("Ab"));
     it.send("PUT /config/s", json!({"compatibility": "FULL"}));
-    assert_eq!(it.ask("DELETE /subjects/s/versions/latest"), 2);
+    assert_eq!(
+        it.request_without_body("DELETE /subjects/s/versions/latest"),
+        2
+    );
     assert_eq!(it.code("DELETE /subjects/s/versions/2"), 40406);
     assert_eq!(
         it.code("DELETE /subjects/s/versions/latest?permanent=true"),
         40407
     );
-    assert_eq!(it.ask("GET /subjects/s/versions/latest")["version"], 1);
     assert_eq!(
-        it.ask("GET /subjects/s/versions?deletedAsNegative=true"),
+        it.request_without_body("GET /subjects/s/versions/latest")["version"],
+        1
+    );
+    assert_eq!(
+        it.request_without_body("GET /subjects/s/versions?deletedAsNegative=true"),
         json!([1, -2])
     );
     assert_eq!(
-        it.ask("GET /subjects/s/versions?deletedOnly=true"),
+        it.request_without_body("GET /subjects/s/versions?deletedOnly=true"),
         json!([2])
     );
     assert_eq!(
@@ -246,21 +264,24 @@ fn soft_deletion_keeps_the_id_and_permanent_deletion_never_frees_it() {
     // The same schema again is a new version, which replaces the deleted one.
     assert_eq!(it.register("s", record("Ab")), 2);
     assert_eq!(
-        it.ask("GET /subjects/s/versions?deleted=true"),
+        it.request_without_body("GET /subjects/s/versions?deleted=true"),
         json!([1, 3])
     );
-    assert_eq!(it.ask("DELETE /subjects/s"), json!([1, 3]));
+    assert_eq!(it.request_without_body("DELETE /subjects/s"), json!([1, 3]));
     assert_eq!(it.code("DELETE /subjects/s"), 40404);
     it.compact_and_restart();
     assert_eq!(
         [
-            it.ask("GET /subjects"),
-            it.ask("GET /subjects?deleted=true")
+            it.request_without_body("GET /subjects"),
+            it.request_without_body("GET /subjects?deleted=true")
         ],
         [json!([]), json!(["s"])]
     );
-    it.ask("GET /schemas/ids/2");
-    assert_eq!(it.ask("DELETE /subjects/s?permanent=true"), json!([1, 3]));
+    it.request_without_body("GET /schemas/ids/2");
+    assert_eq!(
+        it.request_without_body("DELETE /subjects/s?permanent=true"),
+        json!([1, 3])
+    );
     it.compact_and_restart();
     assert_eq!(
         [it.code("GET /schemas/ids/2"), it.code("GET /config/s")],
@@ -268,7 +289,10 @@ fn soft_deletion_keeps_the_id_and_permanent_deletion_never_frees_it() {
     );
     assert_eq!(it.register("s", record("C")), 3);
     it.compact_and_restart();
-    assert_eq!(it.ask("GET /subjects/s/versions"), json!([1]));
+    assert_eq!(
+        it.request_without_body("GET /subjects/s/versions"),
+        json!([1])
+    );
 
     it.send("PUT /mode?force=true", json!({"mode": "IMPORT"}));
     let refusal = it.refusal(
@@ -292,12 +316,16 @@ fn a_referenced_version_outlasts_its_referrers() {
     let mut it = Machine::default();
     it.register("inner", record("A"));
     assert_eq!(it.register("outer", referring("inner", -1)), 2);
-    assert_eq!(it.ask("GET /schemas/ids/2")["references"][0]["version"], 1);
     assert_eq!(
-        it.ask("GET /subjects/inner/versions/1/referencedby"),
+        it.request_without_body("GET /schemas/ids/2")["references"][0]["version"],
+        1
+    );
+    assert_eq!(
+        it.request_without_body("GET /subjects/inner/versions/1/referencedby"),
         json!([2])
     );
-    let inlined = json!({"schema": it.ask("GET /schemas/ids/2?format=resolved")["schema"]});
+    let inlined =
+        json!({"schema": it.request_without_body("GET /schemas/ids/2?format=resolved")["schema"]});
     assert_eq!(it.send("POST /subjects/outer", inlined)["id"], 2);
     assert_eq!(
         [
@@ -306,8 +334,8 @@ fn a_referenced_version_outlasts_its_referrers() {
         ],
         [42206; 2]
     );
-    it.ask("DELETE /subjects/outer");
-    it.ask("DELETE /subjects/inner");
+    it.request_without_body("DELETE /subjects/outer");
+    it.request_without_body("DELETE /subjects/inner");
     assert_eq!(it.code("DELETE /subjects/inner?permanent=true"), 42206);
     assert_eq!(
         it.refusal("POST /subjects/other/versions", referring("inner", 1))
@@ -317,17 +345,20 @@ fn a_referenced_version_outlasts_its_referrers() {
     // Records with id 2 still need version 1.
     it.register("inner", record("A"));
     assert_eq!(
-        it.ask("GET /subjects/inner/versions?deleted=true"),
+        it.request_without_body("GET /subjects/inner/versions?deleted=true"),
         json!([1, 2])
     );
-    it.ask("DELETE /subjects/outer?permanent=true");
-    it.ask("DELETE /subjects/inner/versions/1?permanent=true");
+    it.request_without_body("DELETE /subjects/outer?permanent=true");
+    it.request_without_body("DELETE /subjects/inner/versions/1?permanent=true");
 }
 
 #[test]
 fn modes_are_inherited_and_an_import_sets_ids() {
     let mut it = Machine::default();
-    assert_eq!(it.ask("GET /mode"), json!({"mode": "READWRITE"}));
+    assert_eq!(
+        it.request_without_body("GET /mode"),
+        json!({"mode": "READWRITE"})
+    );
     it.send("PUT /mode", json!({"mode": "import"}));
     assert_eq!(
         it.refusal("POST /subjects/s/versions", record("A"))
@@ -358,15 +389,18 @@ fn modes_are_inherited_and_an_import_sets_ids() {
         it.send("POST /subjects/s/versions", record("Ab"))["version"],
         8
     );
-    assert_eq!(it.ask("GET /subjects/s/versions/8")["id"], 101);
+    assert_eq!(
+        it.request_without_body("GET /subjects/s/versions/8")["id"],
+        101
+    );
     it.send("PUT /mode", json!({"mode": "READONLY_OVERRIDE"}));
     assert_eq!(it.code("DELETE /subjects/s"), 42205);
     it.send("PUT /mode", json!({"mode": null}));
-    assert_eq!(it.ask("GET /mode")["mode"], "READWRITE");
-    it.ask("DELETE /mode?recursive=true");
+    assert_eq!(it.request_without_body("GET /mode")["mode"], "READWRITE");
+    it.request_without_body("DELETE /mode?recursive=true");
     assert_eq!(it.code("GET /mode/s"), 40409);
     assert_eq!(
-        it.ask("GET /mode/s?defaultToGlobal=true")["mode"],
+        it.request_without_body("GET /mode/s?defaultToGlobal=true")["mode"],
         "READWRITE"
     );
 }
@@ -375,7 +409,7 @@ fn modes_are_inherited_and_an_import_sets_ids() {
 fn a_config_is_updated_by_member_and_inherits_the_rest() {
     let mut it = Machine::default();
     assert_eq!(
-        it.ask("GET /config"),
+        it.request_without_body("GET /config"),
         json!({"compatibilityLevel": "BACKWARD"})
     );
     assert_eq!(
@@ -384,7 +418,7 @@ fn a_config_is_updated_by_member_and_inherits_the_rest() {
     );
     it.send("PUT /config/s", json!({"normalize": true, "unknown": 1}));
     assert_eq!(
-        it.ask("GET /config/s"),
+        it.request_without_body("GET /config/s"),
         json!({"compatibilityLevel": "FULL", "normalize": true})
     );
     let json = |text: &str| json!({"schemaType": "JSON", "schema": text});
@@ -401,17 +435,20 @@ fn a_config_is_updated_by_member_and_inherits_the_rest() {
         2
     );
     it.send("PUT /config/other", json!({"alias": "s"}));
-    assert_eq!(it.ask("GET /subjects/other/versions/1")["subject"], "s");
     assert_eq!(
-        it.ask("GET /schemas?aliases=true&subjectPrefix=oth")[0]["aliases"],
+        it.request_without_body("GET /subjects/other/versions/1")["subject"],
+        "s"
+    );
+    assert_eq!(
+        it.request_without_body("GET /schemas?aliases=true&subjectPrefix=oth")[0]["aliases"],
         json!(["other"])
     );
     assert_eq!(
-        it.ask("DELETE /config"),
+        it.request_without_body("DELETE /config"),
         json!({"compatibilityLevel": "FULL"})
     );
     assert_eq!(
-        it.ask("GET /config/t?defaultToGlobal=true"),
+        it.request_without_body("GET /config/t?defaultToGlobal=true"),
         json!({"compatibilityLevel": "BACKWARD"})
     );
 }
@@ -443,15 +480,21 @@ fn a_context_has_its_own_ids_and_settings() {
         )["id"],
         2
     );
-    assert_eq!(it.ask("GET /contexts"), json!([".", ".c"]));
-    assert_eq!(it.ask("GET /subjects"), json!([":.c:inner", ":.c:s", "s"]));
+    assert_eq!(it.request_without_body("GET /contexts"), json!([".", ".c"]));
     assert_eq!(
-        it.ask("GET /contexts/c/subjects"),
+        it.request_without_body("GET /subjects"),
+        json!([":.c:inner", ":.c:s", "s"])
+    );
+    assert_eq!(
+        it.request_without_body("GET /contexts/c/subjects"),
         json!([":.c:inner", ":.c:s"])
     );
-    assert_eq!(it.ask("GET /subjects?subjectPrefix=:.:"), json!(["s"]));
     assert_eq!(
-        it.ask("GET /subjects?subjectPrefix=:*:s"),
+        it.request_without_body("GET /subjects?subjectPrefix=:.:"),
+        json!(["s"])
+    );
+    assert_eq!(
+        it.request_without_body("GET /subjects?subjectPrefix=:*:s"),
         json!([":.c:s", "s"])
     );
     assert_eq!(it.code("GET /schemas/ids/2"), 40403);
@@ -464,12 +507,13 @@ fn a_context_has_its_own_ids_and_settings() {
         ("/subjects/:.:s/versions/1", "s"),
     ] {
         assert_eq!(
-            it.ask(&format!("GET {target}"))["subject"],
+            it.request_without_body(&format!("GET {target}"))["subject"],
             subject,
             "{target}"
         );
     }
-    let qualified = it.ask("GET /subjects/:.c:s/versions/1?referenceFormat=qualified");
+    let qualified =
+        it.request_without_body("GET /subjects/:.c:s/versions/1?referenceFormat=qualified");
     assert_eq!(qualified["references"][0]["subject"], ":.c:inner");
     it.send("PUT /contexts/.c/config", json!({"compatibility": "NONE"}));
     assert_eq!(it.register(":.c:inner", record("C")), 3);
@@ -479,11 +523,11 @@ fn a_context_has_its_own_ids_and_settings() {
         40901
     );
     for line in ["s", "s?permanent=true", "inner", "inner?permanent=true"] {
-        it.ask(&format!("DELETE /contexts/.c/subjects/{line}"));
+        it.request_without_body(&format!("DELETE /contexts/.c/subjects/{line}"));
     }
-    assert_eq!(it.ask("DELETE /contexts/.c"), "");
+    assert_eq!(it.request_without_body("DELETE /contexts/.c"), "");
     it.compact_and_restart();
-    assert_eq!(it.ask("GET /contexts"), json!(["."]));
+    assert_eq!(it.request_without_body("GET /contexts"), json!(["."]));
     assert_eq!(it.register(":.c:s", record("A")), 4);
 }
 
@@ -501,11 +545,11 @@ fn metadata_and_rules_are_stored_inherited_and_part_of_the_id() {
     assert_eq!(it.register("s", rules), 4);
     it.compact_and_restart();
     assert_eq!(
-        it.ask("GET /subjects/s/metadata?key=major&value=1")["id"],
+        it.request_without_body("GET /subjects/s/metadata?key=major&value=1")["id"],
         2
     );
     assert_eq!(
-        it.ask("GET /schemas?ruleType=CEL")[0]["ruleSet"]["domainRules"][0]["mode"],
+        it.request_without_body("GET /schemas?ruleType=CEL")[0]["ruleSet"]["domainRules"][0]["mode"],
         "WRITEREAD"
     );
     assert_eq!(it.send("POST /subjects/s", record("C"))["id"], 4);
@@ -531,7 +575,7 @@ fn a_topic_allows_the_live_versions_of_its_subject() {
         "p.M.N",
         json!({"schemaType": "PROTOBUF", "schema": "package p; message M { message N {} }"}),
     );
-    it.ask("DELETE /subjects/t-value/versions/1");
+    it.request_without_body("DELETE /subjects/t-value/versions/1");
     for (strategy, is_key, expected) in [
         (SubjectStrategy::TopicName, false, &[2][..]),
         (SubjectStrategy::TopicName, true, &[]),

@@ -14,7 +14,7 @@ const PAIRS: u64 = 10_000;
 #[ignore = "long: avro"]
 fn texts_and_verdicts_are_those_of_java() {
     let cases: Vec<_> = (0..PAIRS).map(case).collect();
-    let answers = ask_java(&cases);
+    let answers = run_java_oracle(&cases);
     let lines: Vec<Vec<_>> = answers.lines().map(|it| it.split('\t').collect()).collect();
     assert_eq!(lines.len(), 3 * cases.len());
     let mut tally = Tally::default();
@@ -43,7 +43,7 @@ fn texts_and_verdicts_are_those_of_java() {
     }
 }
 
-fn ask_java(cases: &[Case]) -> String {
+fn run_java_oracle(cases: &[Case]) -> String {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/interop/avro/run");
     let mut java = Command::new(script)
         .stdin(Stdio::piped())

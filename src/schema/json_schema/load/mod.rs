@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use self::types::Type;
 use super::graph::{Combined, Criterion, Graph, Id, Kind, Node};
-use super::references::{Draft, Identity, Place, References, Target};
+use super::references::{Draft, Identity, Location, References, Target};
 use super::text::{self, Brief};
 use crate::json::Json;
 use crate::{Import, SchemaError};
@@ -39,11 +39,11 @@ pub(super) fn load(
     let root = loader.schema(loader.references.root())?;
     // References are queued, so that only the nesting of the text uses stack.
     let mut targets = Vec::new();
-    while let Some(place) = loader.referenced.get(targets.len()).copied() {
-        if !loader.loaded.contains_key(&place.identity()) {
-            loader.references.charge_copy(place)?;
+    while let Some(location) = loader.referenced.get(targets.len()).copied() {
+        if !loader.loaded.contains_key(&location.identity()) {
+            loader.references.charge_copy(location)?;
         }
-        targets.push(loader.schema(place)?);
+        targets.push(loader.schema(location)?);
     }
     let mut nodes: Vec<_> = (0..loader.ids.len()).map(|_| node(Kind::Nothing)).collect();
     for (node, id) in loader.ids {
@@ -64,74 +64,87 @@ struct Loader<'a> {
     loaded: HashMap<Identity, Id>,
     /// Indexes into `referenced`.
     slots: HashMap<Identity, usize>,
-    referenced: Vec<Place<'a>>,
+    referenced: Vec<Location<'a>>,
 }
 
 impl<'a> Loader<'a> {
     /// The parser has bounded the depth.
-    fn schema(&mut self, place: Place<'a>) -> Result<Id, SchemaError> {
-        match place.json {
+    fn schema(&mut self, location: Location<'a>) -> Result<Id, SchemaError> {
+        match location.json {
             Json::Bool(true) => return Ok(ANYTHING),
             Json::Bool(false) => return Ok(NOTHING),
             Json::Object(members) if members.is_empty() => return Ok(ANYTHING),
             Json::Object(_) => {}
             _ => {
-                self.refuse(place, "must be a schema: an object or a boolean")?;
+                self.refuse(location, "must be a schema: an object or a boolean")?;
                 return Ok(ANYTHING);
             }
         }
-        let place = self.references.descend(place, place)?;
-        if let Some(id) = self.loaded.get(&place.identity()) {
+        let location = self.references.descend(location, location)?;
+        if let Some(id) = self.loaded.get(&location.identity()) {
             return Ok(*id);
         }
-        let node = match place.get("$ref") {
-            Some(uri) if !place.draft.is_modern() => node(self.reference("$ref", uri)?),
-            _ => self.keywords(place)?,
+        let node = match location.get("$ref") {
+            Some(uri) if !location.draft.is_modern() => node(self.reference("$ref", uri)?),
+            _ => self.keywords(location)?,
         };
         let id = self.intern(node);
-        self.loaded.insert(place.identity(), id);
+        self.loaded.insert(location.identity(), id);
         Ok(id)
     }
 
-    fn keywords(&mut self, place: Place<'a>) -> Result<Node, SchemaError> {
-        self.annotations(place)?;
+    fn keywords(&mut self, location: Location<'a>) -> Result<Node, SchemaError> {
+        self.annotations(location)?;
         let mut parts = Vec::new();
-        self.constants(place, &mut parts)?;
-        self.applicators(place, &mut parts)?;
+        self.constants(location, &mut parts)?;
+        self.applicators(location, &mut parts)?;
         // Last, because `unevaluatedProperties` and `unevaluatedItems` depend on all other parts.
-        self.types(place, &mut parts)?;
+        self.types(location, &mut parts)?;
         let mut whole = match parts.len() {
             0 => node(Kind::Anything),
             1 => parts.remove(0),
             _ => self.implied(Criterion::All, parts),
         };
-        let default = place.json.get("default");
-        whole.has_default = default.is_some_and(|it| *it != Json::Null || !place.draft.is_modern());
+        let default = location.json.get("default");
+        whole.has_default =
+            default.is_some_and(|it| *it != Json::Null || !location.draft.is_modern());
         whole.is_connect_bytes =
-            place.json.get("connect.type").and_then(Json::as_str) == Some("bytes");
+            location.json.get("connect.type").and_then(Json::as_str) == Some("bytes");
         Ok(whole)
     }
 
-    fn annotations(&mut self, place: Place<'a>) -> Result<(), SchemaError> {
-        for keyword in ["title", "description", "format", place.draft.id_keyword()] {
-            self.string(place.get(keyword))?;
+    fn annotations(&mut self, location: Location<'a>) -> Result<(), SchemaError> {
+        for keyword in [
+            "title",
+            "description",
+            "format",
+            location.draft.id_keyword(),
+        ] {
+            self.string(location.get(keyword))?;
         }
-        if place.draft >= Draft::V7 {
-            self.flag(place.get("readOnly"))?;
-            self.flag(place.get("writeOnly"))?;
+        if location.draft >= Draft::V7 {
+            self.flag(location.get("readOnly"))?;
+            self.flag(location.get("writeOnly"))?;
         }
-        if place.draft.is_modern() && !place.is_imported {
-            self.flag(place.get("deprecated"))?;
-            self.named_schemas(place.get("$defs"))?;
+        if location.draft.is_modern() && !location.is_imported {
+            self.flag(location.get("deprecated"))?;
+            self.named_schemas(location.get("$defs"))?;
         }
         Ok(())
     }
 
-    fn constants(&mut self, place: Place<'a>, parts: &mut Vec<Node>) -> Result<(), SchemaError> {
-        if let Some(value) = place.get("const").filter(|_| place.draft >= Draft::V6) {
+    fn constants(
+        &mut self,
+        location: Location<'a>,
+        parts: &mut Vec<Node>,
+    ) -> Result<(), SchemaError> {
+        if let Some(value) = location
+            .get("const")
+            .filter(|_| location.draft >= Draft::V6)
+        {
             parts.push(node(Kind::Const(self.constant(value.json)?)));
         }
-        if let Some(list) = self.list(place.get("enum"))? {
+        if let Some(list) = self.list(location.get("enum"))? {
             let mut values = Vec::new();
             for value in list {
                 values.push(self.constant(value)?);
@@ -152,9 +165,13 @@ impl<'a> Loader<'a> {
         Ok(text)
     }
 
-    fn applicators(&mut self, place: Place<'a>, parts: &mut Vec<Node>) -> Result<(), SchemaError> {
+    fn applicators(
+        &mut self,
+        location: Location<'a>,
+        parts: &mut Vec<Node>,
+    ) -> Result<(), SchemaError> {
         for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
-            if let Some(uri) = place.get(keyword).filter(|_| place.draft.is_modern()) {
+            if let Some(uri) = location.get(keyword).filter(|_| location.draft.is_modern()) {
                 parts.push(node(self.reference(keyword, uri)?));
             }
         }
@@ -163,7 +180,7 @@ impl<'a> Loader<'a> {
             ("anyOf", Criterion::Any),
             ("oneOf", Criterion::One),
         ] {
-            if let Some(members) = self.schemas(place.get(keyword))? {
+            if let Some(members) = self.schemas(location.get(keyword))? {
                 parts.push(node(Kind::Combined(Combined {
                     criterion,
                     members,
@@ -171,46 +188,46 @@ impl<'a> Loader<'a> {
                 })));
             }
         }
-        if let Some(id) = self.optional(place.get("not"))? {
+        if let Some(id) = self.optional(location.get("not"))? {
             parts.push(node(Kind::Not(id)));
         }
-        if place.draft >= Draft::V7 {
+        if location.draft >= Draft::V7 {
             let mut ids = [None; 3];
             for (id, keyword) in ids.iter_mut().zip(["if", "then", "else"]) {
-                *id = self.optional(place.get(keyword))?;
+                *id = self.optional(location.get(keyword))?;
             }
-            if ids[0].is_some() || (ids != [None; 3] && !place.draft.is_modern()) {
+            if ids[0].is_some() || (ids != [None; 3] && !location.draft.is_modern()) {
                 parts.push(node(Kind::Conditional(ids)));
             }
         }
         Ok(())
     }
 
-    fn types(&mut self, place: Place<'a>, parts: &mut Vec<Node>) -> Result<(), SchemaError> {
-        let stated = self.stated_types(place)?;
+    fn types(&mut self, location: Location<'a>, parts: &mut Vec<Node>) -> Result<(), SchemaError> {
+        let stated = self.stated_types(location)?;
         for it in Type::WITH_KEYWORDS {
             let is_stated =
                 stated.contains(&it) || (it == Type::Number && stated.contains(&Type::Integer));
-            if !is_stated && it.has_keywords(place) {
-                parts.push(node(self.of_type(it, place)?));
+            if !is_stated && it.has_keywords(location) {
+                parts.push(node(self.of_type(it, location)?));
             }
         }
         let mut typed = Vec::new();
         for it in stated {
             typed.push(Node {
                 is_typed: true,
-                ..node(self.of_type(it, place)?)
+                ..node(self.of_type(it, location)?)
             });
         }
-        match place.json.get("type") {
+        match location.json.get("type") {
             Some(Json::Array(_)) => parts.push(self.implied(Criterion::Any, typed)),
             _ => parts.append(&mut typed),
         }
         Ok(())
     }
 
-    fn stated_types(&self, place: Place<'a>) -> Result<Vec<Type>, SchemaError> {
-        let names = match place.json.get("type") {
+    fn stated_types(&self, location: Location<'a>) -> Result<Vec<Type>, SchemaError> {
+        let names = match location.json.get("type") {
             Some(Json::Array(names)) => names.as_slice(),
             Some(name) => std::slice::from_ref(name),
             None => &[],
@@ -221,7 +238,7 @@ impl<'a> Loader<'a> {
                 Some(it) if types.contains(&it) => {}
                 Some(it) => types.push(it),
                 None => self.refuse(
-                    place.at(name),
+                    location.at(name),
                     "must be one of the types array, boolean, integer, null, number, object and string",
                 )?,
             }
@@ -229,11 +246,11 @@ impl<'a> Loader<'a> {
         Ok(types)
     }
 
-    fn reference(&mut self, keyword: &str, place: Place<'a>) -> Result<Kind, SchemaError> {
-        let Some(uri) = self.string(Some(place))? else {
+    fn reference(&mut self, keyword: &str, location: Location<'a>) -> Result<Kind, SchemaError> {
+        let Some(uri) = self.string(Some(location))? else {
             return Ok(Kind::Anything);
         };
-        match self.references.resolve(place, keyword, uri)? {
+        match self.references.resolve(location, keyword, uri)? {
             Target::Schema(target) => {
                 let slot = self.slots.entry(target.identity()).or_insert_with(|| {
                     self.referenced.push(target);
@@ -247,7 +264,7 @@ impl<'a> Loader<'a> {
                     "is `{}`, which is neither in the schema nor in its references; correct it, or add a reference with that name",
                     Brief(uri)
                 );
-                self.refuse(place, &problem)?;
+                self.refuse(location, &problem)?;
                 Ok(Kind::Unresolved(uri.to_owned()))
             }
         }
@@ -266,73 +283,79 @@ impl<'a> Loader<'a> {
         *self.ids.entry(node).or_insert(next)
     }
 
-    fn optional(&mut self, place: Option<Place<'a>>) -> Result<Option<Id>, SchemaError> {
-        place.map(|it| self.schema(it)).transpose()
+    fn optional(&mut self, location: Option<Location<'a>>) -> Result<Option<Id>, SchemaError> {
+        location.map(|it| self.schema(it)).transpose()
     }
 
-    fn schemas(&mut self, place: Option<Place<'a>>) -> Result<Option<Vec<Id>>, SchemaError> {
-        let Some((place, items)) = place.zip(self.list(place)?) else {
+    fn schemas(&mut self, location: Option<Location<'a>>) -> Result<Option<Vec<Id>>, SchemaError> {
+        let Some((location, items)) = location.zip(self.list(location)?) else {
             return Ok(None);
         };
         let mut ids = Vec::new();
         for item in items {
-            ids.push(self.schema(place.at(item))?);
+            ids.push(self.schema(location.at(item))?);
         }
         Ok(Some(ids))
     }
 
-    fn named_schemas(&mut self, map: Option<Place<'a>>) -> Result<Vec<(String, Id)>, SchemaError> {
+    fn named_schemas(
+        &mut self,
+        map: Option<Location<'a>>,
+    ) -> Result<Vec<(String, Id)>, SchemaError> {
         let mut schemas = Vec::new();
-        for (name, place) in self.members(map)? {
-            schemas.push((name.to_owned(), self.schema(place)?));
+        for (name, location) in self.members(map)? {
+            schemas.push((name.to_owned(), self.schema(location)?));
         }
         Ok(schemas)
     }
 
     /// Sorted by name.
-    fn members(&self, place: Option<Place<'a>>) -> Result<Vec<(&'a str, Place<'a>)>, SchemaError> {
-        let members = self.read(place, Json::as_object, "must be an object")?;
-        let Some((place, members)) = place.zip(members) else {
+    fn members(
+        &self,
+        location: Option<Location<'a>>,
+    ) -> Result<Vec<(&'a str, Location<'a>)>, SchemaError> {
+        let members = self.read(location, Json::as_object, "must be an object")?;
+        let Some((location, members)) = location.zip(members) else {
             return Ok(Vec::new());
         };
-        let members = members.iter().map(|it| (it.0.as_str(), place.at(&it.1)));
+        let members = members.iter().map(|it| (it.0.as_str(), location.at(&it.1)));
         let mut members: Vec<_> = members.collect();
         members.sort_unstable_by_key(|it| it.0);
         Ok(members)
     }
 
-    fn list(&self, place: Option<Place<'a>>) -> Result<Option<&'a [Json]>, SchemaError> {
-        self.read(place, Json::as_array, "must be an array")
+    fn list(&self, location: Option<Location<'a>>) -> Result<Option<&'a [Json]>, SchemaError> {
+        self.read(location, Json::as_array, "must be an array")
     }
 
-    fn string(&self, place: Option<Place<'a>>) -> Result<Option<&'a str>, SchemaError> {
-        self.read(place, Json::as_str, "must be a string")
+    fn string(&self, location: Option<Location<'a>>) -> Result<Option<&'a str>, SchemaError> {
+        self.read(location, Json::as_str, "must be a string")
     }
 
-    fn flag(&self, place: Option<Place<'a>>) -> Result<bool, SchemaError> {
+    fn flag(&self, location: Option<Location<'a>>) -> Result<bool, SchemaError> {
         let value = |it: &Json| matches!(it, Json::Bool(_)).then(|| *it == Json::Bool(true));
-        Ok(self.read(place, value, "must be true or false")? == Some(true))
+        Ok(self.read(location, value, "must be true or false")? == Some(true))
     }
 
     fn read<T>(
         &self,
-        place: Option<Place<'a>>,
+        location: Option<Location<'a>>,
         convert: fn(&'a Json) -> Option<T>,
         problem: &str,
     ) -> Result<Option<T>, SchemaError> {
-        let value = place.and_then(|it| convert(it.json));
-        if let (Some(place), None) = (place, &value) {
-            self.refuse(place, problem)?;
+        let value = location.and_then(|it| convert(it.json));
+        if let (Some(location), None) = (location, &value) {
+            self.refuse(location, problem)?;
         }
         Ok(value)
     }
 
     /// Fails only if the load is strict.
-    fn refuse(&self, place: Place<'a>, problem: &str) -> Result<(), SchemaError> {
-        if !self.is_strict || place.is_imported {
+    fn refuse(&self, location: Location<'a>, problem: &str) -> Result<(), SchemaError> {
+        if !self.is_strict || location.is_imported {
             return Ok(());
         }
-        let pointer = self.references.pointer_to(place.json);
+        let pointer = self.references.pointer_to(location.json);
         Err(SchemaError::Invalid(format!("`{pointer}` {problem}")))
     }
 }

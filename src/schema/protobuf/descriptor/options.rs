@@ -9,7 +9,7 @@ use crate::protobuf::types::{Id, Kind, Member};
 use crate::protobuf::wire::{WireType, Writer};
 
 /// A kind of declaration that can have options.
-pub(super) struct Place {
+pub(super) struct OptionSite {
     /// The descriptor's field that holds the options.
     number: i32,
     message: &'static str,
@@ -17,37 +17,37 @@ pub(super) struct Place {
     kept: &'static [i32],
 }
 
-const fn place(number: i32, message: &'static str, kept: &'static [i32]) -> Place {
-    Place {
+const fn place(number: i32, message: &'static str, kept: &'static [i32]) -> OptionSite {
+    OptionSite {
         number,
         message,
         kept,
     }
 }
 
-pub(super) const FILE: Place = place(
+pub(super) const FILE: OptionSite = place(
     8,
     "google.protobuf.FileOptions",
     &[
         1, 8, 10, 20, 27, 9, 11, 16, 17, 18, 23, 31, 36, 37, 39, 40, 41, 44, 45, 50,
     ],
 );
-pub(super) const MESSAGE: Place = place(7, "google.protobuf.MessageOptions", &[2, 3, 7, 12]);
-pub(super) const FIELD: Place = place(
+pub(super) const MESSAGE: OptionSite = place(7, "google.protobuf.MessageOptions", &[2, 3, 7, 12]);
+pub(super) const FIELD: OptionSite = place(
     8,
     "google.protobuf.FieldOptions",
     &[1, 2, 6, 3, 16, 17, 19, 20, 21, 22],
 );
-pub(super) const ONEOF: Place = place(2, "google.protobuf.OneofOptions", &[1]);
-pub(super) const RANGE: Place = place(3, "google.protobuf.ExtensionRangeOptions", &[2, 50, 3]);
-pub(super) const ENUM: Place = place(3, "google.protobuf.EnumOptions", &[2, 3, 7]);
-pub(super) const CONSTANT: Place = place(3, "google.protobuf.EnumValueOptions", &[1, 3, 2, 4]);
-pub(super) const SERVICE: Place = place(3, "google.protobuf.ServiceOptions", &[33, 34]);
-pub(super) const METHOD: Place = place(4, "google.protobuf.MethodOptions", &[33, 34, 35]);
+pub(super) const ONEOF: OptionSite = place(2, "google.protobuf.OneofOptions", &[1]);
+pub(super) const RANGE: OptionSite = place(3, "google.protobuf.ExtensionRangeOptions", &[2, 50, 3]);
+pub(super) const ENUM: OptionSite = place(3, "google.protobuf.EnumOptions", &[2, 3, 7]);
+pub(super) const CONSTANT: OptionSite = place(3, "google.protobuf.EnumValueOptions", &[1, 3, 2, 4]);
+pub(super) const SERVICE: OptionSite = place(3, "google.protobuf.ServiceOptions", &[33, 34]);
+pub(super) const METHOD: OptionSite = place(4, "google.protobuf.MethodOptions", &[33, 34, 35]);
 
 const META_NUMBER: i32 = 1088;
 
-impl Place {
+impl OptionSite {
     pub fn read(
         &self,
         holder: &Fields<'_>,

@@ -100,7 +100,7 @@ fn what_only_protoc_refuses_is_accepted() {
 }
 
 #[test]
-fn an_error_names_its_place_and_a_stored_schema_may_have_it() {
+fn an_error_names_its_location_and_a_stored_schema_may_have_it() {
     for (text, expected, can_be_stored) in [
         (
             "package p; message M { optional N n = 1; }",

@@ -38,8 +38,8 @@ impl Client {
     /// The exchange with the broker at `host`, and its first token. Blocks if it has to ask the KDC.
     pub fn start(&self, host: &str) -> Result<(Initiating, Vec<u8>), SecurityError> {
         let (context, token) = self.first_token(&self.service_name, host)?;
-        let unanswered = Unanswered(Some(Arc::clone(&self.tickets)));
-        Ok((Initiating::Proof(context, unanswered), token))
+        let renew_on_drop = RenewOnDrop(Some(Arc::clone(&self.tickets)));
+        Ok((Initiating::Proof(context, renew_on_drop), token))
     }
 
     /// Returns the token for one request with HTTP Negotiate. Blocks like [`Self::start`].
@@ -69,16 +69,16 @@ impl Client {
 
 /// Which token is awaited.
 pub(crate) enum Initiating {
-    Proof(Context, Unanswered),
+    Proof(Context, RenewOnDrop),
     Offer(Context),
     Outcome,
 }
 
 /// Marks the tickets for renewal if the exchange ends before the server's proof, because the ticket may be for a key
 /// that is gone.
-pub(crate) struct Unanswered(Option<Arc<Tickets>>);
+pub(crate) struct RenewOnDrop(Option<Arc<Tickets>>);
 
-impl Drop for Unanswered {
+impl Drop for RenewOnDrop {
     fn drop(&mut self) {
         self.0.iter().for_each(|it| it.note_refusal());
     }
@@ -93,9 +93,9 @@ impl Initiating {
             )))
         };
         match self {
-            Self::Proof(mut context, mut unanswered) => {
+            Self::Proof(mut context, mut renew_on_drop) => {
                 context.complete(response).map_err(invalid)?;
-                unanswered.0 = None;
+                renew_on_drop.0 = None;
                 Ok(Some((Self::Offer(context), Vec::new())))
             }
             Self::Offer(mut context) => match context.unwrap(response).map_err(invalid)?[..] {

@@ -18,7 +18,7 @@ mod server;
 mod tickets;
 
 pub(super) use client::{Client, Initiating};
-pub(crate) use replays::keep_replays_in;
+pub(crate) use replays::set_replay_cache_dir;
 pub(super) use server::{Accepting, Server};
 
 use std::io;

@@ -12,16 +12,16 @@ const FILE_NAME: &str = "kerberos-replays";
 
 static PATH: OnceLock<PathBuf> = OnceLock::new();
 /// `None` until the first token.
-static CURRENT: RwLock<Option<Place>> = RwLock::new(None);
+static CURRENT: RwLock<Option<Storage>> = RwLock::new(None);
 
-enum Place {
+enum Storage {
     Disk(ReplayCache),
     /// After a failure of the disk. An administrator must still be able to log in, for example to free space.
     Memory(ReplayCache),
 }
 
 /// Must be called before the first token is accepted, which creates the file.
-pub(crate) fn keep_replays_in(data_dir: &Path) {
+pub(crate) fn set_replay_cache_dir(data_dir: &Path) {
     PATH.get_or_init(|| data_dir.join(FILE_NAME));
 }
 
@@ -33,8 +33,8 @@ pub(super) fn record<T, E>(
         let current = CURRENT.read().unwrap_or_else(PoisonError::into_inner);
         let failure = match &*current {
             None => None,
-            Some(Place::Memory(cache)) => return Ok(accept(cache)),
-            Some(Place::Disk(cache)) => match cache.reserve_space() {
+            Some(Storage::Memory(cache)) => return Ok(accept(cache)),
+            Some(Storage::Disk(cache)) => match cache.reserve_space() {
                 Err(error) => Some(error),
                 Ok(()) => {
                     let accepted = accept(cache);
@@ -54,19 +54,19 @@ pub(super) fn record<T, E>(
 fn advance(failure: Option<io::Error>) -> io::Result<()> {
     let mut current = CURRENT.write().unwrap_or_else(PoisonError::into_inner);
     let Some(path) = PATH.get() else {
-        current.get_or_insert(Place::Memory(ReplayCache::in_memory()?));
+        current.get_or_insert(Storage::Memory(ReplayCache::in_memory()?));
         return Ok(());
     };
     let opened = match (&*current, failure) {
         (None, _) => ReplayCache::open(path),
-        (Some(Place::Disk(_)), Some(error)) => Err(error),
+        (Some(Storage::Disk(_)), Some(error)) => Err(error),
         _ => return Ok(()),
     };
     *current = Some(match opened {
-        Ok(cache) => Place::Disk(cache),
+        Ok(cache) => Storage::Disk(cache),
         Err(error) => {
             warn!(%error, path = %path.display(), "Kerberos's replay cache is in memory until the next start; check the disk and its free space");
-            Place::Memory(ReplayCache::copy_to_memory(path)?)
+            Storage::Memory(ReplayCache::copy_to_memory(path)?)
         }
     });
     Ok(())

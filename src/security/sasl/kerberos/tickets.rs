@@ -81,7 +81,7 @@ impl Tickets {
         let renewer = self.renewer.get_or_init(|| {
             let (source, (sender, wakes)) = (Arc::clone(&self.source), flume::bounded(1));
             let thread = thread::Builder::new().name("kerberos".to_owned());
-            if let Err(error) = thread.spawn(move || source.keep_valid(&wakes)) {
+            if let Err(error) = thread.spawn(move || source.run_renewal(&wakes)) {
                 warn!(%error, "Kerberos tickets will be replaced only when they have expired");
             }
             sender
@@ -115,7 +115,7 @@ impl Tickets {
 
 impl Source {
     /// Renews the tickets in a loop. Once they have expired, waits for a log-in that finds new ones.
-    fn keep_valid(&self, wakes: &flume::Receiver<()>) {
+    fn run_renewal(&self, wakes: &flume::Receiver<()>) {
         let (mut due, mut renewed_at) = (None, Instant::now());
         loop {
             due = due.or_else(|| {

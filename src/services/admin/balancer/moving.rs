@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use ringmain_base::log::{debug, info, warn};
 use tokio::time::Instant;
 
-use super::{Balancer, Memory};
+use super::{Balancer, BalancerState};
 use crate::admin::state::MovedPartition;
 use ringmain_base::{PartitionKey, ShardId};
 
@@ -25,10 +25,10 @@ pub(super) struct Move {
 
 impl Balancer {
     /// Returns the partitions that could not be moved.
-    pub(super) async fn carry_out(
+    pub(super) async fn execute_moves(
         &self,
         moves: &[Move],
-        memory: &mut Memory,
+        memory: &mut BalancerState,
     ) -> BTreeSet<PartitionKey> {
         let mut stayed = BTreeSet::new();
         if moves.is_empty() {
@@ -75,7 +75,7 @@ impl Balancer {
         from: ShardId,
         planned: &Move,
         outcome: Result<Duration, String>,
-        memory: &mut Memory,
+        memory: &mut BalancerState,
     ) -> bool {
         let (image, key, reason) = (self.state.image(), planned.key, &*planned.reason);
         let Some(topic) = image.topic_by_id(key.topic_id) else {

@@ -10,7 +10,7 @@ use ringmain_base::log::info;
 use tokio::time::Instant;
 
 use super::moving::{MOVES_AT_A_TIME, Move};
-use super::{Balancer, Memory, has_coordinators};
+use super::{Balancer, BalancerState, has_coordinators};
 use crate::admin::placement::CoresInUse;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{PartitionKey, ShardId};
@@ -29,8 +29,8 @@ const PACED_PART: usize = 16;
 const PACED_MOVES_MIN: usize = 4;
 
 /// Returns how many of the pending partitions move together, and the pause afterwards.
-fn pace(due: usize, is_spreading: bool, is_limited: bool) -> (usize, Duration) {
-    let part = (due / PACED_PART).clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME);
+fn pace(pending: usize, is_spreading: bool, is_limited: bool) -> (usize, Duration) {
+    let part = (pending / PACED_PART).clamp(PACED_MOVES_MIN, MOVES_AT_A_TIME);
     match (is_spreading, is_limited) {
         (true, false) => (MOVES_AT_A_TIME, Duration::ZERO),
         (false, true) => (PACED_MOVES_MIN, PROBE_INTERVAL),
@@ -46,7 +46,7 @@ pub(super) struct Packer {
     reason: Arc<str>,
     packed: HashMap<PartitionKey, Packed>,
     /// Partitions that may need to move to their hosts. Processed from the end.
-    due: Vec<PartitionKey>,
+    pending: Vec<PartitionKey>,
     /// Partitions that could not leave a former host.
     refused: BTreeSet<PartitionKey>,
     /// Rounds since the hosts changed.
@@ -91,14 +91,14 @@ impl Packer {
 
     /// Whether the core runs partitions from other cores.
     pub fn is_host(&self, shard: ShardId) -> bool {
-        self.hosting.guest_counts.contains_key(&shard)
+        self.hosting.packed_counts.contains_key(&shard)
     }
 
     /// Returns when [`Balancer::pack`] should next be called.
     pub fn next_at(&self) -> Option<Instant> {
-        let at = if !self.due.is_empty() {
+        let at = if !self.pending.is_empty() {
             self.move_at
-        } else if !self.hosting.guest_counts.is_empty() {
+        } else if !self.hosting.packed_counts.is_empty() {
             self.probe_at.min(self.round_at)
         } else if self.policy.is_enabled() {
             self.round_at
@@ -111,7 +111,7 @@ impl Packer {
 
 impl Balancer {
     /// Restarts the policy with all cores in use if the settings or the disks have changed which cores can be grouped.
-    pub(super) fn limit_packing(&self, config: &BrokerConfig, memory: &mut Memory) {
+    pub(super) fn limit_packing(&self, config: &BrokerConfig, memory: &mut BalancerState) {
         let (layout, dirs, count) = (
             &memory.layout,
             self.state.log_dirs(),
@@ -163,7 +163,7 @@ impl Balancer {
 
     /// Takes any scheduled measurements, and moves one set of partitions. Packing takes many calls, so that the node
     /// can spread again in between.
-    pub(super) async fn pack(&self, memory: &mut Memory) {
+    pub(super) async fn pack(&self, memory: &mut BalancerState) {
         let (packer, now) = (&mut memory.packer, monotonic_now());
         if now >= packer.probe_at {
             packer.probe_at = now + PROBE_INTERVAL;
@@ -174,13 +174,13 @@ impl Balancer {
             packer.round_at = now + ROUND_INTERVAL;
             self.measure_round(packer).await;
         }
-        if (is_round || !packer.due.is_empty()) && now >= packer.move_at {
-            self.move_due(memory).await;
+        if (is_round || !packer.pending.is_empty()) && now >= packer.move_at {
+            self.move_pending(memory).await;
         }
     }
 
     async fn probe_hosts(&self, packer: &mut Packer) {
-        let hosts: Vec<_> = packer.hosting.guest_counts.keys().copied().collect();
+        let hosts: Vec<_> = packer.hosting.packed_counts.keys().copied().collect();
         let readings = self.shards.read_load(&hosts).await;
         let former = std::mem::take(&mut packer.last_probes);
         for (host, reading) in hosts.into_iter().zip(readings) {
@@ -200,7 +200,7 @@ impl Balancer {
         // Retry failed moves with exponential backoff, since each attempt may pause the partitions' requests.
         packer.rounds += 1;
         if packer.rounds.is_power_of_two() || packer.rounds.is_multiple_of(RETRY_ROUNDS_MAX) {
-            packer.due.extend(std::mem::take(&mut packer.refused));
+            packer.pending.extend(std::mem::take(&mut packer.refused));
         }
         let readings = self.shards.read_all_loads().await;
         let mut loads: Vec<_> = readings
@@ -244,7 +244,9 @@ impl Balancer {
                     .map(|ends| ends.get(&key).copied().unwrap_or(0));
                 if former.is_some_and(|end| end != it.end_offset) {
                     packer.written.insert(ShardId(shard.shard()));
-                    packer.due.extend((host.0 != shard.shard()).then_some(key));
+                    packer
+                        .pending
+                        .extend((host.0 != shard.shard()).then_some(key));
                 }
                 ends.insert(key, it.end_offset);
             }
@@ -304,20 +306,20 @@ impl Balancer {
             .packed
             .iter()
             .filter(|(_, it)| packer.hosts[usize::from(it.origin.0)] != it.host);
-        packer.due = misplaced.map(|(key, _)| *key).collect();
+        packer.pending = misplaced.map(|(key, _)| *key).collect();
         // Move one core's partitions together, so that its connections can follow.
         packer
-            .due
+            .pending
             .sort_by_cached_key(|key| packer.packed[key].origin);
     }
 
-    async fn move_due(&self, memory: &mut Memory) {
+    async fn move_pending(&self, memory: &mut BalancerState) {
         let (image, packer) = (self.state.image(), &mut memory.packer);
         let (mut moves, mut planned) = (Vec::new(), BTreeMap::new());
         let is_limited = packer.last_round.iter().any(Reading::has_limited_disk);
-        let (count_max, pause) = pace(packer.due.len(), packer.is_spreading, is_limited);
+        let (count_max, pause) = pace(packer.pending.len(), packer.is_spreading, is_limited);
         while moves.len() < count_max
-            && let Some(key) = packer.due.pop()
+            && let Some(key) = packer.pending.pop()
         {
             let Some(topic) = image.topic_by_id(key.topic_id) else {
                 continue;
@@ -345,7 +347,7 @@ impl Balancer {
         if moves.is_empty() {
             return;
         }
-        let stayed = self.carry_out(&moves, memory).await;
+        let stayed = self.execute_moves(&moves, memory).await;
         let packer = &mut memory.packer;
         packer.move_at = monotonic_now() + pause;
         for (key, packed) in planned {
@@ -375,7 +377,7 @@ impl Balancer {
             .collect();
         let mut hosting = Hosting::default();
         for (origin, host) in pairs.into_iter().filter(|it| it.0 != it.1) {
-            *hosting.guest_counts.entry(host).or_default() += 1;
+            *hosting.packed_counts.entry(host).or_default() += 1;
             if packer.hosts[usize::from(origin.0)] == host {
                 hosting.hosts.insert(origin, host);
             }

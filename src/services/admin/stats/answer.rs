@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use super::lag::TopicFilter;
 use super::query::{
-    Answer, ClientStats, CoreStats, DiskStats, GroupTotals, NodeCores, NodeOverview, NodeStats,
-    Query, Symptoms, TrafficStep,
+    ClientStats, CoreStats, DiskStats, GroupTotals, NodeCores, NodeOverview, NodeStats, Query,
+    QueryResponse, Symptoms, TrafficStep,
 };
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
@@ -29,7 +29,7 @@ const GROWING_LISTED_MAX: usize = 20;
 const SATURATED_IDLE_SHARE: f32 = 0.1;
 const SATURATED_SAMPLES: usize = 30;
 
-pub fn answer(state: &AdminState, query: &Query) -> Answer {
+pub fn answer(state: &AdminState, query: &Query) -> QueryResponse {
     match query {
         Query::Overview {
             from_ms,
@@ -38,9 +38,9 @@ pub fn answer(state: &AdminState, query: &Query) -> Answer {
         } => {
             let filter = viewer.as_ref().map(|it| topic_filter(state, it));
             let filter = filter.as_ref().map(|it| it as TopicFilter<'_>);
-            Answer::Overview(Box::new(overview(state, *from_ms, *step_ms, filter)))
+            QueryResponse::Overview(Box::new(overview(state, *from_ms, *step_ms, filter)))
         }
-        Query::Cores { topic } => Answer::Cores(Box::new(cores(state, topic.as_deref()))),
+        Query::Cores { topic } => QueryResponse::Cores(Box::new(cores(state, topic.as_deref()))),
         Query::GroupLag { group } => group_lag(state, group, None),
         Query::VisibleGroupLag { group, viewer } => {
             group_lag(state, group, Some(&topic_filter(state, viewer)))
@@ -48,7 +48,7 @@ pub fn answer(state: &AdminState, query: &Query) -> Answer {
         Query::TopicTraffic { topic } => {
             let id = state.image().topic(topic).map(|it| it.id);
             let points = id.map(|id| state.history().samples().topics.points(id));
-            Answer::TopicTraffic(points.unwrap_or_default())
+            QueryResponse::TopicTraffic(points.unwrap_or_default())
         }
         Query::GroupTotals { topic, viewer } => {
             let may_see = viewer.as_ref().map(|it| topic_filter(state, it));
@@ -58,13 +58,13 @@ pub fn answer(state: &AdminState, query: &Query) -> Answer {
             };
             let lags = state.metrics().group_lags();
             let groups = lags.iter().flat_map(|it| it.iter());
-            Answer::GroupTotals(
+            QueryResponse::GroupTotals(
                 groups
                     .map(|it| (it.group.to_string(), group_totals(it, &counts)))
                     .collect(),
             )
         }
-        Query::Clients => Answer::Clients(clients(state)),
+        Query::Clients => QueryResponse::Clients(clients(state)),
     }
 }
 
@@ -121,9 +121,9 @@ fn topic_filter<'a>(state: &'a AdminState, viewer: &'a User) -> impl Fn(&str) ->
     }
 }
 
-fn group_lag(state: &AdminState, group: &str, filter: Option<TopicFilter<'_>>) -> Answer {
+fn group_lag(state: &AdminState, group: &str, filter: Option<TopicFilter<'_>>) -> QueryResponse {
     let samples = state.history().samples();
-    Answer::GroupLag(samples.lag.points(group, filter, TimestampMs::now().0))
+    QueryResponse::GroupLag(samples.lag.points(group, filter, TimestampMs::now().0))
 }
 
 pub fn latency_bounds_seconds() -> [f64; BUCKETS - 1] {

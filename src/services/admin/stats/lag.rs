@@ -87,7 +87,7 @@ impl<K: Ord + Clone> Rings<K> {
             current.select_nth_unstable_by_key(GROUPS_MAX, rank);
             current.truncate(GROUPS_MAX);
         }
-        self.make_room(&current);
+        self.evict_absent(&current);
         for (key, lag) in current {
             let ring = self
                 .0
@@ -98,7 +98,7 @@ impl<K: Ord + Clone> Rings<K> {
     }
 
     /// Drops the groups that have been absent longest.
-    fn make_room(&mut self, current: &[(K, u64)]) {
+    fn evict_absent(&mut self, current: &[(K, u64)]) {
         if self.0.len() + current.len() <= GROUPS_MAX {
             return;
         }

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 pub use answer::{answer, latency_bounds_seconds};
 pub use hot::HOTTEST_PER_CORE;
 pub use lag::{LAG_POINTS, LAG_STEP_MS};
-pub use query::{Answer, Query};
+pub use query::{Query, QueryResponse};
 pub use sampler::sample;
 pub use topics::{TOPIC_SECONDS, TOPIC_STEP_MS};
 

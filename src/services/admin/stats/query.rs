@@ -57,7 +57,7 @@ pub enum Query {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum QueryResponse {
     Overview(Box<NodeOverview>),
     Cores(Box<NodeCores>),
     GroupLag(Vec<LagPoint>),

@@ -24,10 +24,10 @@ const EARLY_MS: i64 = 100;
 
 /// Runs until it is dropped.
 pub fn sample(state: AdminState, config: Arc<BrokerConfig>) -> Task {
-    Box::pin(keep_sampling(state, config))
+    Box::pin(run_sampler(state, config))
 }
 
-async fn keep_sampling(state: AdminState, config: Arc<BrokerConfig>) {
+async fn run_sampler(state: AdminState, config: Arc<BrokerConfig>) {
     let data_dir = absolute(&config.data_dir);
     state.history().samples().data_dir = data_dir.to_string_lossy().into_owned();
     let sampling = async {

@@ -78,14 +78,14 @@ fn file_header() -> FileHeader {
 }
 
 #[test]
-fn a_file_header_is_a_block_and_comes_back() {
+fn a_file_header_is_one_block_and_round_trips() {
     let block = file_header().encode();
     assert_eq!(block.len(), DISK_BLOCK_BYTES);
     assert_eq!(FileHeader::decode(&block), Ok(file_header()));
 }
 
 #[test]
-fn a_file_header_whose_bytes_are_damaged_is_never_taken() {
+fn a_damaged_file_header_is_never_accepted() {
     let block = file_header().encode();
     for at in 0..FILE_HEADER_BYTES {
         for bit in 0..8 {
@@ -139,7 +139,7 @@ fn a_file_of_the_version_without_ids_is_read() {
 // --- groups ------------------------------------------------------------------------------------
 
 #[test]
-fn a_group_of_all_kinds_comes_back_and_zeros_follow_it() {
+fn a_group_with_all_entry_kinds_round_trips_and_is_zero_padded() {
     let entries = entries_of_all_kinds();
     let group = encoded(&entries);
     let header = GroupHeader::decode_whole(&group).unwrap();
@@ -160,13 +160,13 @@ fn a_group_of_all_kinds_comes_back_and_zeros_follow_it() {
 }
 
 #[test]
-fn a_group_without_entries_is_whole() {
+fn a_group_without_entries_is_valid() {
     let group = encoded(&[]);
     assert_eq!(decode(&group), Ok(Vec::new()));
 }
 
 #[test]
-fn an_inline_entry_takes_what_it_is_said_to_take() {
+fn an_inline_entry_has_its_documented_size() {
     let entry = Entry {
         place: place(1),
         kind: EntryKind::Inline(Bytes::from_static(b"12345")),
@@ -189,7 +189,7 @@ fn every_damaged_byte_of_a_group_is_found() {
 }
 
 #[test]
-fn a_group_that_ends_early_is_none_at_every_length() {
+fn a_truncated_group_is_rejected_at_every_length() {
     let group = encoded(&entries_of_all_kinds());
     let header = GroupHeader::decode(&group).unwrap();
     for len in 0..header.len {
@@ -205,7 +205,7 @@ fn a_group_that_ends_early_is_none_at_every_length() {
 }
 
 #[test]
-fn a_group_that_claims_a_length_that_it_cannot_have_is_none() {
+fn a_group_with_an_impossible_length_is_rejected() {
     for len in [0, 1, GROUP_HEADER_BYTES as u32 - 1, 5_000, u32::MAX] {
         let mut group = encoded(&entries_of_all_kinds());
         group[32..36].copy_from_slice(&len.to_be_bytes());
@@ -309,12 +309,12 @@ fn any_entry() -> impl Strategy<Value = Entry> {
 
 proptest! {
     #[test]
-    fn any_group_comes_back(entries in prop::collection::vec(any_entry(), 0..12)) {
+    fn any_group_round_trips(entries in prop::collection::vec(any_entry(), 0..12)) {
         prop_assert_eq!(decode(&encoded(&entries)), Ok(entries));
     }
 
     #[test]
-    fn any_file_header_comes_back(generation: u64, shard: u16, shard_count: u16) {
+    fn any_file_header_round_trips(generation: u64, shard: u16, shard_count: u16) {
         let header = FileHeader::new(generation, ShardId(shard), shard_count);
         prop_assert_eq!(FileHeader::decode(&header.encode()), Ok(header));
     }

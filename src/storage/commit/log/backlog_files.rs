@@ -133,9 +133,9 @@ impl<D: Disk> CommitLog<D> {
 
     /// If no next file is ready, the waiting logs fall back to the commit lane.
     pub(super) fn change_full_backlog_file(&self) {
-        if !self.has_room(&self.state.borrow(), Lane::Backlog) {
+        if !self.has_capacity(&self.state.borrow(), Lane::Backlog) {
             self.finish_backlog_file();
-            self.start_backlog_upkeep();
+            self.start_backlog_maintenance();
         }
     }
 
@@ -155,10 +155,10 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    fn start_backlog_upkeep(&self) {
+    fn start_backlog_maintenance(&self) {
         let core = self.state.borrow().backlog.core.clone();
-        if let Some(core) = core.filter(|core| core.needs_upkeep()) {
-            (self.spawn)(local_task(async move { core.keep_up().await }));
+        if let Some(core) = core.filter(|core| core.needs_maintenance()) {
+            (self.spawn)(local_task(async move { core.maintain_files().await }));
         }
     }
 

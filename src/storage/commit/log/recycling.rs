@@ -132,7 +132,7 @@ impl<D: Disk> CommitLog<D> {
         let this = self.clone();
         (self.spawn)(local_task(async move {
             let result = this.release_files().await;
-            let (is_stopping, is_news) = {
+            let (is_stopping, is_first_failure) = {
                 let mut state = this.state.borrow_mut();
                 state.is_releasing = false;
                 let failed_before = std::mem::replace(&mut state.release_failed, result.is_err());
@@ -140,10 +140,10 @@ impl<D: Disk> CommitLog<D> {
             };
             if let Err(error) = &result {
                 // `retry` tries again. Until then, appends may have to wait.
-                if is_news {
+                if is_first_failure {
                     ringmain_base::log::warn!(%error, "a commit file cannot be used again yet");
                 }
-                this.tell_those_who_wait();
+                this.notify_waiting_members();
             }
             if result.is_ok() || is_stopping {
                 this.freed.notify_all();
@@ -231,7 +231,7 @@ impl<D: Disk> CommitLog<D> {
     async fn wait_for_commits(&self, part: f64) {
         let ticks = self.state.borrow().ticks_in_file;
         while self.is_release_spread()
-            && !self.is_short_of_room()
+            && !self.is_out_of_capacity()
             && self.state.borrow().ticks_in_file <= ticks
         {
             let behind_files = match self.is_changing_route() {
@@ -338,19 +338,19 @@ impl<D: Disk> CommitLog<D> {
         members: &[Rc<dyn CommitMember>],
         number: u64,
     ) -> Vec<io::Result<()>> {
-        let mut answers = Vec::with_capacity(members.len());
+        let mut receivers = Vec::with_capacity(members.len());
         for member in members {
             let (sender, receiver) = oneshot();
             let released = Rc::clone(member).release(number);
             (self.spawn)(local_task(async move {
                 let _ = sender.send(released.await);
             }));
-            answers.push(receiver);
+            receivers.push(receiver);
         }
-        let mut results = Vec::with_capacity(answers.len());
-        for answer in answers {
+        let mut results = Vec::with_capacity(receivers.len());
+        for receiver in receivers {
             results.push(
-                answer
+                receiver
                     .await
                     .map_err(io::Error::other)
                     .and_then(|result| result),

@@ -46,8 +46,8 @@ struct Member {
     release_fails: Cell<bool>,
     released_files: RefCell<Vec<u64>>,
     failures: RefCell<Vec<String>>,
-    heard_no_room: Cell<bool>,
-    heard_out_of_space: Cell<bool>,
+    was_notified_full: Cell<bool>,
+    was_notified_out_of_space: Cell<bool>,
     /// How many more times the log appends again when it is acknowledged.
     is_busy_for: Cell<usize>,
 }
@@ -105,11 +105,11 @@ impl CommitMember for Member {
     }
 
     fn out_of_space(&self) {
-        self.heard_out_of_space.set(true);
+        self.was_notified_out_of_space.set(true);
     }
 
-    fn no_room(self: Rc<Self>) {
-        self.heard_no_room.set(true);
+    fn commit_log_full(self: Rc<Self>) {
+        self.was_notified_full.set(true);
     }
 
     fn release(self: Rc<Self>, number: u64) -> LocalResult<()> {
@@ -188,7 +188,7 @@ async fn write_checkpoint(disk: &SimDisk, sequence: u64, released_group: u64) ->
         generation: 1,
         sequence,
         released_group,
-        guests_from: Default::default(),
+        foreign_shards: Default::default(),
         entries: Vec::new(),
     };
     checkpoint::write(disk, Path::new(DATA_DIR), ShardId(0), &checkpoint).await
@@ -243,8 +243,8 @@ impl World {
                 release_fails: Cell::new(false),
                 released_files: RefCell::default(),
                 failures: RefCell::default(),
-                heard_no_room: Cell::new(false),
-                heard_out_of_space: Cell::new(false),
+                was_notified_full: Cell::new(false),
+                was_notified_out_of_space: Cell::new(false),
                 is_busy_for: Cell::new(0),
             })
         });
@@ -264,13 +264,13 @@ impl World {
 
     /// Logs a control entry in a new task, and returns the cell that receives the result.
     fn log_control(&self, number: i64) -> Rc<RefCell<Option<io::Result<()>>>> {
-        let answer: Rc<RefCell<Option<io::Result<()>>>> = Rc::default();
-        let (log, slot) = (self.log.clone(), Rc::clone(&answer));
+        let outcome: Rc<RefCell<Option<io::Result<()>>>> = Rc::default();
+        let (log, slot) = (self.log.clone(), Rc::clone(&outcome));
         (self.executor.spawn())(Box::pin(async move {
             let result = log.log_control(control(number)).await;
             *slot.borrow_mut() = Some(result);
         }));
-        answer
+        outcome
     }
 
     /// Appends `groups` commit groups in sequence, each with entries of all logs.
@@ -468,10 +468,10 @@ fn groups_behind_a_gap_are_a_torn_tail() {
 #[test]
 fn a_control_entry_resolves_when_it_is_flushed() {
     let world = World::new(1, 1);
-    let answer = world.log_control(0);
+    let outcome = world.log_control(0);
     world.members[0].append(1, 100);
     world.settle();
-    assert!(matches!(*answer.borrow(), Some(Ok(()))));
+    assert!(matches!(*outcome.borrow(), Some(Ok(()))));
     assert_eq!(world.members[0].acknowledged(), 1);
 }
 
@@ -481,7 +481,7 @@ fn a_control_entry_resolves_when_it_is_flushed() {
 fn busy_world(seed: u64, prepare: impl FnOnce(&SimDisk)) -> Result<(u64, usize), String> {
     let world = World::new(seed, 2);
     prepare(&world.disk);
-    let mut answers = Vec::new();
+    let mut outcomes = Vec::new();
     for round in 0..6 * GROUPS_PER_FILE {
         for (nth, member) in world.members.iter().enumerate() {
             if (round + nth as i64) % 3 != 2 {
@@ -489,7 +489,7 @@ fn busy_world(seed: u64, prepare: impl FnOnce(&SimDisk)) -> Result<(u64, usize),
             }
         }
         if round % 8 == 1 {
-            answers.push((round, world.log_control(round)));
+            outcomes.push((round, world.log_control(round)));
         }
         world.executor.run(async {
             for _ in 0..10 + seed % 30 {
@@ -503,8 +503,8 @@ fn busy_world(seed: u64, prepare: impl FnOnce(&SimDisk)) -> Result<(u64, usize),
     world.check_promises(&disk)?;
     let is_released = !world.released.borrow().is_empty();
     let found = numbers(&replayed(&disk)?, TopicId(Uuid::from_u128(CONTROL_TOPIC)));
-    for (number, answer) in answers {
-        let is_logged = matches!(*answer.borrow(), Some(Ok(())));
+    for (number, outcome) in outcomes {
+        let is_logged = matches!(*outcome.borrow(), Some(Ok(())));
         if is_logged && !found.contains(&number) && !is_released {
             return Err(format!("control entry {number} is gone"));
         }
@@ -558,36 +558,36 @@ fn groups_wait_when_all_files_are_used_and_go_on_when_a_release_ends() {
     let world = World::new(1, 2);
     world.members[0].gate.close();
     world.append_groups(4 * GROUPS_PER_FILE);
-    assert!(world.log.is_short_of_room());
-    assert!(!world.members[1].heard_no_room.get());
+    assert!(world.log.is_out_of_capacity());
+    assert!(!world.members[1].was_notified_full.get());
 
     world.members[1].append(1, 100);
-    let answer = world.log_control(0);
+    let outcome = world.log_control(0);
     world.settle();
     assert_eq!(world.members[1].acknowledged(), 4 * GROUPS_PER_FILE);
-    assert!(world.members[1].heard_no_room.get());
-    assert!(answer.borrow().is_none());
+    assert!(world.members[1].was_notified_full.get());
+    assert!(outcome.borrow().is_none());
     assert!(!world.log.is_out_of_space());
     assert_eq!(*world.released.borrow(), Vec::<u64>::new());
 
     world.members[0].gate.open();
     world.settle();
     assert_eq!(world.members[1].acknowledged(), 4 * GROUPS_PER_FILE + 1);
-    assert!(matches!(*answer.borrow(), Some(Ok(()))));
-    assert!(!world.log.is_short_of_room());
+    assert!(matches!(*outcome.borrow(), Some(Ok(()))));
+    assert!(!world.log.is_out_of_capacity());
     world.check_promises(&world.disk.crash(1)).unwrap();
 }
 
 #[test]
-fn a_member_that_joins_the_wait_for_a_free_file_is_told_so() {
+fn a_log_submitted_while_no_file_is_free_is_notified() {
     let world = World::new(1, 2);
     world.members[0].gate.close();
     world.append_groups(4 * GROUPS_PER_FILE);
     for member in &world.members {
-        assert!(!member.heard_no_room.get());
+        assert!(!member.was_notified_full.get());
         member.append(1, 100);
         world.settle();
-        assert!(member.heard_no_room.get());
+        assert!(member.was_notified_full.get());
     }
 }
 
@@ -606,21 +606,21 @@ fn a_stop_during_the_checkpoint_of_a_release_frees_no_file() {
         world.log.stop().await;
     });
     world.settle();
-    assert!(stopped.is_some() && member.heard_no_room.get());
+    assert!(stopped.is_some() && member.was_notified_full.get());
     assert_eq!(member.acknowledged(), 4 * GROUPS_PER_FILE);
-    assert!(world.log.is_short_of_room());
+    assert!(world.log.is_out_of_capacity());
     world.check_promises(&world.disk.crash(1)).unwrap();
 }
 
 #[test]
-fn a_release_that_failed_is_told_and_tried_again() {
+fn a_failed_release_is_reported_and_retried() {
     let world = World::new(1, 2);
     world.members[0].release_fails.set(true);
     world.append_groups(4 * GROUPS_PER_FILE);
     world.members[1].append(1, 100);
     world.settle();
     assert!(world.log.is_out_of_space());
-    assert!(world.members[1].heard_out_of_space.get());
+    assert!(world.members[1].was_notified_out_of_space.get());
     assert_eq!(world.members[1].acknowledged(), 4 * GROUPS_PER_FILE);
     world.log.retry();
     world.settle();
@@ -674,24 +674,24 @@ fn a_failed_write_or_flush_fails_all_members_and_acknowledges_nothing_more() {
                 assert!(!member.failures.borrow().is_empty(), "{row}");
                 assert!(member.failures.borrow()[0].contains("injected"), "{row}");
             }
-            let answer = world.log_control(0);
+            let outcome = world.log_control(0);
             world.members[0].append(1, 100);
             world.settle();
-            assert!(matches!(*answer.borrow(), Some(Err(_))), "{row}");
+            assert!(matches!(*outcome.borrow(), Some(Err(_))), "{row}");
             world.check_promises(&world.disk.crash(seed)).unwrap();
         }
     }
 }
 
 #[test]
-fn a_control_entry_whose_flush_fails_is_answered_with_an_error() {
+fn a_control_entry_whose_flush_fails_returns_an_error() {
     for nth in 1..=2 {
         let world = World::new(1, 1);
         let operation = world.disk.operations() + nth;
         world.disk.fail_at(operation, io::ErrorKind::Other);
-        let answer = world.log_control(0);
+        let outcome = world.log_control(0);
         world.settle();
-        assert!(matches!(*answer.borrow(), Some(Err(_))), "operation {nth}");
+        assert!(matches!(*outcome.borrow(), Some(Err(_))), "operation {nth}");
     }
 }
 
@@ -714,7 +714,7 @@ fn a_clean_stop_leaves_files_that_hold_nothing() {
 }
 
 #[test]
-fn a_stop_waits_for_a_release_and_then_asks_for_no_checkpoint() {
+fn a_stop_waits_for_a_release_and_then_requests_no_checkpoint() {
     let world = World::new(1, 1);
     world.members[0].gate.close();
     world.append_groups(2 * GROUPS_PER_FILE + 1);
@@ -733,15 +733,15 @@ fn a_stop_waits_for_a_release_and_then_asks_for_no_checkpoint() {
 }
 
 #[test]
-fn a_stop_ends_groups_that_wait_for_room() {
+fn a_stop_ends_groups_that_wait_for_a_free_file() {
     let world = World::new(1, 2);
     world.members[0].release_fails.set(true);
     world.append_groups(4 * GROUPS_PER_FILE);
     world.members[1].append(1, 100);
-    let answer = world.log_control(0);
+    let outcome = world.log_control(0);
     world.settle();
     // An operation that frees space, such as a deletion, gets an error instead of waiting.
-    assert!(matches!(*answer.borrow(), Some(Err(_))));
+    assert!(matches!(*outcome.borrow(), Some(Err(_))));
     let closed = world.executor.run(async {
         world.log.stop().await;
         world.log.close(&core_dir(), header(2)).await

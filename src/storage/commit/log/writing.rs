@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use futures_lite::future::yield_now;
 
 use super::{
-    Answers, BLOCK, Buffer, CommitLog, CommitMember, FileInUse, Group, GroupWriter, Lane, State,
-    add,
+    BLOCK, Buffer, CommitLog, CommitMember, Completions, FileInUse, Group, GroupWriter, Lane,
+    State, add,
 };
 use crate::backlog::table::RUNS_MAX;
 use crate::error::is_full;
@@ -33,7 +33,7 @@ use ringmain_io::scheduler::Append;
 /// If nothing arrived during the last flush, the writer yields to all runnable tasks this many times before it forms a
 /// group. The clients that were just acknowledged send their next batches within tens of microseconds. Without
 /// yielding, the first few would get a group of their own, and the others would wait for its flush.
-const GATHERING_TURNS: usize = 2;
+const GATHERING_YIELDS: usize = 2;
 
 /// The number of a lane's groups that may be written concurrently.
 const IN_FLIGHT_MAX: usize = 4;
@@ -58,8 +58,8 @@ pub(super) struct LaneState {
     acknowledged: u64,
     /// One task at a time gathers the next group.
     is_forming: bool,
-    /// See [`Scheduler::group_turn`](ringmain_io::scheduler::Scheduler::group_turn).
-    last_turn: Duration,
+    /// See [`Scheduler::wait_for_group_slot`](ringmain_io::scheduler::Scheduler::wait_for_group_slot).
+    last_slot: Duration,
     pub seal: Seal,
 }
 
@@ -80,8 +80,10 @@ impl LaneState {
 
     /// Returns the waiting logs, and the logs with entries in flight.
     fn members(&self) -> impl Iterator<Item = &Rc<dyn CommitMember>> {
-        let answers = self.in_flight.iter().map(|group| &group.answers);
-        answers.flat_map(Answers::members).chain(&self.waiting)
+        let completions = self.in_flight.iter().map(|group| &group.completions);
+        completions
+            .flat_map(Completions::members)
+            .chain(&self.waiting)
     }
 }
 
@@ -89,7 +91,7 @@ struct InFlight {
     /// The lane's last sequence when the group was formed, and the end of the group's blocks.
     sequence: u64,
     end: u64,
-    answers: Answers,
+    completions: Completions,
     is_written: bool,
 }
 
@@ -150,7 +152,7 @@ impl<D: Disk> CommitLog<D> {
                 || (own.in_flight.len() < IN_FLIGHT_MAX
                     && (follows_seal
                         || own.arrived_bytes >= self.group_bytes_max / FURTHER_GROUP_PART)
-                    && self.has_room(state, lane)));
+                    && self.has_capacity(state, lane)));
         state.lane_mut(lane).is_forming |= is_due;
         is_due
     }
@@ -202,11 +204,11 @@ impl<D: Disk> CommitLog<D> {
                 own.in_flight.is_empty() && !own.has_arrivals
             };
             if gathers {
-                for _ in 0..GATHERING_TURNS {
+                for _ in 0..GATHERING_YIELDS {
                     self.disk.settle().await;
                 }
             }
-            self.wait_for_turn(lane).await;
+            self.throttle_group(lane).await;
             let group = self.next_group(lane).await;
             self.state.borrow_mut().lane_mut(lane).is_forming = false;
             let Some(group) = group else { return Ok(()) };
@@ -223,21 +225,21 @@ impl<D: Disk> CommitLog<D> {
 
     /// Near a volume's limit, a small group waits for the interval that all cores share. A group of any size may wait
     /// for a release.
-    async fn wait_for_turn(&self, lane: Lane) {
+    async fn throttle_group(&self, lane: Lane) {
         if lane == Lane::Commit {
             self.wait_for_release().await;
         }
-        let last_turn = {
+        let last_slot = {
             let state = self.state.borrow();
             let own = state.lane(lane);
             let is_large = own.arrived_bytes >= self.group_bytes_max / FURTHER_GROUP_PART;
             if state.advice.group_interval.is_zero() || is_large || !state.has_entries(lane) {
                 return;
             }
-            own.last_turn
+            own.last_slot
         };
-        let turn = self.disk.scheduler().group_turn(last_turn).await;
-        self.state.borrow_mut().lane_mut(lane).last_turn = turn;
+        let slot = self.disk.scheduler().wait_for_group_slot(last_slot).await;
+        self.state.borrow_mut().lane_mut(lane).last_slot = slot;
     }
 
     /// Notifies the logs of the groups that are now flushed without a gap. Returns whether the caller must form the
@@ -258,12 +260,12 @@ impl<D: Disk> CommitLog<D> {
             own.flushed_sequence = group.sequence;
             drop(state);
             if lane == Lane::Backlog {
-                self.commit_runs(group.answers.runs, group.end);
+                self.commit_runs(group.completions.runs, group.end);
             }
-            for (member, ack) in group.answers.acks {
+            for (member, ack) in group.completions.acks {
                 member.committed(ack);
             }
-            for done in group.answers.controls {
+            for done in group.completions.controls {
                 // The receiver may have been dropped.
                 let _ = done.send(());
             }
@@ -281,12 +283,12 @@ impl<D: Disk> CommitLog<D> {
                 if state.has_failed || !state.has_work(lane) {
                     return None;
                 }
-                !state.has_entries(lane) && self.has_room_for(&state, lane, BLOCK)
+                !state.has_entries(lane) && self.has_capacity_for(&state, lane, BLOCK)
             };
             match lane {
                 // A seal that fits the current file needs no free file.
                 _ if is_seal_in_place => {}
-                Lane::Commit if !self.make_room().await => return None,
+                Lane::Commit if !self.ensure_capacity().await => return None,
                 Lane::Commit => {}
                 Lane::Backlog => self.change_full_backlog_file(),
             }
@@ -308,8 +310,8 @@ impl<D: Disk> CommitLog<D> {
             lane,
             file_number: state.files.back().map_or(1, |file| file.number),
             position: state.lane(lane).position,
-            answers: Answers::default(),
-            newcomers: Vec::new(),
+            completions: Completions::default(),
+            new_members: Vec::new(),
             has_batches: false,
         };
         while lane == Lane::Commit
@@ -319,7 +321,7 @@ impl<D: Disk> CommitLog<D> {
                 state.controls.push_front((entry, done));
                 break;
             }
-            group.answers.controls.push(done);
+            group.completions.controls.push(done);
         }
         while let Some(member) = state.lane_mut(lane).waiting.pop_front() {
             // A log may resubmit itself during `fill`.
@@ -335,19 +337,19 @@ impl<D: Disk> CommitLog<D> {
             entries,
             file_number,
             position,
-            answers,
-            mut newcomers,
+            completions,
+            mut new_members,
             has_batches,
             ..
         } = group;
         let entry_count = entries.entry_count();
         let target = match lane {
             Lane::Commit => Some((Rc::clone(&self.files[self.physical(file_number)]), self.id)),
-            Lane::Backlog => state.backlog.target(answers.runs.len()),
+            Lane::Backlog => state.backlog.target(completions.runs.len()),
         };
         if lane == Lane::Commit && entry_count > 0 {
             state.entry_bytes += entries.len() as u64;
-            state.widths += answers.acks.len().min(COMMIT_WIDTH_MAX) as u64;
+            state.widths += completions.acks.len().min(COMMIT_WIDTH_MAX) as u64;
         }
         let own = state.lane_mut(lane);
         own.has_arrivals = false;
@@ -378,7 +380,7 @@ impl<D: Disk> CommitLog<D> {
             }
             None => {
                 self.buffers.borrow_mut().push(buffer);
-                if answers.acks.is_empty() {
+                if completions.acks.is_empty() {
                     return None;
                 }
                 None
@@ -391,11 +393,11 @@ impl<D: Disk> CommitLog<D> {
         own.in_flight.push_back(InFlight {
             sequence,
             end: own.position,
-            answers,
+            completions,
             is_written: false,
         });
         if let (Lane::Commit, Some(_), Some(file)) = (lane, &blocks, state.files.back_mut()) {
-            file.members.append(&mut newcomers);
+            file.members.append(&mut new_members);
             file.last_sequence = sequence;
         }
         Some(FormedGroup { ticket, blocks })
@@ -403,7 +405,7 @@ impl<D: Disk> CommitLog<D> {
 
     /// If the current file may not hold a group, switches to a free file, and waits for one if necessary. Returns false
     /// if the commit log is stopping or has failed.
-    async fn make_room(self: &Rc<Self>) -> bool {
+    async fn ensure_capacity(self: &Rc<Self>) -> bool {
         loop {
             let freed = self.freed.notified();
             let members: Vec<_> = {
@@ -411,7 +413,7 @@ impl<D: Disk> CommitLog<D> {
                 if state.has_failed {
                     return false;
                 }
-                if self.has_room(&state, Lane::Commit) {
+                if self.has_capacity(&state, Lane::Commit) {
                     return true;
                 }
                 if state.files.len() < self.files.len() {
@@ -434,14 +436,14 @@ impl<D: Disk> CommitLog<D> {
                     drop(state);
                     // A release may be waiting for the batches that these logs wanted to re-log.
                     for member in members {
-                        member.no_room();
+                        member.commit_log_full();
                     }
                     return false;
                 }
                 state.lane(Lane::Commit).waiting.iter().cloned().collect()
             };
             for member in members {
-                member.no_room();
+                member.commit_log_full();
             }
             self.start_releasing();
             self.advanced.notify_all();
@@ -460,11 +462,11 @@ impl<D: Disk> CommitLog<D> {
         state.backlog.pressure.set_stalled(now, false);
     }
 
-    pub(super) fn has_room(&self, state: &State<D>, lane: Lane) -> bool {
-        self.has_room_for(state, lane, self.group_bytes_max as u64)
+    pub(super) fn has_capacity(&self, state: &State<D>, lane: Lane) -> bool {
+        self.has_capacity_for(state, lane, self.group_bytes_max as u64)
     }
 
-    fn has_room_for(&self, state: &State<D>, lane: Lane, bytes: u64) -> bool {
+    fn has_capacity_for(&self, state: &State<D>, lane: Lane, bytes: u64) -> bool {
         let end = state.lane(lane).position + bytes;
         match lane {
             Lane::Commit => end <= self.file_bytes,
@@ -472,7 +474,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    pub(super) fn tell_those_who_wait(&self) {
+    pub(super) fn notify_waiting_members(&self) {
         if !self.is_out_of_space() {
             return;
         }
@@ -515,17 +517,17 @@ impl<D: Disk> CommitLog<D> {
                 state.stuck_writes += 1;
                 // Deletions and checkpoints free space, so they must not wait for this group.
                 for group in state.lanes.iter_mut().flat_map(|lane| &mut lane.in_flight) {
-                    group.answers.controls.clear();
+                    group.completions.controls.clear();
                 }
                 let members = state.lanes.iter().flat_map(LaneState::members);
                 members.cloned().collect()
             };
             was_stuck = true;
             let retried = self.freed.notified();
-            self.tell_those_who_wait();
+            self.notify_waiting_members();
             for member in members {
                 member.out_of_space();
-                member.no_room();
+                member.commit_log_full();
             }
             retried.await;
         }

@@ -22,7 +22,7 @@ use ringmain_io::disk::Disk;
 pub(crate) struct SharedLogs {
     generation: u64,
     shard_count: u16,
-    carried: ByShard<Entry>,
+    spilled: ByShard<Entry>,
     logs: Vec<(FormerLog, OnceCell<Replayed>)>,
 }
 
@@ -43,7 +43,7 @@ impl SharedLogs {
         Ok(Self {
             generation: survey.generation,
             shard_count,
-            carried: by_shard(survey.carried, shard_of),
+            spilled: by_shard(survey.spilled, shard_of),
             logs: logs.collect(),
         })
     }
@@ -80,7 +80,7 @@ impl SharedLogs {
             generation: self.generation,
             ..LoggedEntries::default()
         };
-        logged.add(self.carried.take(shard));
+        logged.add(self.spilled.take(shard));
         for log in self.logs.iter().filter(needed) {
             let (entries, torn_groups) = read_once(log).await?;
             logged.add(entries.take(shard));

@@ -21,7 +21,7 @@ pub(crate) struct Survey {
     pub generation: u64,
     /// Entries from outside the commit logs: the spill folders of missing partitions, the spill files that an
     /// interrupted startup left in the cores' folders, and the partitions in the inventory.
-    pub carried: Vec<Entry>,
+    pub spilled: Vec<Entry>,
     pub logs: Vec<FormerLog>,
 }
 
@@ -47,20 +47,20 @@ impl Survey {
             dir: data_dir.to_owned(),
             source,
         };
-        let (mut carried, mut logs) = (Vec::new(), Vec::new());
+        let (mut spilled, mut logs) = (Vec::new(), Vec::new());
         let dirs = core_dirs(disk, data_dir).await.map_err(failed)?;
         for dir in &dirs {
             logs.extend(FormerLog::open(disk, dir, checkpoints).await?);
         }
         let mut listed = inventory::read(disk, data_dir).await.map_err(failed)?;
-        carried.extend(inventory::recent_references(&listed, checkpoints));
+        spilled.extend(inventory::recent_references(&listed, checkpoints));
         let crashed = inventory::crashed_generation(&listed, checkpoints.generation);
         listed.retain(|it| Some(it.generation) == crashed);
         require_listed_logs(disk, data_dir, &listed).await?;
 
         let spills = lost::spill_folders(disk, data_dir).await.map_err(failed)?;
         for dir in spills.iter().map(|(_, dir)| dir).chain(&dirs) {
-            carried.extend(read_entries(disk, dir).await.map_err(failed)?);
+            spilled.extend(read_entries(disk, dir).await.map_err(failed)?);
         }
         let mut all_headers = logs.iter().flat_map(|log| &log.headers);
         if all_headers.any(|(_, header)| header.shard_count != shard_count) {
@@ -68,7 +68,7 @@ impl Survey {
         }
         Ok(Self {
             generation: logs.iter().map(|log| log.generation).max().unwrap_or(0),
-            carried,
+            spilled,
             logs,
         })
     }
@@ -85,7 +85,7 @@ impl FormerLog {
         let Some(generation) = headers.iter().map(|(_, it)| it.generation).max() else {
             return Ok(None);
         };
-        let mut shards = checkpoints.guests_from.get(dir).cloned();
+        let mut shards = checkpoints.foreign_shards.get(dir).cloned();
         shards
             .iter_mut()
             .for_each(|it| it.extend(core_folders::shard_of(dir)));

@@ -82,8 +82,8 @@ impl Dir {
         run(disk.create_dir_all(Path::new(DATA_DIR))).unwrap();
         let mut checkpoints = MergedCheckpoint::default();
         for shard in 0..4 {
-            let guests = checkpoints.guests_from.entry(Self::core(shard));
-            guests.or_default();
+            let shards = checkpoints.foreign_shards.entry(Self::core(shard));
+            shards.or_default();
         }
         Self { disk, checkpoints }
     }
@@ -247,7 +247,7 @@ fn a_group_of_many_blocks_is_read_whole() {
 }
 
 #[test]
-fn only_the_partitions_that_were_asked_for_are_given() {
+fn only_the_requested_partitions_are_returned() {
     let dir = Dir::new();
     let both = vec![entry(TOPIC, 1, 1), entry(OTHER_TOPIC, 1, 2)];
     dir.log(0, 1, 1).write(0, 1, 1, &[group_of(1, 0, both)]);
@@ -321,7 +321,7 @@ fn a_damaged_log_of_another_core_counts_only_when_it_is_read() {
 }
 
 #[test]
-fn a_log_of_a_former_run_than_its_cores_checkpoint_does_not_count() {
+fn a_log_older_than_its_cores_checkpoint_is_ignored() {
     let mut dir = Dir::new();
     dir.log(0, 1, 3).write(0, 1, 3, &groups(1, 3));
     dir.damage(0, 1, 1, 50);
@@ -332,7 +332,7 @@ fn a_log_of_a_former_run_than_its_cores_checkpoint_does_not_count() {
 }
 
 #[test]
-fn a_start_that_was_interrupted_leaves_files_of_two_runs_and_the_newer_counts() {
+fn an_interrupted_startup_leaves_files_of_two_generations_and_the_newer_wins() {
     let dir = Dir::new();
     dir.log(0, 1, 3).write(0, 3, 3, &groups(1, 3));
     let header = FileHeader {
@@ -391,7 +391,7 @@ fn a_flipped_bit_is_corrected_where_it_would_pass_for_a_torn_tail() {
 }
 
 #[test]
-fn a_torn_tail_at_the_end_of_a_file_makes_the_next_file_count_no_more() {
+fn a_torn_tail_at_the_end_of_a_file_invalidates_the_next_file() {
     let dir = Dir::new();
     dir.log(0, 1, 1)
         .write(0, 1, 1, &groups(1, 3))
@@ -510,7 +510,7 @@ fn recycled() -> Dir {
 }
 
 #[test]
-fn a_file_that_is_used_again_counts_as_far_as_it_was_overwritten() {
+fn a_reused_file_is_valid_as_far_as_it_was_overwritten() {
     let mut dir = recycled();
     dir.release(0, 1, 6);
     let found = dir.read().unwrap();
@@ -525,17 +525,17 @@ fn without_a_checkpoint_the_oldest_whole_file_is_where_a_log_begins() {
 }
 
 #[test]
-fn a_log_of_another_core_is_read_where_it_may_hold_guests() {
+fn a_log_of_another_core_is_read_if_it_may_hold_moved_partitions() {
     let mut dir = two_cores();
-    let guests = dir.checkpoints.guests_from.get_mut(&Dir::core(1));
-    guests.unwrap().insert(ShardId(0));
+    let shards = dir.checkpoints.foreign_shards.get_mut(&Dir::core(1));
+    shards.unwrap().insert(ShardId(0));
     assert_eq!(
         numbers(&dir.read_as(0, 2).unwrap(), TOPIC),
         [10, 11, 20, 30, 31]
     );
     assert_eq!(numbers(&dir.read_as(1, 2).unwrap(), TOPIC), [10, 11, 20]);
     // No checkpoint says which partitions the commit log holds.
-    dir.checkpoints.guests_from.remove(&Dir::core(0));
+    dir.checkpoints.foreign_shards.remove(&Dir::core(0));
     assert_eq!(
         numbers(&dir.read_as(1, 2).unwrap(), TOPIC),
         [10, 11, 20, 30, 31]
@@ -575,7 +575,7 @@ fn a_torn_group_over_old_ones_hides_neither_the_old_end_nor_counts_the_old() {
 }
 
 #[test]
-fn a_group_of_a_former_run_behind_the_end_does_not_count() {
+fn a_group_of_an_earlier_generation_after_the_end_is_ignored() {
     let dir = Dir::new();
     dir.log(0, 1, 1).write(0, 1, 1, &groups(1, 5));
     dir.log(0, 1, 2).write(0, 1, 2, &groups(1, 2));
@@ -627,7 +627,7 @@ fn a_deletion_hides_what_came_before_and_not_what_came_after() {
 }
 
 #[test]
-fn a_deletion_on_another_core_hides_what_is_of_a_smaller_ownership() {
+fn a_deletion_on_another_core_hides_entries_with_a_lower_ownership() {
     let dir = Dir::new();
     let deletion = of_kind(TOPIC, 2, 0, EntryKind::Deletion);
     dir.log(0, 2, 1)
@@ -643,7 +643,7 @@ fn a_deletion_on_another_core_hides_what_is_of_a_smaller_ownership() {
 
 /// A client knows the format and can guess the generation, but cannot guess a commit log's id.
 #[test]
-fn a_record_that_looks_like_a_group_is_none() {
+fn a_record_that_looks_like_a_group_is_ignored() {
     let dir = Dir::new();
     let forged = encode_group(2, 9, 9, &[]);
     let core = Dir::core(0);

@@ -25,7 +25,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         for chunk in noted.await.unwrap_or_default().chunks(noted_at_a_time()) {
             keys.note(chunk);
             if chunk.len() == noted_at_a_time() {
-                self.give_way(0).await?;
+                self.yield_and_throttle(0).await?;
             }
         }
         Ok(())
@@ -42,7 +42,7 @@ pub(super) struct Rewriting<'a> {
     /// Producers with batches in a transaction whose transaction marker has not been seen yet.
     writers: HashSet<ProducerId>,
     /// This group's transaction markers whose transactions have no records left in the log.
-    pub over: HashSet<Offset>,
+    pub obsolete_markers: HashSet<Offset>,
     /// A batch could not be decoded and stays whole. Any later tombstone may be for one of its keys.
     keeps_tombstones: bool,
     /// Tombstones and transaction markers expire only below this offset.
@@ -64,7 +64,7 @@ impl<'a> Rewriting<'a> {
             markers,
             end: Offset::ZERO,
             writers: HashSet::new(),
-            over: HashSet::new(),
+            obsolete_markers: HashSet::new(),
             keeps_tombstones: false,
             removable_below,
             dropped_below: Offset::ZERO,
@@ -87,7 +87,7 @@ impl<'a> Rewriting<'a> {
             if self.writers.remove(&header.producer_id) {
                 return Remains::All;
             }
-            self.over.insert(header.base_offset);
+            self.obsolete_markers.insert(header.base_offset);
             let remains = compact_marker(batch, self.markers, is_needed || !is_removable)
                 .unwrap_or(Remains::All);
             if remains == Remains::Nothing {

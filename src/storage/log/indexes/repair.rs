@@ -16,22 +16,22 @@ use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::oneshot;
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Runs `ask`. If it finds the index damaged, rebuilds the index and runs `ask` again. The argument of `ask` is
-    /// false if the rebuild failed: a batch may then be at fault, and `ask` should rely on the index as little as
+    /// Runs `query`. If it finds the index damaged, rebuilds the index and runs `query` again. The argument of `query` is
+    /// false if the rebuild failed: a batch may then be at fault, and `query` should rely on the index as little as
     /// possible.
     pub(in crate::log) async fn repairing<T, F: Future<Output = Result<T, IndexError>>>(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
-        ask: impl Fn(bool) -> F,
+        query: impl Fn(bool) -> F,
     ) -> Result<T, ReadError> {
         let id = segment.index_id();
-        let repaired = match ask(true).await {
-            Ok(answer) => return Ok(answer),
+        let repaired = match query(true).await {
+            Ok(value) => return Ok(value),
             Err(IndexError::Read(error)) => return Err(error),
             Err(IndexError::Damaged(reason)) => self.repair_index(segment, id, reason).await,
         };
-        match ask(repaired.is_ok()).await {
-            Ok(answer) => Ok(answer),
+        match query(repaired.is_ok()).await {
+            Ok(value) => Ok(value),
             Err(IndexError::Read(error)) => Err(error),
             Err(IndexError::Damaged(reason)) => {
                 repaired?;
@@ -61,7 +61,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         id: u64,
         reason: &str,
     ) -> Result<(), ReadError> {
-        let turn = segment.index_turn.acquire(1).await;
+        let index_permit = segment.index_lock.acquire(1).await;
         if segment.index_id() != id {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         });
         segment.index_saved_bytes.set(0);
         segment.greatest_timestamp.set(None);
-        drop(turn);
+        drop(index_permit);
         if let Err(error) = self.save_index(segment, Purpose::Recovery).await {
             ringmain_base::log::warn!(file = %file.display(), %error, "cannot save a rebuilt index; it stays in memory");
         }
@@ -96,11 +96,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let mut index = SegmentIndex::new(segment.base);
         let (mut position, mut next) = (0, segment.base);
         let fault = loop {
-            self.check_not_doomed(segment)?;
+            self.check_not_pending_deletion(segment)?;
             self.state.borrow().check_open_for_reads()?;
             let found = match scanner.batch_at(position, None).await {
                 Err(error) if is_unreadable(&error) => break error.to_string(),
-                found => self.looked_at(segment, found)?,
+                found => self.map_read_error(segment, found)?,
             };
             match found {
                 // The CRC does not cover the base offset.

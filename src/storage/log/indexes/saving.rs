@@ -45,7 +45,7 @@ impl<D: Disk, S: DerivedState> Saving<D, S> {
 
     async fn run(self, purpose: Purpose) -> io::Result<()> {
         let Self { log, segment } = &self;
-        let _turn = segment.index_turn.acquire(1).await;
+        let _guard = segment.index_lock.acquire(1).await;
         let flushed = log.state.borrow().flushed;
         if segment.base < flushed.segment_base {
             return log.finish_index(segment, log.written_end(segment)).await;
@@ -85,12 +85,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// Returns the active segment if its index files are `bytes` of flushed data behind and no other task is working on
-    /// them. A rebuild holds `index_turn` for its whole scan, and saves the index itself.
+    /// them. A rebuild holds `index_lock` for its whole scan, and saves the index itself.
     pub(in crate::log) fn active_if_behind(&self, bytes: u64) -> Option<Rc<Segment<D::File>>> {
         let state = self.state.borrow();
         let (active, flushed) = (state.active(), state.flushed);
         let is_behind = flushed.segment_base == active.base
-            && active.index_turn.free() > 0
+            && active.index_lock.free() > 0
             && flushed.position >= active.index_saved_bytes.get() + bytes;
         is_behind.then(|| Rc::clone(active))
     }
@@ -112,7 +112,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     pub(super) fn may_save(&self, segment: &Rc<Segment<D::File>>) -> bool {
         let state = self.state.borrow();
         matches!(state.condition, Condition::Open | Condition::Full)
-            && !segment.is_doomed.get()
+            && !segment.is_pending_deletion.get()
             && state
                 .segment(segment.base)
                 .is_some_and(|it| Rc::ptr_eq(it, segment))
@@ -156,7 +156,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// Updates all index files up to a point in the segment. Durable when it resolves. The caller must hold the
-    /// segment's `index_turn`, or have exclusive access to the segment.
+    /// segment's `index_lock`, or have exclusive access to the segment.
     pub(crate) async fn write_index(
         &self,
         segment: &Segment<D::File>,

@@ -51,7 +51,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if segment.pinned_bytes() == 0
             || !self.may_save(segment)
             || segment.is_saving()
-            || segment.index_turn.free() == 0
+            || segment.index_lock.free() == 0
             || self.is_truncating()
         {
             return Ok(());

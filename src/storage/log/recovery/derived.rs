@@ -101,7 +101,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             return Some(*offset);
         }
         while let Some(offset) = candidates.pop() {
-            let Some(bytes) = self.read_spare(offset, FileKind::Snapshot).await else {
+            let Some(bytes) = self.read_rebuildable(offset, FileKind::Snapshot).await else {
                 continue;
             };
             let restored = self.derived.borrow_mut().restore(&bytes);
@@ -117,7 +117,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// Applies a batch to the derived state, unless the state already reflects it.
-    pub(super) fn learn(&self, batch: &BatchView<'_>) {
+    pub(super) fn apply_to_derived(&self, batch: &BatchView<'_>) {
         let mut derived = self.derived.borrow_mut();
         derived.scanned(batch);
         if batch.base_offset() >= self.derived_from {
@@ -126,13 +126,13 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// Updates the `.txnindex` files.
-    pub(super) async fn mend_aborted(
+    pub(super) async fn repair_transaction_indexes(
         &mut self,
         segments: &VecDeque<Rc<Segment<D::File>>>,
         log_end: Offset,
     ) -> Result<(), OpenError> {
         let mut known = std::mem::take(&mut self.folder.aborted);
-        let mut is_mended = false;
+        let mut is_repaired = false;
         for (nth, segment) in segments.iter().enumerate() {
             let end = segments.get(nth + 1).map_or(log_end, |next| next.base);
             let aborted = self.derived.borrow().aborted(segment.base, end);
@@ -144,15 +144,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             if known_bytes != bytes.len() as u64 && !bytes.is_empty() {
                 let path = self.path(segment.base, FileKind::TransactionIndex);
                 self.io(self.core.disk.write_file(&path, &bytes).await)?;
-                is_mended = true;
+                is_repaired = true;
             }
         }
         for base in known.into_keys() {
             let path = self.path(base, FileKind::TransactionIndex);
             self.io(self.core.disk.remove_file(&path).await)?;
-            is_mended = true;
+            is_repaired = true;
         }
-        if is_mended {
+        if is_repaired {
             self.io(self.core.disk.sync_dir(self.dir).await)?;
         }
         Ok(())

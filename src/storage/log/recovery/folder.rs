@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::backlog::MarkerId;
 use crate::backlog::segment::parse_marker_name;
-use crate::commit::kept::KEPT_ENTRIES;
+use crate::commit::kept::SPILL_FILE;
 use crate::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::log::compaction::{IN_WORK, Replacement};
 use crate::log_manager::salvage::INCOMPLETE;
@@ -37,7 +37,7 @@ pub(crate) struct Folder {
     pub gaps: Vec<Range<Offset>>,
     /// [`INCOMPLETE`] lists missing files.
     pub awaits_files: bool,
-    pub has_kept_entries: bool,
+    pub has_spill_file: bool,
     pub has_truncation: bool,
     pub has_pending_truncation: bool,
     pub has_dropped_below: bool,
@@ -78,7 +78,7 @@ impl Folder {
                     folder.markers.extend(parse_marker_name(&name));
                     folder.gaps.extend(parse_gap_name(&name));
                     folder.awaits_files |= name == INCOMPLETE && size_bytes > 0;
-                    folder.has_kept_entries |= name == KEPT_ENTRIES;
+                    folder.has_spill_file |= name == SPILL_FILE;
                     folder.has_truncation |= name == TRUNCATION;
                     folder.has_pending_truncation |= name == PENDING_TRUNCATION;
                     folder.has_dropped_below |= name == DROPPED_BELOW;

@@ -41,7 +41,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// Saves the gaps. The backlog markers and runs of their segments are left untouched.
-    pub(super) async fn keep_gaps(
+    pub(super) async fn persist_gaps(
         &mut self,
         segments: &VecDeque<Rc<Segment<D::File>>>,
         spans: &Spans,

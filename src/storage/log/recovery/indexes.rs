@@ -111,8 +111,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         if !self.files().has_indexes(base) {
             return None;
         }
-        let offsets = self.read_spare(base, FileKind::OffsetIndex).await?;
-        let times = self.read_spare(base, FileKind::TimeIndex).await?;
+        let offsets = self.read_rebuildable(base, FileKind::OffsetIndex).await?;
+        let times = self.read_rebuildable(base, FileKind::TimeIndex).await?;
         let size_bytes = segment.size_bytes.get().max(start.position);
         SegmentIndex::decode(base, &offsets, &times, size_bytes, Offset(i64::MAX))
             .inspect_err(|reason| {

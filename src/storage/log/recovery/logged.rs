@@ -10,10 +10,10 @@ use bytes::Bytes;
 use super::{AppendBatch, Folder, Recovery};
 use crate::batch_view::BatchView;
 use crate::commit::format::{Entry, EntryKind, HeadersChecksum, Reference};
-use crate::commit::kept::{KEPT_ENTRIES, read_entries};
+use crate::commit::kept::{SPILL_FILE, read_entries};
 use crate::derived::DerivedState;
 use crate::error::OpenError;
-use crate::log::carried::{CARRIED_BYTES_MAX, CARRIED_TOGETHER_BYTES_MAX};
+use crate::log::carried::{WAL_ONLY_BYTES_MAX, WAL_ONLY_CORE_BYTES_MAX};
 use crate::names::FileKind;
 use ringmain_base::Offset;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
@@ -61,13 +61,13 @@ impl Patch {
 }
 
 /// Prepends the entries that earlier startups spilled to `logged`.
-pub(super) async fn with_kept<D: Disk>(
+pub(super) async fn with_spilled<D: Disk>(
     disk: &D,
     dir: &Path,
     folder: &Folder,
     logged: Vec<Entry>,
 ) -> io::Result<Vec<Entry>> {
-    if !folder.has_kept_entries {
+    if !folder.has_spill_file {
         return Ok(logged);
     }
     let mut entries = read_entries(disk, dir).await?;
@@ -77,12 +77,12 @@ pub(super) async fn with_kept<D: Disk>(
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Call this only when all entries are in flushed segments.
-    pub(super) async fn remove_kept(&self) -> Result<(), OpenError> {
-        if !self.folder.has_kept_entries {
+    pub(super) async fn remove_spill_file(&self) -> Result<(), OpenError> {
+        if !self.folder.has_spill_file {
             return Ok(());
         }
         let disk = &self.core.disk;
-        self.io(disk.remove_file(&self.dir.join(KEPT_ENTRIES)).await)?;
+        self.io(disk.remove_file(&self.dir.join(SPILL_FILE)).await)?;
         self.io(disk.sync_dir(self.dir).await)
     }
 
@@ -154,7 +154,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
         }
         match patch {
-            Some(patch) if self.is_carried(&patch, from) => self.carried = Some(patch),
+            Some(patch) if self.may_stay_wal_only(&patch, from) => self.carried = Some(patch),
             patch => self.put(patch).await?,
         }
         self.durable_offset = self.durable_offset.max(durable_end);
@@ -222,25 +222,25 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Whether the last logged batches may stay WAL-only. They must be few, and start exactly at the end of the last
     /// file, so that nothing there needs truncating. `flushed` is the offset up to which the checkpoint trusts that
     /// file.
-    fn is_carried(&self, patch: &Patch, flushed: Offset) -> bool {
+    fn may_stay_wal_only(&self, patch: &Patch, flushed: Offset) -> bool {
         let follows = match self.folder.logs.last_key_value() {
             Some((base, size_bytes)) => patch.segment_base == *base && patch.start == *size_bytes,
             None => (patch.segment_base, patch.start, flushed) == (Offset::ZERO, 0, Offset::ZERO),
         };
         follows
-            && patch.bytes.len() <= CARRIED_BYTES_MAX
+            && patch.bytes.len() <= WAL_ONLY_BYTES_MAX
             // During startup, all unwritten bytes are WAL-only batches.
-            && self.core.unwritten_bytes() + patch.bytes.len() <= CARRIED_TOGETHER_BYTES_MAX
+            && self.core.unwritten_bytes() + patch.bytes.len() <= WAL_ONLY_CORE_BYTES_MAX
             && self.references.is_empty()
             && self.config.flush_messages <= 1
-            && !self.folder.has_kept_entries
+            && !self.folder.has_spill_file
             && !self.fencing.is_folder_behind
             // Without timestamps, retention uses the file's modification time, which must cover these batches.
             && !patch.has_untimed()
     }
 
     /// Returns the batches of a patch that follows the written data, and applies them to the derived state.
-    pub(super) fn carry(
+    pub(super) fn replay_wal_only(
         &mut self,
         patch: Patch,
         written_end: Offset,
@@ -259,7 +259,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                     "the log is at {expected} where the commit log goes on at {found}"
                 )));
             }
-            self.learn(&batch);
+            self.apply_to_derived(&batch);
             batches.push(AppendBatch {
                 bytes: bytes.slice(at..at + batch.len()),
                 base_offset: batch.base_offset(),

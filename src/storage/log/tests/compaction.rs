@@ -109,7 +109,7 @@ pub(super) fn rules(keys_max: usize) -> CompactionRules {
 }
 
 /// Alternates appends and compactions, with concurrent reads.
-async fn work(life: &Life, log: &Log<SimDisk, Trace>, seed: u64) -> Result<(), String> {
+async fn work(life: &SimProcess, log: &Log<SimDisk, Trace>, seed: u64) -> Result<(), String> {
     let mut random = SimRandom::new(seed);
     for step in 0..STEPS {
         let batch = keyed_batch(log.log_end_offset());
@@ -143,7 +143,7 @@ fn run(
     crash_at: Option<u64>,
 ) -> Result<(u64, usize, i64), String> {
     let mut disk = SimDisk::new(seed);
-    let made = Life::new(disk.clone(), seed);
+    let made = SimProcess::new(disk.clone(), seed);
     made.executor.run(made.make_dirs()).ok_or("no folders")?;
     let before = disk.operations();
     if let Some(crash_at) = crash_at {
@@ -151,7 +151,7 @@ fn run(
     }
     let (mut operations, mut left) = (0, (0, 0));
     for life_number in 0..2 {
-        let mut life = Life::new(disk.clone(), seed + life_number);
+        let mut life = SimProcess::new(disk.clone(), seed + life_number);
         life.commit_log_bytes = commit_log_bytes;
         let executor = life.take_executor();
         let result = executor.run(async {
@@ -199,11 +199,11 @@ fn the_newest_records_outlive_a_crash_at_any_moment_of_a_compaction() {
 }
 
 /// A log on a disk of its own, with [`STEPS`] batches.
-async fn filled(life: &mut Life) -> Log<SimDisk, Trace> {
+async fn filled(life: &mut SimProcess) -> Log<SimDisk, Trace> {
     filled_with(life, small_segments()).await
 }
 
-async fn filled_with(life: &mut Life, config: LogConfig) -> Log<SimDisk, Trace> {
+async fn filled_with(life: &mut SimProcess, config: LogConfig) -> Log<SimDisk, Trace> {
     life.make_dirs().await;
     let log = life.open(config).await.unwrap().log;
     for _ in 0..STEPS {
@@ -230,26 +230,30 @@ fn large_segments() -> LogConfig {
 
 /// Wherever compaction was when the segments were removed, the rest of the log is compacted afterwards.
 #[test]
-fn old_segments_go_while_the_log_is_compacted() {
+fn old_segments_are_removed_during_compaction() {
     for wait in 0.. {
-        let mut life = Life::new(SimDisk::new(3), 3);
+        let mut life = SimProcess::new(SimDisk::new(3), 3);
         let executor = life.take_executor();
         let was_in_time = executor.run(async {
             let log = filled(&mut life).await;
-            let (asked, are_removed) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
-            let pace: CompactionPace = {
-                let (asked, are_removed) = (Rc::clone(&asked), Rc::clone(&are_removed));
+            let (throttle_calls, are_removed) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+            let pace: CompactionThrottle = {
+                let (throttle_calls, are_removed) =
+                    (Rc::clone(&throttle_calls), Rc::clone(&are_removed));
                 Rc::new(move |_| {
-                    asked.set(asked.get() + 1);
-                    assert!(asked.get() < 100_000, "nothing is removed meanwhile");
-                    let may_go_on = asked.get() <= wait || are_removed.get();
+                    throttle_calls.set(throttle_calls.get() + 1);
+                    assert!(
+                        throttle_calls.get() < 100_000,
+                        "nothing is removed meanwhile"
+                    );
+                    let may_go_on = throttle_calls.get() <= wait || are_removed.get();
                     Box::pin(async move {
                         yield_now().await;
                         may_go_on
                     })
                 })
             };
-            life.core.set_compaction_pace(pace);
+            life.core.set_compaction_throttle(pace);
             log.set_config(large_segments());
             let (end, kept_ends) = (log.log_end_offset(), HashSet::new());
             let (rules, has_ended) = (rules(1000), Cell::new(false));
@@ -259,7 +263,7 @@ fn old_segments_go_while_the_log_is_compacted() {
                 compacted.unwrap();
             };
             let removing = async {
-                while asked.get() <= wait && !has_ended.get() {
+                while throttle_calls.get() <= wait && !has_ended.get() {
                     yield_now().await;
                 }
                 log.advance_log_start(Offset(end.0 / 2));
@@ -287,10 +291,10 @@ fn old_segments_go_while_the_log_is_compacted() {
 }
 
 #[test]
-fn a_segment_whose_keys_were_noted_is_read_once() {
+fn a_segment_whose_keys_were_collected_is_read_once() {
     let compacted = [false, true].map(|is_compacted| {
         let disk = SimDisk::new(3);
-        let mut life = Life::new(disk.clone(), 3);
+        let mut life = SimProcess::new(disk.clone(), 3);
         let executor = life.take_executor();
         let finished = executor.run(async {
             let config = LogConfig {
@@ -321,7 +325,7 @@ fn a_segment_whose_keys_were_noted_is_read_once() {
 fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
     for batches in 1..40 {
         let disk = SimDisk::new(5);
-        let mut life = Life::new(disk.clone(), 5);
+        let mut life = SimProcess::new(disk.clone(), 5);
         // Large enough that no commit file is reused, which would write another checkpoint.
         life.commit_log_bytes = Some(4 << 20);
         let executor = life.take_executor();
@@ -342,7 +346,7 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
             compacted.unwrap();
             end
         });
-        let mut life = Life::new(disk.kill(batches), 6);
+        let mut life = SimProcess::new(disk.kill(batches), 6);
         let executor = life.take_executor();
         let checked = executor.run(async {
             let log = life.open(small_segments()).await.unwrap().log;
@@ -355,8 +359,8 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
 
 /// Each pass collects few keys, and tombstones expire in the next pass.
 #[test]
-fn a_delete_marker_goes_after_what_it_deletes() {
-    let mut life = Life::new(SimDisk::new(3), 3);
+fn a_tombstone_is_removed_only_after_the_records_it_deletes() {
+    let mut life = SimProcess::new(SimDisk::new(3), 3);
     let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;
@@ -394,9 +398,9 @@ fn a_delete_marker_goes_after_what_it_deletes() {
 }
 
 #[test]
-fn only_what_is_due_is_compacted() {
+fn only_eligible_segments_are_compacted() {
     let disk = SimDisk::new(3);
-    let mut life = Life::new(disk, 3);
+    let mut life = SimProcess::new(disk, 3);
     let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;
@@ -436,7 +440,7 @@ fn only_what_is_due_is_compacted() {
 /// Such a batch stays whole, so the tombstone is all that hides its keys.
 #[test]
 fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
-    let mut life = Life::new(SimDisk::new(5), 5);
+    let mut life = SimProcess::new(SimDisk::new(5), 5);
     let executor = life.take_executor();
     let left = executor.run(async {
         life.make_dirs().await;
@@ -489,7 +493,7 @@ fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
 #[test]
 fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside() {
     let disk = SimDisk::new(3);
-    let mut life = Life::new(disk.clone(), 3);
+    let mut life = SimProcess::new(disk.clone(), 3);
     let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;

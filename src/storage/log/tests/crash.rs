@@ -21,7 +21,7 @@ struct Scenario {
 }
 
 /// Appends, waits, checkpoints and deletes, as the seed dictates.
-async fn work(life: &Life, opened: &Opened, seed: u64, steps: usize) {
+async fn work(life: &SimProcess, opened: &Opened, seed: u64, steps: usize) {
     let mut random = SimRandom::new(seed);
     for _ in 0..steps {
         match random.below(16) {
@@ -70,7 +70,7 @@ fn run(scenario: Scenario) -> Result<u64, String> {
         config
     };
     let mut disk = SimDisk::new(seed);
-    let made = Life::new(disk.clone(), seed);
+    let made = SimProcess::new(disk.clone(), seed);
     made.executor.run(made.make_dirs()).ok_or("no folders")?;
     let before = disk.operations();
     if let Some(crash_at) = scenario.crash_at {
@@ -82,7 +82,7 @@ fn run(scenario: Scenario) -> Result<u64, String> {
         if scenario.flushes_lie {
             disk.lie_about_flushes();
         }
-        let mut life = Life::new(disk.clone(), seed + life_number);
+        let mut life = SimProcess::new(disk.clone(), seed + life_number);
         life.commit_log_bytes = scenario.commit_log_bytes;
         let executor = life.take_executor();
         let announced = Rc::new(RefCell::new(None));

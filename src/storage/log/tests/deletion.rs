@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_lite::future::{poll_once, yield_now};
 
 use super::node::Node;
-use super::simulated::{Life, dir, small_segments};
+use super::simulated::{SimProcess, dir, small_segments};
 use super::*;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
@@ -28,7 +28,7 @@ fn a_deletion_that_waits_for_a_full_commit_log_does_not_block_the_checkpoint() {
         deleted.renew_snapshot();
         let checkpoint_held = deleted.inner.checkpointing.acquire(1).await;
         let commit_log = busy.inner.core.commit_log().unwrap();
-        while !commit_log.is_short_of_room() {
+        while !commit_log.is_out_of_capacity() {
             append().await;
         }
 
@@ -51,7 +51,7 @@ fn a_folder_that_survives_a_crash_during_its_deletion_opens_whole() {
     let mut survivors = 0;
     for (operation, seed) in (1..=8).flat_map(|it| (0..8).map(move |seed| (it, seed))) {
         let disk = SimDisk::new(seed);
-        let mut life = Life::new(disk.clone(), seed);
+        let mut life = SimProcess::new(disk.clone(), seed);
         life.commit_log_bytes = Some(1 << 20);
         let executor = life.take_executor();
         executor.run(async {
@@ -65,7 +65,7 @@ fn a_folder_that_survives_a_crash_during_its_deletion_opens_whole() {
             disk.crash_at(disk.operations() + operation);
             let _ = log.retire().await;
         });
-        let mut life = Life::new(disk.crash(seed), seed);
+        let mut life = SimProcess::new(disk.crash(seed), seed);
         let executor = life.take_executor();
         let checked = executor.run(async {
             if life.core.disk.list_dir(&dir()).await.is_ok() {

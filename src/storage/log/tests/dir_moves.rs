@@ -145,7 +145,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Awaits a future while ticking the shards. Never resolves after a crash.
-    async fn patiently<T>(&self, waited_for: impl Future<Output = T>) -> T {
+    async fn wait_while_ticking<T>(&self, waited_for: impl Future<Output = T>) -> T {
         let mut waited_for = std::pin::pin!(waited_for);
         for turn in 0..100_000 {
             if self.disks.iter().any(SimDisk::has_crashed) {
@@ -183,15 +183,17 @@ impl<'a> Machine<'a> {
             1 => {
                 let start = log.advance_log_start(Offset(log.durable_offset().0 / 2));
                 for core in 0..CORES {
-                    self.patiently(node.checkpoint(core)).await.unwrap();
+                    self.wait_while_ticking(node.checkpoint(core))
+                        .await
+                        .unwrap();
                 }
                 promised.log_start.set(start);
                 let removed = log.remove_old_segments(start);
-                self.patiently(removed).await.unwrap();
+                self.wait_while_ticking(removed).await.unwrap();
             }
             2..6 => {
                 let durable = log.wait_durable(log.log_end_offset());
-                self.patiently(durable).await.unwrap();
+                self.wait_while_ticking(durable).await.unwrap();
             }
             _ => {}
         }
@@ -218,7 +220,7 @@ impl<'a> Machine<'a> {
             }
             copy
         };
-        let (compacted, copy) = self.patiently(zip(compacting, copying)).await;
+        let (compacted, copy) = self.wait_while_ticking(zip(compacting, copying)).await;
         let count = usize::from(compacted.unwrap().is_some());
         promised.compactions.update(|it| it + count);
         copy
@@ -234,7 +236,7 @@ impl<'a> Machine<'a> {
             self.work(random, promised).await;
         }
         // A partition that cannot change cores stays where it is.
-        self.patiently(self.nodes[from].move_partitions(&[&self.moved], core))
+        self.wait_while_ticking(self.nodes[from].move_partitions(&[&self.moved], core))
             .await;
         let data_dir = Path::new(DATA_DIR);
         let paths = MovePaths::new("t", key(MOVED), data_dir, data_dir);
@@ -247,14 +249,14 @@ impl<'a> Machine<'a> {
             for _ in 0..3 {
                 self.work(random, promised).await;
                 let step = copy.step(1 + random.below(20_000));
-                self.patiently(step).await.unwrap();
+                self.wait_while_ticking(step).await.unwrap();
             }
             copy.flush().await.unwrap();
-            let frozen = async { log.freeze(log.keep_segments().await).await };
-            let Ok((frozen, seal)) = self.patiently(frozen).await else {
+            let frozen = async { log.freeze(log.lock_segments().await).await };
+            let Ok((frozen, seal)) = self.wait_while_ticking(frozen).await else {
                 continue;
             };
-            self.patiently(copy.seal(&seal)).await.unwrap();
+            self.wait_while_ticking(copy.seal(&seal)).await.unwrap();
             if !std::mem::take(&mut is_abandoned_once) {
                 break (frozen, seal);
             }
@@ -271,7 +273,7 @@ impl<'a> Machine<'a> {
         self.nodes[to].adopt(&self.moved, host, parts);
         self.home.set(to);
         self.work(random, promised).await;
-        self.patiently(log.retire()).await.unwrap();
+        self.wait_while_ticking(log.retire()).await.unwrap();
         paths.unmark_source(source).await.unwrap();
         had_runs
     }

@@ -2,7 +2,7 @@
 
 use futures_lite::future::yield_now;
 
-use super::simulated::{Life, dir};
+use super::simulated::{SimProcess, dir};
 use super::*;
 use crate::names::{FileKind, file_name};
 use ringmain_base::limits::BATCH_HEADER_BYTES;
@@ -17,8 +17,8 @@ const BUDGET_BYTES: usize = 256 << 10;
 
 type TestLog = Log<SimDisk, Trace>;
 
-fn live<T>(budget_bytes: usize, run: impl AsyncFnOnce(&Life) -> T) -> T {
-    let life = Life::new(SimDisk::new(5), 5);
+fn live<T>(budget_bytes: usize, run: impl AsyncFnOnce(&SimProcess) -> T) -> T {
+    let life = SimProcess::new(SimDisk::new(5), 5);
     life.core.indexes.set_max(budget_bytes);
     let lived = life.executor.run(async {
         life.make_dirs().await;
@@ -28,7 +28,7 @@ fn live<T>(budget_bytes: usize, run: impl AsyncFnOnce(&Life) -> T) -> T {
 }
 
 /// Each batch but a segment's first has an entry in both indexes.
-async fn filled(life: &Life, segment_batches: u64, batches: u64) -> TestLog {
+async fn filled(life: &SimProcess, segment_batches: u64, batches: u64) -> TestLog {
     let config = LogConfig {
         segment_bytes: segment_batches * BATCH_BYTES,
         index_interval_bytes: 0,
@@ -53,7 +53,7 @@ async fn add(log: &TestLog, batches: u64) {
     log.wait_durable(log.log_end_offset()).await.unwrap();
 }
 
-async fn reopened(life: &Life, log: TestLog) -> TestLog {
+async fn reopened(life: &SimProcess, log: TestLog) -> TestLog {
     let checkpoint = log.close().await.unwrap();
     life.open_from(log.config(), Some(checkpoint))
         .await
@@ -61,14 +61,14 @@ async fn reopened(life: &Life, log: TestLog) -> TestLog {
         .log
 }
 
-async fn tick(life: &Life) {
+async fn tick(life: &SimProcess) {
     life.core.tick(TimestampMs(1_000));
     for _ in 0..500 {
         yield_now().await;
     }
 }
 
-async fn blocks_read(life: &Life, work: impl Future) -> u64 {
+async fn blocks_read(life: &SimProcess, work: impl Future) -> u64 {
     let before = life.core.disk.read_bytes();
     work.await;
     (life.core.disk.read_bytes() - before) / BLOCK

@@ -55,7 +55,7 @@ fn a_write_of_any_number_of_pieces_reaches_the_simulated_disk() {
 }
 
 #[test]
-fn writers_wait_for_their_turn_before_they_open_files() {
+fn writers_wait_for_a_permit_before_they_open_files() {
     const CACHED_FILES: usize = 4;
     for flush_messages in [1, 1000] {
         let (executor, disk) = (SimExecutor::new(1), SimDisk::new(1));

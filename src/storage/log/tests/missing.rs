@@ -193,7 +193,7 @@ fn whatever_is_absent_after_a_later_kill_can_be_put_back() {
 }
 
 #[test]
-fn a_segment_with_runs_is_missed_with_all_its_files_or_when_shortened() {
+fn a_removed_or_shortened_segment_with_runs_is_detected() {
     for ending in [Ending::Stopped, Ending::KilledInOverload] {
         let (whole, expected) = written(ending);
         let dir = Path::new("/data/t-0");
@@ -314,7 +314,7 @@ fn a_folder_can_be_put_back_in_place_of_the_empty_replica_that_replaced_it() {
 }
 
 #[test]
-fn a_first_segment_is_missed_without_a_checkpoint() {
+fn a_missing_first_segment_is_detected_without_a_checkpoint() {
     let (disk, expected) = written(Ending::Stopped);
     for core in ["/data/core-000", "/data/core-001"] {
         let files = entries(&disk, Path::new(core)).unwrap();
@@ -335,7 +335,7 @@ fn a_first_segment_is_missed_without_a_checkpoint() {
 }
 
 #[test]
-fn a_segment_or_folder_is_missed_before_the_commit_log_knows_of_its_direct_writes() {
+fn a_missing_segment_or_folder_is_detected_before_its_direct_writes_are_logged() {
     let disk = SimDisk::new(7);
     let lived = live(&disk, async |node| {
         let (held, log) = (&node.partitions[0], node.partitions[0].log());

@@ -345,14 +345,14 @@ impl Node {
         let set = || set.iter().filter(|held| held.core.get() != to);
         let host = &self.cores[to];
         let homes = set().map(|it| placement(topic_id(it.partition), 0, self.cores.len() as u16));
-        if host.storage.flaw.get() != Flaw::UnannouncedGuest
-            && host.manager.expect_guests(homes).await.is_err()
+        if host.storage.flaw.get() != Flaw::UnannouncedCoreMove
+            && host.manager.expect_partitions_from(homes).await.is_err()
         {
             return;
         }
         let departures = set().map(async |held| {
             let log = held.log();
-            let _kept = log.keep_segments().await;
+            let _kept = log.lock_segments().await;
             let parts = log.take_apart().await.ok()?;
             self.cores[held.core.get()]
                 .manager
@@ -366,7 +366,10 @@ impl Node {
 
     pub async fn expect(&self, partition: usize, core: usize) -> io::Result<()> {
         let home = placement(topic_id(partition), 0, self.cores.len() as u16);
-        self.cores[core].manager.expect_guests([home]).await
+        self.cores[core]
+            .manager
+            .expect_partitions_from([home])
+            .await
     }
 
     pub fn adopt(&self, held: &Held, to: usize, parts: LogParts) {
@@ -503,7 +506,7 @@ impl Core {
         });
         manager.open_all(logs, &mut found).await;
         match storage.flaw.get() {
-            Flaw::CarriedUnkept => manager.quarantine(found.logged).await?,
+            Flaw::WalOnlyNotSpilled => manager.quarantine(found.logged).await?,
             _ => manager.finish_recovery(found).await?,
         }
         Ok(Self { storage, manager })
@@ -609,7 +612,7 @@ impl Held {
             commit.stage_through,
             commit.has_unlogged_writes,
             state.writer_runs,
-            commit_log.map(|log| log.is_short_of_room()),
+            commit_log.map(|log| log.is_out_of_capacity()),
             commit.deferring,
         )
     }

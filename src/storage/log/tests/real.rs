@@ -83,7 +83,7 @@ fn many_partitions_append_at_the_same_time() {
                 let name = format!("t-{partition}");
                 let log = open(&core, &dir, &name, LogConfig::default(), None).await;
                 for nth in 0..30usize {
-                    log.wait_for_room().await.unwrap();
+                    log.wait_for_capacity().await.unwrap();
                     let end = append(&log, 1, nth * 1_000);
                     if nth % 3 == 0 {
                         log.wait_durable(end).await.unwrap();

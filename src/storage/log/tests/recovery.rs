@@ -37,7 +37,7 @@ impl Left {
     }
 
     fn now<T>(&self, future: impl Future<Output = io::Result<T>>) -> T {
-        Life::new(self.disk.clone(), 1)
+        SimProcess::new(self.disk.clone(), 1)
             .executor
             .run(future)
             .unwrap()
@@ -70,7 +70,7 @@ impl Left {
 /// Runs one process that appends, writes a checkpoint midway, and ends.
 fn leave(end: End) -> Left {
     let disk = SimDisk::new(9);
-    let mut life = Life::new(disk.clone(), 9);
+    let mut life = SimProcess::new(disk.clone(), 9);
     let executor = std::mem::replace(
         &mut life.executor,
         ringmain_io::sim_executor::SimExecutor::new(0),
@@ -142,7 +142,7 @@ fn flip(left: &Left, path: &Path, position: u64) {
 fn check(row: &Row) -> Result<(), String> {
     let left = leave(row.end);
     (row.damage)(&left);
-    let life = Life::new(left.disk.clone(), 3);
+    let life = SimProcess::new(left.disk.clone(), 3);
     life.executor
         .run(async {
             let checkpoint = row.with_checkpoint.then(|| left.checkpoint.clone());
@@ -528,7 +528,7 @@ fn damage_snapshots(left: &Left) {
 fn only_what_the_checkpoint_does_not_cover_is_scanned() {
     for (end, scanned_max) in [(End::CleanStop, 4_000), (End::Kill, 40_000)] {
         let left = leave(end);
-        let life = Life::new(left.disk.clone(), 3);
+        let life = SimProcess::new(left.disk.clone(), 3);
         life.executor
             .run(async {
                 let checkpoint = Some(left.checkpoint.clone());
@@ -547,7 +547,7 @@ fn only_what_the_checkpoint_does_not_cover_is_scanned() {
 fn a_segment_below_the_log_start_is_removed_at_the_next_start() {
     let mut left = leave(End::Kill);
     left.checkpoint.log_start = left.bases[2];
-    let life = Life::new(left.disk.clone(), 3);
+    let life = SimProcess::new(left.disk.clone(), 3);
     life.executor
         .run(async {
             let checkpoint = Some(left.checkpoint.clone());
@@ -568,7 +568,7 @@ fn a_segment_below_the_log_start_is_removed_at_the_next_start() {
 fn what_recovery_found_is_durable_when_the_log_is_open() {
     // A killed process may leave batches that were written and not flushed.
     let disk = SimDisk::new(4);
-    let life = Life::new(disk.clone(), 4);
+    let life = SimProcess::new(disk.clone(), 4);
     let relaxed = LogConfig {
         flush_messages: u64::MAX,
         ..small_segments()
@@ -583,11 +583,11 @@ fn what_recovery_found_is_durable_when_the_log_is_open() {
         .unwrap();
     for seed in 0..20 {
         let disk = disk.kill(seed);
-        let life = Life::new(disk.clone(), seed);
+        let life = SimProcess::new(disk.clone(), seed);
         life.executor
             .run(async { life.open_from(small_segments(), None).await.unwrap() })
             .unwrap();
-        let life = Life::new(disk.crash(seed), seed);
+        let life = SimProcess::new(disk.crash(seed), seed);
         let opened = life
             .executor
             .run(async { life.open_from(small_segments(), None).await.unwrap() })

@@ -9,8 +9,8 @@ use crate::error::{AppendError, ReadError};
 use crate::names::{FileKind, file_name};
 use ringmain_io::sim_disk::SimDisk;
 
-fn live<T, F: Future<Output = T>>(run: impl FnOnce(Rc<Life>) -> F) -> T {
-    let mut life = Life::new(SimDisk::new(11), 11);
+fn live<T, F: Future<Output = T>>(run: impl FnOnce(Rc<SimProcess>) -> F) -> T {
+    let mut life = SimProcess::new(SimDisk::new(11), 11);
     let executor = life.take_executor();
     // The spawn function belongs to the first executor, which runs everything.
     let life = Rc::new(life);
@@ -22,12 +22,12 @@ fn live<T, F: Future<Output = T>>(run: impl FnOnce(Rc<Life>) -> F) -> T {
         .expect("the run stalled")
 }
 
-async fn open(life: &Life, config: LogConfig) -> Opened {
+async fn open(life: &SimProcess, config: LogConfig) -> Opened {
     life.open_from(config, None).await.unwrap()
 }
 
 #[test]
-fn a_failed_write_or_flush_stops_the_log_for_good_and_tells_the_owner() {
+fn a_failed_write_or_flush_stops_the_log_permanently_and_notifies_the_owner() {
     // The operations after opening: create, folder flushes, reserve, write, flush.
     for failing in 1..=6 {
         live(|life| async move {
@@ -73,7 +73,10 @@ fn a_full_device_is_survived_and_what_was_pending_is_written_when_there_is_space
             opened.log.wait_durable(end).await,
             Err(LogError::StorageFull)
         );
-        assert_eq!(opened.log.wait_for_room().await, Err(LogError::StorageFull));
+        assert_eq!(
+            opened.log.wait_for_capacity().await,
+            Err(LogError::StorageFull)
+        );
         assert!(opened.failures.borrow().is_empty());
         opened.check().await.unwrap();
         // Let an attempt in flight fail before space is freed.
@@ -97,18 +100,18 @@ fn a_full_device_is_survived_and_what_was_pending_is_written_when_there_is_space
 }
 
 #[test]
-fn appends_wait_for_room_beyond_the_bound_of_pending_bytes() {
+fn appends_wait_for_capacity_above_the_pending_bytes_limit() {
     live(|life| async move {
         let config = LogConfig {
             pending_bytes_max: 1,
             ..small_segments()
         };
         let opened = open(&life, config).await;
-        opened.log.wait_for_room().await.unwrap();
+        opened.log.wait_for_capacity().await.unwrap();
         opened.append().unwrap();
         assert!(opened.log.pending_bytes() > 0);
-        assert!(poll_once(opened.log.wait_for_room()).await.is_none());
-        opened.log.wait_for_room().await.unwrap();
+        assert!(poll_once(opened.log.wait_for_capacity()).await.is_none());
+        opened.log.wait_for_capacity().await.unwrap();
         assert_eq!(opened.log.pending_bytes(), 0);
     });
 }
@@ -299,7 +302,7 @@ fn records_expire_by_size_and_age_up_to_the_whole_log() {
 fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_from() {
     // The segments are removed either before the process ends or at the next startup.
     for is_removed in [true, false] {
-        let mut life = Life::new(SimDisk::new(11), 11);
+        let mut life = SimProcess::new(SimDisk::new(11), 11);
         let executor = life.take_executor();
         let relaxed = LogConfig {
             flush_messages: u64::MAX,
@@ -337,7 +340,7 @@ fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_f
         });
         let start = start.expect("the run stalled");
 
-        let mut life = Life::new(life.core.disk.kill(1), 12);
+        let mut life = SimProcess::new(life.core.disk.kill(1), 12);
         life.core.disk.set_capacity(None);
         let executor = life.take_executor();
         let ran = executor.run(async {
@@ -459,7 +462,7 @@ fn a_removal_of_segments_ends_when_the_log_is_deleted() {
 }
 
 #[test]
-fn a_deleted_log_writes_nothing_when_its_commit_file_is_to_be_free() {
+fn a_deleted_log_writes_nothing_when_its_commit_file_is_released() {
     let config = LogConfig {
         segment_bytes: 1 << 20,
         stage_bytes_min: 4096,
@@ -621,7 +624,7 @@ fn a_small_partition_stays_small() {
 
 /// The derived state of those batches, such as their aborted transactions, is no longer known.
 #[test]
-fn a_read_whose_offset_goes_meanwhile_finds_nothing() {
+fn a_read_whose_offset_is_deleted_meanwhile_finds_nothing() {
     live(|life| async move {
         let opened = open(&life, small_segments()).await;
         let end = opened.append_durably(30).await;
@@ -642,7 +645,7 @@ fn live_with_commit_log<F: Future<Output = ()>>(
     config: LogConfig,
     run: impl FnOnce(Opened) -> F,
 ) {
-    let mut life = Life::new(SimDisk::new(11), 11);
+    let mut life = SimProcess::new(SimDisk::new(11), 11);
     life.commit_log_bytes = Some(bytes);
     let executor = life.take_executor();
     let finished = executor.run(async {

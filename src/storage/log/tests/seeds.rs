@@ -51,10 +51,10 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                     append_some(held, 1);
                 }
             }
-            20..22 => patiently(node, disk, held.catch_up()).await,
+            20..22 => wait_while_ticking(node, disk, held.catch_up()).await,
             22..30 => {
                 let end = held.log().log_end_offset();
-                let _ = patiently(node, disk, held.log().wait_durable(end)).await;
+                let _ = wait_while_ticking(node, disk, held.log().wait_durable(end)).await;
             }
             30..33 => {
                 let core = random.below(node.cores.len() as u64) as usize;
@@ -65,7 +65,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                     continue;
                 }
                 // A failed checkpoint leaves the previous one in place.
-                let _ = patiently(node, disk, node.checkpoint(core)).await;
+                let _ = wait_while_ticking(node, disk, node.checkpoint(core)).await;
             }
             33..34 => {
                 let log = held.log();
@@ -80,12 +80,16 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                     let expired =
                         log.expired_below(retention, log.durable_offset(), TimestampMs(2_000));
                     // On a full device, rolling the segment may fail.
-                    start = patiently(node, disk, expired).await.unwrap_or(start);
+                    start = wait_while_ticking(node, disk, expired)
+                        .await
+                        .unwrap_or(start);
                 }
                 log.advance_log_start(start);
                 let mut are_durable = true;
                 for core in 0..node.cores.len() {
-                    are_durable &= patiently(node, disk, node.checkpoint(core)).await.is_ok();
+                    are_durable &= wait_while_ticking(node, disk, node.checkpoint(core))
+                        .await
+                        .is_ok();
                 }
                 if are_durable {
                     let _ = held.log().remove_old_segments(Offset(i64::MAX)).await;
@@ -101,7 +105,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                 let core = random.below(node.cores.len() as u64) as usize;
                 let is_in_set = |it: &&Held| it.partition == held.partition || random.percent(50);
                 let set: Vec<_> = node.partitions.iter().filter(is_in_set).collect();
-                patiently(node, disk, node.move_partitions(&set, core)).await;
+                wait_while_ticking(node, disk, node.move_partitions(&set, core)).await;
             }
             37..38 => {
                 held.set_flush_messages(if random.percent(60) { 1 } else { 20 });
@@ -118,7 +122,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
     for held in &node.partitions {
         let end = held.log().log_end_offset();
         // Batches that waited for space are written now.
-        while patiently(node, disk, held.log().wait_durable(end)).await
+        while wait_while_ticking(node, disk, held.log().wait_durable(end)).await
             == Err(LogError::StorageFull)
         {
             node.tick();
@@ -128,7 +132,11 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
 }
 
 /// Awaits a future while ticking the shards. A full device gets space after a while.
-async fn patiently<T>(node: &Node, disk: &SimDisk, waited_for: impl Future<Output = T>) -> T {
+async fn wait_while_ticking<T>(
+    node: &Node,
+    disk: &SimDisk,
+    waited_for: impl Future<Output = T>,
+) -> T {
     const TURNS: usize = 20_000;
     let mut waited_for = std::pin::pin!(waited_for);
     for turn in 0..TURNS {
@@ -276,7 +284,7 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                     append_some(held, 1);
                     let end = held.log().log_end_offset();
                     while let Err(error) =
-                        patiently(&node, &disk, held.log().wait_durable(end)).await
+                        wait_while_ticking(&node, &disk, held.log().wait_durable(end)).await
                     {
                         if error != LogError::StorageFull {
                             return Err(error.to_string());
@@ -382,7 +390,7 @@ fn direct_appends_that_were_not_flushed_are_caught() {
 
 #[test]
 fn a_move_that_no_checkpoint_announced_is_caught() {
-    assert_caught(0, Lie::None, Flaw::UnannouncedGuest);
+    assert_caught(0, Lie::None, Flaw::UnannouncedCoreMove);
 }
 
 #[test]
@@ -396,6 +404,6 @@ fn a_write_back_that_was_not_flushed_is_caught() {
 }
 
 #[test]
-fn carried_batches_that_nothing_keeps_are_caught() {
-    assert_caught(54, Lie::None, Flaw::CarriedUnkept);
+fn wal_only_batches_that_are_not_spilled_are_caught() {
+    assert_caught(54, Lie::None, Flaw::WalOnlyNotSpilled);
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::*;
 use crate::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
 use crate::commit::format::FileHeader;
-use crate::commit::kept::{forget_carried, keep_carried};
+use crate::commit::kept::{remove_wal_only_spill, spill_wal_only};
 use crate::commit::log::LocalResult;
 use crate::commit::replay;
 use crate::partition_files::place_partition_metadata;
@@ -18,7 +18,7 @@ pub const DATA_DIR: &str = "/data";
 pub const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
 
 /// One process lifetime: an executor and its storage, on a disk that outlives it.
-pub struct Life {
+pub struct SimProcess {
     pub executor: SimExecutor,
     pub core: Rc<CoreStorage<SimDisk>>,
     /// The size of the commit log, if there is one.
@@ -26,7 +26,7 @@ pub struct Life {
     checkpoints: Checkpoints,
 }
 
-impl Drop for Life {
+impl Drop for SimProcess {
     /// Breaks the reference cycle from the logs to the core's storage, its commit log and back.
     fn drop(&mut self) {
         self.core.commit_log.take();
@@ -40,12 +40,12 @@ struct Checkpoints {
     generation: u64,
     sequence: Rc<Cell<u64>>,
     released_group: Rc<Cell<u64>>,
-    turn: Semaphore,
+    lock: Semaphore,
 }
 
 impl Checkpoints {
     async fn write(&self, log: &Log<SimDisk, Trace>) -> std::io::Result<()> {
-        let _turn = self.turn.acquire(1).await;
+        let _guard = self.lock.acquire(1).await;
         let state = log.checkpoint().await;
         self.save(state).await
     }
@@ -56,7 +56,7 @@ impl Checkpoints {
             generation: self.generation,
             sequence: self.sequence.get(),
             released_group: self.released_group.get(),
-            guests_from: Default::default(),
+            foreign_shards: Default::default(),
             entries: vec![CheckpointEntry {
                 topic_id: TOPIC_ID,
                 partition: 0,
@@ -130,7 +130,7 @@ pub fn dir() -> PathBuf {
     Path::new(DATA_DIR).join("t-0")
 }
 
-impl Life {
+impl SimProcess {
     pub fn new(disk: SimDisk, seed: u64) -> Self {
         let executor = SimExecutor::new(seed);
         let spawn = executor.spawn();
@@ -145,7 +145,7 @@ impl Life {
                 generation: 0,
                 sequence: Rc::default(),
                 released_group: Rc::default(),
-                turn: Semaphore::new(1),
+                lock: Semaphore::new(1),
             },
         }
     }
@@ -196,11 +196,11 @@ impl Life {
 
     async fn start_commit_log(&self, opened: &Opened, bytes: u64) {
         let core_dir = checkpoint::core_dir(Path::new(DATA_DIR), ShardId(0));
-        let carried = opened.log.carried_over().unwrap();
-        let kept = keep_carried(
+        let wal_only = opened.log.wal_only_batches().unwrap();
+        let kept = spill_wal_only(
             &self.core.disk,
             &core_dir,
-            carried.into_iter().collect(),
+            wal_only.into_iter().collect(),
             |_, _| true,
         );
         kept.await.unwrap();
@@ -222,8 +222,10 @@ impl Life {
         .await
         .unwrap();
         self.core.set_commit_log(commit_log);
-        opened.log.log_carried_over().await.unwrap();
-        forget_carried(&self.core.disk, &core_dir).await.unwrap();
+        opened.log.log_wal_only_batches().await.unwrap();
+        remove_wal_only_spill(&self.core.disk, &core_dir)
+            .await
+            .unwrap();
     }
 
     fn header(&self, runs_later: u64) -> FileHeader {

@@ -61,13 +61,13 @@ fn a_read_that_fails_at_a_start_loses_nothing_whichever_it_is() {
     let file = core_dir.join("checkpoint");
     let removed = SimExecutor::new(7).run(left.remove_file(&file));
     removed.expect("the run stalled").unwrap();
-    let (_, _, mended) = fail_each_read(&left, &ends);
-    assert!(mended > 0, "no snapshot was done without");
+    let (_, _, repaired) = fail_each_read(&left, &ends);
+    assert!(repaired > 0, "no snapshot was done without");
 }
 
 /// Returns how many startups are refused, how many partitions are offline, and how often neither happens.
 fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
-    let (mut refused, mut offline, mut mended) = (0, 0, 0);
+    let (mut refused, mut offline, mut repaired) = (0, 0, 0);
     for read in 1.. {
         // Use the same schedule each time, so that no read is skipped.
         let disk = left.kill(0);
@@ -85,7 +85,7 @@ fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
             let has_failed = disk.reads() >= read;
             disk.fail_reads(0, 0);
             match PARTITIONS - node.partitions.len() {
-                0 => mended += usize::from(has_failed),
+                0 => repaired += usize::from(has_failed),
                 missing => offline += missing,
             }
             for held in &node.partitions {
@@ -110,7 +110,7 @@ fn fail_each_read(left: &SimDisk, ends: &[Offset]) -> (usize, usize, usize) {
             break;
         }
     }
-    (refused, offline, mended)
+    (refused, offline, repaired)
 }
 
 /// Damages a directly written batch and restarts. Returns whether the log now ends before that batch. If

@@ -261,14 +261,14 @@ fn cores_that_have_partitions_in_one_file_read_it_once_together() {
 }
 
 #[test]
-fn a_log_that_has_left_its_core_gets_no_marker_from_its_old_turn() {
+fn a_log_that_has_left_its_core_gets_no_marker_from_its_old_queue_entry() {
     live(&volume(), 100, 16 << 20, async |node| {
         produce(node, 0, 40).await;
         node.force_overload(true);
         produce(node, 0, 8).await;
         let log = node.partitions[99].log();
         assert!(!log.has_markers());
-        let _kept = log.keep_segments().await;
+        let _kept = log.lock_segments().await;
         log.take_apart().await.unwrap();
         for _ in 0..140 {
             produce(node, 0, 1).await;

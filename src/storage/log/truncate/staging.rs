@@ -198,7 +198,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         while kept.end < end {
             // Verify whole batches, since a damaged header would move the truncation point. The CRC does not cover the
             // base offset.
-            match inner.looked_at(segment, scanner.batch_at(kept.size_bytes, None).await)? {
+            match inner.map_read_error(segment, scanner.batch_at(kept.size_bytes, None).await)? {
                 Found::Batch(batch) if !(kept.end..=base_max).contains(&batch.base_offset()) => {
                     let reason = format!("base offset {} is out of order", batch.base_offset());
                     return Err(inner.corrupt(segment, kept.size_bytes, reason));
@@ -230,7 +230,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ) -> io::Result<()> {
         let inner = &self.inner;
         self.write_back_replaced(segment.base).await?;
-        if !inner.core.has_room(self.dir(), size_bytes).await {
+        if !inner.core.has_free_space(self.dir(), size_bytes).await {
             let reason =
                 format!("a truncation must copy {size_bytes} bytes of a segment; free some space");
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));

@@ -97,7 +97,7 @@ impl<D: Disk, S: DerivedState> SegmentCopy<D, S> {
     /// Copies whole runs, without an fsync.
     pub async fn copy(&self, range: Range<u32>, copying: Copying) -> io::Result<()> {
         let (inner, segment) = (&self.log.inner, &self.segment);
-        let _turn = inner.maintenance.acquire(1).await;
+        let _guard = inner.maintenance.acquire(1).await;
         let end = range.end.min(segment.written_bytes.get() as u32);
         if self.has_failed.get() || !self.is_current() || end <= range.start {
             return Ok(());
@@ -130,7 +130,7 @@ impl<D: Disk, S: DerivedState> SegmentCopy<D, S> {
         if copied.is_empty() {
             return Ok(());
         }
-        let _turn = inner.maintenance.acquire(1).await;
+        let _guard = inner.maintenance.acquire(1).await;
         if !self.is_current() {
             return Ok(());
         }

@@ -246,7 +246,7 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         for (_, owner) in manager.online() {
             let own = owner.log().copies_from(&file);
             let spans = own.iter().flat_map(|it| it.spans.iter().cloned());
-            let _reading = backlog.keep_files_of(spans.collect());
+            let _reading = backlog.retain_files_of(spans.collect());
             for copy in own {
                 for span in &copy.spans {
                     match backlog
@@ -348,7 +348,7 @@ async fn write<D: Disk, L: ManagedLog<D>>(
     }
     if is_over {
         storage.backlog.end_demand(&plan.file);
-        storage.backlog.keep_up().await;
+        storage.backlog.maintain_files().await;
         result = result.and(manager.take_steps_that_are_always_due().await);
     }
     storage.check_space(&manager.setup.data_dir, 0).await;

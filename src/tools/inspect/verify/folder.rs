@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use futures_lite::future::block_on;
 
 use super::Verification;
-use super::promise::Promise;
+use super::promise::DurableState;
 use crate::inspect::backlog::SegmentView;
 use crate::inspect::segment::{Epochs, Expected, Gap, Tail, Walked, walk_segment};
 use ringmain_base::Offset;
@@ -22,14 +22,14 @@ use ringmain_storage::partition_files::{
 };
 use ringmain_storage::segment_files::SegmentFiles;
 use ringmain_storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
-use ringmain_storage::{KEPT_ENTRIES, Replacement, read_kept};
+use ringmain_storage::{Replacement, SPILL_FILE, read_spill_file};
 
 impl Verification {
     /// `promise` is `None` if there is no record of what was acknowledged.
     pub(super) fn partition(
         &mut self,
         folder: &Path,
-        mut promise: Option<Promise>,
+        mut promise: Option<DurableState>,
     ) -> io::Result<()> {
         self.found.partitions += 1;
         let name = folder.file_name().unwrap_or_default();
@@ -108,7 +108,7 @@ impl Verification {
                 None if name == DROPPED_BELOW => {
                     self.derived_file(&path, |bytes| decode_dropped_below(bytes).map(drop))?
                 }
-                None if name == KEPT_ENTRIES => match read_kept(std::fs::read(&path)?) {
+                None if name == SPILL_FILE => match read_spill_file(std::fs::read(&path)?) {
                     Ok(entries) => {
                         if let Some(promise) = &mut promise {
                             promise.log(&entries);
@@ -164,7 +164,7 @@ impl Verification {
         &mut self,
         folder: &Path,
         files: &SegmentFiles<'_, PathBuf>,
-        promise: Option<&Promise>,
+        promise: Option<&DurableState>,
         mut epochs: Epochs,
     ) -> io::Result<()> {
         let (segments, gaps_below) = (files.logs, files.gaps_below);
@@ -310,7 +310,7 @@ impl Verification {
         tail: Tail,
         first: Option<Offset>,
         end: Offset,
-        promise: Option<&Promise>,
+        promise: Option<&DurableState>,
     ) {
         let position = rest(tail).map(|(position, _)| position);
         let Some(promise) = promise.filter(|promise| !promise.is_unknown()) else {
@@ -386,7 +386,7 @@ mod tests {
             std::fs::write(dir.path().join(file_name(Offset(base), kind)), b"").unwrap();
         }
         for (written, is_sound) in [(5, true), (0, false)] {
-            let mut promise = Promise::none(false);
+            let mut promise = DurableState::none(false);
             promise.segments.insert(Offset(written));
             let mut verification = Verification::new(dir.path(), indicatif::ProgressBar::hidden());
             verification.partition(dir.path(), Some(promise)).unwrap();
@@ -395,12 +395,12 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_from_before_a_truncation_promises_nothing() {
+    fn a_checkpoint_from_before_a_truncation_guarantees_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let write =
             |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
         let is_sound = || {
-            let mut promise = Promise::none(true);
+            let mut promise = DurableState::none(true);
             promise.checkpoint = Some(PartitionCheckpoint {
                 log_start: Offset(0),
                 durable_offset: Offset(9),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use futures_lite::future::block_on;
 
-use super::{Promises, Verification};
+use super::{DurableStates, Verification};
 use ringmain_base::{Offset, PartitionIndex, PartitionKey};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::disk::Disk;
@@ -18,7 +18,7 @@ use ringmain_storage::partition_files::{
     COMPACTION_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
 };
 use ringmain_storage::truncation::{TRUNCATION, Truncation};
-use ringmain_storage::{KEPT_ENTRIES, lost};
+use ringmain_storage::{SPILL_FILE, lost};
 
 impl Verification {
     /// Returns the folders in which a segment may lack its backlog marker.
@@ -26,7 +26,7 @@ impl Verification {
         &mut self,
         dir: &Path,
         folders: &[(PathBuf, String, PartitionIndex)],
-        promises: &Promises,
+        durable_states: &DurableStates,
         image: Option<&MetadataImage>,
     ) -> io::Result<Vec<PathBuf>> {
         let (backlog, mut unmarked) = (self.backlog.clone(), Vec::new());
@@ -57,7 +57,7 @@ impl Verification {
                 .collect();
             let is_compacted = names.iter().any(|it| it == COMPACTION_CHECKPOINT);
             let truncation = block_on(Truncation::read(&ReadingDisk, folder, TRUNCATION));
-            let promise = promises
+            let promise = durable_states
                 .of
                 .get(&(topic_id, *partition))
                 .filter(|it| !it.is_unknown());
@@ -89,7 +89,7 @@ impl Verification {
         }
         // Write-back would remove the backlog data of a partition whose folder is missing.
         let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
-        for &(topic_id, partition) in promises.of.keys() {
+        for &(topic_id, partition) in durable_states.of.keys() {
             let key = PartitionKey {
                 topic_id,
                 partition,
@@ -102,10 +102,10 @@ impl Verification {
             let has_runs = !node.markers_of(key).is_empty();
             let is_absent = !present.contains_key(&key) && has_runs;
             let is_spilled = (spills.iter())
-                .any(|(it, folder)| *it == key && (has_runs || folder.join(KEPT_ENTRIES).exists()));
+                .any(|(it, folder)| *it == key && (has_runs || folder.join(SPILL_FILE).exists()));
             let has_entries = present
                 .get(&key)
-                .is_some_and(|it| it.join(KEPT_ENTRIES).exists());
+                .is_some_and(|it| it.join(SPILL_FILE).exists());
             if is_absent || (!has_entries && is_spilled) {
                 let what = "it is or was missing, and has records outside its folder. Put it back or delete its topic, then start and stop the broker";
                 self.add(&dir.join(format!("{topic}-{partition}")), None, what, true);

@@ -13,7 +13,7 @@ use ringmain_storage::commit::format::{Entry, EntryKind};
 use ringmain_storage::truncation::Truncation;
 
 #[derive(Debug)]
-pub(super) struct Promise {
+pub(super) struct DurableState {
     pub checkpoint: Option<PartitionCheckpoint>,
     /// The commit log entries, each with its `ownership` number.
     logged: Vec<(u64, Logged)>,
@@ -40,7 +40,7 @@ enum Logged {
     },
 }
 
-impl Promise {
+impl DurableState {
     pub fn none(is_whole: bool) -> Self {
         Self {
             checkpoint: None,
@@ -165,9 +165,9 @@ mod tests {
             let (from, end) = (Offset(from), Offset(end));
             (1, Logged::Inline { from, end })
         };
-        let promise = Promise {
+        let promise = DurableState {
             logged: vec![inline(1, 5), inline(5, 13), inline(0, 1), inline(14, 15)],
-            ..Promise::none(true)
+            ..DurableState::none(true)
         };
         assert_eq!(promise.covered(Offset::ZERO), Offset(13));
     }

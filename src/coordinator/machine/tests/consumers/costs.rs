@@ -38,7 +38,7 @@ impl Topics for Counted {
         (version + 1 == self.version()).then(|| self.changed.clone())
     }
 
-    fn host_matches_patterns(&self) -> bool {
+    fn runtime_matches_patterns(&self) -> bool {
         true
     }
 }

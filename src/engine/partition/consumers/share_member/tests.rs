@@ -42,7 +42,7 @@ enum State {
 struct Member {
     watch: MemberWatch,
     state: State,
-    unasked: Vec<Slot>,
+    unread: Vec<Slot>,
     /// The slot that the member may not read. Also serves as the image version.
     refused: Slot,
 }
@@ -52,7 +52,7 @@ impl Member {
         Self {
             watch: MemberWatch::new(PARTITIONS),
             state: State::Away,
-            unasked: Vec::new(),
+            unread: Vec::new(),
             refused: PARTITIONS,
         }
     }
@@ -84,14 +84,14 @@ impl Member {
                 self.watch
                     .check(self.refused as i64, caller, |it| it != self.refused);
                 passed_on.extend(self.watch.take_refused());
-                self.unasked = self.watch.due(0);
+                self.unread = self.watch.due(0);
                 State::Asking
             }
             State::Waiting => {
-                self.unasked = self.watch.due(random.below(PARTITIONS as u64) as Slot);
+                self.unread = self.watch.due(random.below(PARTITIONS as u64) as Slot);
                 State::Asking
             }
-            State::Asking => (self.unasked.pop()).map_or(State::Waiting, |it| {
+            State::Asking => (self.unread.pop()).map_or(State::Waiting, |it| {
                 State::Called(it, self.watch.begin_call(it))
             }),
             State::Called(slot, notifier) => {
@@ -171,7 +171,7 @@ fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
 }
 
 #[test]
-fn no_member_sleeps_beside_records() {
+fn no_member_sleeps_while_records_are_available() {
     assert_eq!(
         (0..sized(1_000, 10_000)).find(|seed| loses_a_wakeup(*seed, true)),
         None

@@ -3,11 +3,14 @@
 use super::*;
 use ringmain_storage::high_watermarks;
 
-fn live<T>(disk: &SimDisk, test: impl AsyncFnOnce(&Node, &SimExecutor) -> Outcome<T>) -> Option<T> {
-    live_with(None, disk, test)
+fn run_node<T>(
+    disk: &SimDisk,
+    test: impl AsyncFnOnce(&Node, &SimExecutor) -> Outcome<T>,
+) -> Option<T> {
+    run_node_with(None, disk, test)
 }
 
-fn live_with<T>(
+fn run_node_with<T>(
     flaw: Option<Flaw>,
     disk: &SimDisk,
     test: impl AsyncFnOnce(&Node, &SimExecutor) -> Outcome<T>,
@@ -45,7 +48,7 @@ async fn fill(partition: &Part, first_epoch: i32) -> Outcome {
 
 #[test]
 fn damaged_misplaced_and_misdated_batches_are_refused() {
-    live(&SimDisk::new(1), async |Node { partition, .. }, _| {
+    run_node(&SimDisk::new(1), async |Node { partition, .. }, _| {
         push(partition, 3, records(0..2, Some(9_000), None)).await?;
         let batch = |offset, epoch| at(offset, epoch, records(0..2, Some(1), None));
         let mut flipped = batch(2, 3).to_vec();
@@ -80,9 +83,9 @@ fn damaged_misplaced_and_misdated_batches_are_refused() {
 }
 
 #[test]
-fn extents_of_committed_records_outlive_a_cut_and_a_reset() {
+fn extents_of_committed_records_survive_a_truncation_and_a_reset() {
     for resets in [false, true] {
-        live(&SimDisk::new(1), async |Node { partition, .. }, _| {
+        run_node(&SimDisk::new(1), async |Node { partition, .. }, _| {
             fill(partition, 0).await?;
             let (extents, _) = partition.read_for_copy(Offset(0), 9_000).await?;
             assert!(matches!(extents[..], [Extent::File { .. }]));
@@ -106,7 +109,7 @@ fn extents_of_committed_records_outlive_a_cut_and_a_reset() {
 #[test]
 fn a_truncation_on_a_full_disk_fails_and_succeeds_later() {
     let disk = SimDisk::new(1);
-    live(&disk, async |node, _| {
+    run_node(&disk, async |node, _| {
         let partition = &node.partition;
         fill(partition, 0).await?;
         let (before, mut free_bytes) = (stored(partition).await?, 0);
@@ -134,7 +137,7 @@ fn expired_producers_stay_expired_after_a_truncation_and_a_checkpoint() {
     };
     for truncates in [true, false] {
         let disk = SimDisk::new(1);
-        live(&disk, async |node, _| {
+        run_node(&disk, async |node, _| {
             let partition = &node.partition;
             write(partition, 1).await?;
             push(partition, 0, records(0..1, Some(1), Some(2))).await?;
@@ -147,7 +150,7 @@ fn expired_producers_stay_expired_after_a_truncation_and_a_checkpoint() {
             }
             Ok(node.core().logs.write_checkpoint().await?)
         });
-        let known = live(&disk.crash(1), async |node, _| Ok(ids(&node.partition)));
+        let known = run_node(&disk.crash(1), async |node, _| Ok(ids(&node.partition)));
         assert_eq!(known, Some(vec![2]), "truncates: {truncates}");
     }
 }
@@ -157,7 +160,7 @@ fn no_damage_to_an_old_batch_makes_a_truncation_panic_or_lose_records_unnoticed(
     let length = records(0..1, Some(1), Some(1)).len();
     for (nth, byte) in (0..3).flat_map(|nth| (0..length).map(move |byte| (nth, byte))) {
         let disk = SimDisk::new(1);
-        live(&disk, async |Node { partition, .. }, _| {
+        run_node(&disk, async |Node { partition, .. }, _| {
             for id in 0..5 {
                 push(partition, 0, records(0..1, Some(1), Some(id))).await?;
             }
@@ -201,7 +204,7 @@ async fn first_offset(partition: &Part) -> Outcome<i64> {
 
 #[test]
 fn deletions_expire_only_below_the_bound_and_a_copy_inherits_that() {
-    live(
+    run_node(
         &SimDisk::new(1),
         async |Node { partition, .. }, executor| {
             fill_with_deletions(partition).await?;
@@ -241,12 +244,12 @@ fn deletions_expire_only_below_the_bound_and_a_copy_inherits_that() {
 fn dropped_below_rises_together_with_the_removal_whenever_the_power_fails() {
     for operation in 1.. {
         let disk = SimDisk::new(operation);
-        let ended = live(&disk, async |Node { partition, .. }, _| {
+        let ended = run_node(&disk, async |Node { partition, .. }, _| {
             fill_with_deletions(partition).await?;
             disk.crash_at(disk.operations() + operation);
             Ok(partition.compact_below(100, Offset(9), NOW).await?)
         });
-        let is_removed = live(
+        let is_removed = run_node(
             &disk.crash(operation),
             async |Node { partition, .. }, _| {
                 let is_removed = first_offset(partition).await? > 3;
@@ -270,7 +273,7 @@ fn aborts_are_kept_until_no_crash_can_bring_their_records_back() {
     // The log start and the number of aborts after a power loss.
     let recovered = |delete: &dyn Fn(&Part) -> Offset, is_saved: bool| {
         let disk = SimDisk::new(1);
-        live(&disk, async |node, _| {
+        run_node(&disk, async |node, _| {
             let partition = &node.partition;
             push(partition, 0, records(7..8, Some(1), Some(1))).await?;
             push(partition, 0, marker(1, TransactionResult::Abort)).await?;
@@ -285,7 +288,7 @@ fn aborts_are_kept_until_no_crash_can_bring_their_records_back() {
             Ok(node.core().logs.write_checkpoint().await?)
         });
         let flaw = (!is_saved).then_some(Flaw::StartUnsaved);
-        live_with(flaw, &disk.crash(1), async |Node { partition, .. }, _| {
+        run_node_with(flaw, &disk.crash(1), async |Node { partition, .. }, _| {
             let aborts = partition.aborted_transactions().len();
             Ok((partition.log_start().0, aborts))
         })
@@ -307,7 +310,7 @@ fn aborts_are_kept_until_no_crash_can_bring_their_records_back() {
 #[test]
 fn compaction_cleans_the_records_that_a_crash_brings_back() {
     let disk = SimDisk::new(1);
-    live(&disk, async |Node { partition, .. }, _| {
+    run_node(&disk, async |Node { partition, .. }, _| {
         push(partition, 0, records(8..9, Some(1), None)).await?;
         push(partition, 0, records(8..9, None, None)).await?;
         fill(partition, 1).await?;
@@ -317,7 +320,7 @@ fn compaction_cleans_the_records_that_a_crash_brings_back() {
         Ok(())
     });
     let flaw = Some(Flaw::StartUnsaved);
-    let recovered = live_with(flaw, &disk.crash(1), async |Node { partition, .. }, _| {
+    let recovered = run_node_with(flaw, &disk.crash(1), async |Node { partition, .. }, _| {
         Ok((partition.log_start().0, first_offset(partition).await?))
     });
     // The tombstone has replaced its key's value.
@@ -328,7 +331,7 @@ fn compaction_cleans_the_records_that_a_crash_brings_back() {
 fn damaged_epochs_are_rebuilt_from_all_batches() {
     let disk = SimDisk::new(1);
     let epochs = |node: &Node| node.partition.replayed.borrow().epochs.clone();
-    let before = live(&disk, async |node, _| {
+    let before = run_node(&disk, async |node, _| {
         fill(&node.partition, 1).await?;
         node.core().logs.close().await?;
         Ok(epochs(node))
@@ -336,14 +339,14 @@ fn damaged_epochs_are_rebuilt_from_all_batches() {
     let disk = disk.crash(1);
     disk.damage(&Path::new(DIR).join(LEADER_EPOCH_CHECKPOINT), 0, b"x")
         .unwrap();
-    assert_eq!(live(&disk, async |node, _| Ok(epochs(node))), before);
+    assert_eq!(run_node(&disk, async |node, _| Ok(epochs(node))), before);
 }
 
 #[test]
-fn a_saved_high_watermark_counts_unless_it_was_cut_or_damaged() {
+fn a_saved_high_watermark_is_restored_unless_truncated_or_damaged() {
     for (cut, is_damaged, expected) in [(16, false, 16), (14, false, 0), (16, true, 0)] {
         let (disk, data) = (SimDisk::new(1), Path::new(DATA));
-        live(&disk, async |Node { partition, .. }, _| {
+        run_node(&disk, async |Node { partition, .. }, _| {
             fill(partition, 0).await?;
             high_watermarks::write(
                 &disk,
@@ -361,7 +364,7 @@ fn a_saved_high_watermark_counts_unless_it_was_cut_or_damaged() {
             disk.damage(&data.join("core-000/high-watermarks"), 39, &[15])
                 .unwrap();
         }
-        live(&disk, async |Node { partition, .. }, _| {
+        run_node(&disk, async |Node { partition, .. }, _| {
             for saved in high_watermarks::read_all(&disk, data, high_watermarks::HIGH_WATERMARKS)
                 .await
                 .into_values()
@@ -377,7 +380,7 @@ fn a_saved_high_watermark_counts_unless_it_was_cut_or_damaged() {
 #[test]
 fn the_files_have_their_golden_bytes() {
     let (disk, data) = (SimDisk::new(1), Path::new(DATA));
-    live(&disk, async |Node { partition, .. }, _| {
+    run_node(&disk, async |Node { partition, .. }, _| {
         for _ in 0..3 {
             push(partition, 5, records(0..1, Some(1), None)).await?;
         }

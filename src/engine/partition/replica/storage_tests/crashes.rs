@@ -256,7 +256,7 @@ impl Workload {
         Ok(())
     }
 
-    async fn live(&mut self, mut node: Node) -> Outcome {
+    async fn run_node(&mut self, mut node: Node) -> Outcome {
         self.model = match (self.model.check(&node.partition).await, &self.next) {
             (Err(old), Some(next)) => next
                 .check(&node.partition)
@@ -295,7 +295,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
             let node = Node::start(&disk, &executor, cores, flaw).await?;
             // A rebuild of the leader epochs reads extents too, which reach no socket.
             disk.forget_fetches();
-            work.live(node).await
+            work.run_node(node).await
         }) {
             Some(lived) => lived.map_err(|error| format!("life {life}: {error}"))?,
             None if disk.has_crashed() => {}
@@ -310,7 +310,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
 }
 
 #[test]
-fn a_crash_leaves_the_log_from_before_or_after_a_cut_with_its_epochs_and_producers() {
+fn a_truncation_is_crash_atomic_with_its_epochs_and_producers() {
     let failures: Vec<_> = seed_range("RINGMAIN_TRUNCATION", sized(4, 60))
         .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, None).err()?)))
         .take(8)
@@ -319,7 +319,7 @@ fn a_crash_leaves_the_log_from_before_or_after_a_cut_with_its_epochs_and_produce
 }
 
 #[test]
-fn trusting_what_was_written_before_a_cut_is_noticed() {
+fn trusting_pre_truncation_state_is_detected() {
     let rows = [(0, Flaw::OldEntriesCount), (0, Flaw::OldCheckpointCounts)];
     assert_seeds_catch(&rows, |seed, flaw| run(seed, Some(flaw)).is_err());
     // Without the flaws, these seeds pass.

@@ -95,7 +95,7 @@ fn a_session_follows_its_epochs_and_ends_with_its_last_connection() {
         topic_id: TopicId::ZERO,
         partition: 0,
     }];
-    let ask = |sessions: &mut Sessions, member: &str, epoch, connection| {
+    let send_request = |sessions: &mut Sessions, member: &str, epoch, connection| {
         let request = SessionRequest {
             group: &group,
             member: &member.into(),
@@ -106,21 +106,24 @@ fn a_session_follows_its_epochs_and_ends_with_its_last_connection() {
         };
         sessions.handle(&request, 1, NOW).map(|it| it.holder)
     };
-    assert_eq!(ask(&mut sessions, "a", 1, 1), Err(SessionError::NotFound));
-    let holder = ask(&mut sessions, "a", 0, 1).unwrap();
     assert_eq!(
-        ask(&mut sessions, "a", 2, 1),
+        send_request(&mut sessions, "a", 1, 1),
+        Err(SessionError::NotFound)
+    );
+    let holder = send_request(&mut sessions, "a", 0, 1).unwrap();
+    assert_eq!(
+        send_request(&mut sessions, "a", 2, 1),
         Err(SessionError::InvalidEpoch)
     );
     assert_eq!(
-        ask(&mut sessions, "b", 0, 1),
+        send_request(&mut sessions, "b", 0, 1),
         Err(SessionError::LimitReached)
     );
-    assert_eq!(ask(&mut sessions, "a", 1, 9), Ok(holder));
-    assert_eq!(ask(&mut sessions, "a", 0, 2), Ok(holder));
+    assert_eq!(send_request(&mut sessions, "a", 1, 9), Ok(holder));
+    assert_eq!(send_request(&mut sessions, "a", 0, 2), Ok(holder));
     assert!(sessions.disconnect(1).is_empty());
     assert_eq!(sessions.disconnect(2)[0].1.partitions[..], key);
-    assert_ne!(ask(&mut sessions, "a", 0, 3), Ok(holder));
+    assert_ne!(send_request(&mut sessions, "a", 0, 3), Ok(holder));
 }
 
 #[test]

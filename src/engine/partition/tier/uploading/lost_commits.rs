@@ -32,7 +32,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             return self.discard_unlisted(listing).await.map(|()| true);
         }
         // Uploads without a manifest are only uncommitted attempts, unless something is known to be lost.
-        let (newest, has_more) = if self.is_named_lost() || self.lacks_records() {
+        let (newest, has_more) = if self.is_committed_manifest_lost() || self.lacks_records() {
             let rebuild = Rebuild {
                 store,
                 place: &self.place,
@@ -77,7 +77,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     }
 
     /// Whether the image's manifest is missing, damaged or inaccessible.
-    pub(super) fn is_named_lost(&self) -> bool {
+    pub(super) fn is_committed_manifest_lost(&self) -> bool {
         let lost = self.replica.with_tiered(|it| it.lost_manifest).flatten();
         lost.is_some() && lost == self.named()
     }
@@ -94,7 +94,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             && Some(newest.end) > tier.map(|it| it.start);
         // An attempt that was never committed adds at most one object to the image's manifest, and frees nothing.
         let mut stamps = newest.objects.iter().map(|it| it.stamp);
-        let was_committed = self.is_named_lost()
+        let was_committed = self.is_committed_manifest_lost()
             || self.lacks_records()
             || stamps.any(|it| Some(it) > named && it != newest.stamp);
         let has_other_writer = self.host.access() == Access::Add;
