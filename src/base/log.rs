@@ -7,14 +7,15 @@ pub use tracing;
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
 /// Prefixes of module paths and their replacements. The first match wins.
-const PREFIXES: [(&str, &str); 8] = [
-    ("ringmain_cluster::tier", "ringmain::tier"),
+const PREFIXES: [(&str, &str); 9] = [
+    ("ringmain_engine::replica_manager", "ringmain::shard"),
     ("ringmain_engine", "ringmain"),
-    ("ringmain_node::admin", "ringmain::admin"),
-    ("ringmain_node::console", "ringmain::console"),
-    ("ringmain_services::admin", "ringmain::admin"),
-    ("ringmain_services::mirror", "ringmain::mirror"),
-    ("ringmain_services", "ringmain::node"),
+    ("ringmain_http", "ringmain"),
+    ("ringmain_status", "ringmain::admin"),
+    ("ringmain_links", "ringmain::mirror"),
+    ("ringmain_control::balancer", "ringmain::admin::balancer"),
+    ("ringmain_control", "ringmain::node"),
+    ("ringmain_placement", "ringmain::cluster"),
     ("ringmain_", "ringmain::"),
 ];
 
@@ -98,16 +99,15 @@ mod tests {
         for (module, logger) in [
             ("ringmain_storage::log", "ringmain::storage::log"),
             ("ringmain_engine::shard::core", "ringmain::shard::core"),
-            ("ringmain_cluster::tier::cache", "ringmain::tier::cache"),
+            ("ringmain_tier::cache", "ringmain::tier::cache"),
             ("ringmain_cluster::plane", "ringmain::cluster::plane"),
             ("ringmain_node", "ringmain::node"),
             ("ringmain_node::waiting", "ringmain::node::waiting"),
-            ("ringmain_node::admin", "ringmain::admin"),
-            ("ringmain_services::admin::stats", "ringmain::admin::stats"),
-            ("ringmain_services::mirror::sync", "ringmain::mirror::sync"),
-            ("ringmain_services::transport", "ringmain::node::transport"),
+            ("ringmain_http::admin", "ringmain::admin"),
+            ("ringmain_status::stats", "ringmain::admin::stats"),
+            ("ringmain_links::sync", "ringmain::mirror::sync"),
+            ("ringmain_control::transport", "ringmain::node::transport"),
             ("ringmain_cli::serve", "ringmain::cli::serve"),
-            ("ringmain::compat", "ringmain::compat"),
         ] {
             assert_eq!(LoggerName::of_module(module).as_str(), logger);
         }

@@ -6,10 +6,10 @@ use crate::controllers::ControllerArgs;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::counted;
 use ringmain_client::{Client, ClientError, Cluster};
+use ringmain_command::output::{print_json, print_lines, print_result};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_security::acl::Acl;
 use ringmain_security::acl::validation::parse_principal;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines, print_result};
 use selection::Selection;
 
 mod selection;

@@ -1,4 +1,4 @@
-//! `ringmain bench`: runs a benchmark of [`ringmain_tools::bench`], and prints its results.
+//! `ringmain bench`: runs a benchmark of [`ringmain_loadgen`], and prints its results.
 //!
 //! [`all`] combines the benchmarks into [`results`], [`scale`] runs `produce` against [`scratch`] brokers, [`compare`] reads saved
 //! results, and [`page`] writes `--report`.
@@ -23,11 +23,11 @@ pub use end_to_end::EndToEndArgs;
 pub use net::NetArgs;
 use page::Page;
 pub use produce::ProduceArgs;
+use ringmain_command::output::print_result;
+use ringmain_command::tell;
 use ringmain_io::backend;
-use ringmain_tools::bench::report::Report;
-use ringmain_tools::bench::{OutputArgs, TargetArgs, consume, disk, end_to_end, net, produce};
-use ringmain_tools::command::tell;
-use ringmain_tools::output::print_result;
+use ringmain_loadgen::report::Report;
+use ringmain_loadgen::{OutputArgs, TargetArgs, consume, disk, end_to_end, net, produce};
 
 /// Benchmark a broker, or this machine's disk and network.
 #[derive(Debug, Args)]

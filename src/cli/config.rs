@@ -18,12 +18,12 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::{ConfigChange, ConfigSource};
 use ringmain_client::{BrokerInfo, Cluster};
+use ringmain_command::options::{ConnectArgs, distinct, parse_broker_setting};
+use ringmain_command::output::{print_json, print_line};
+use ringmain_command::{Failure, tell};
 use ringmain_config::families::identity;
 use ringmain_config::per_core::node_wide_key;
 use ringmain_config::units::plain_broker_value;
-use ringmain_tools::command::options::{ConnectArgs, distinct, parse_broker_setting};
-use ringmain_tools::command::{Failure, tell};
-use ringmain_tools::output::{print_json, print_line};
 
 /// Show and change the settings of running brokers, and of groups.
 #[derive(Debug, Args)]

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use ringmain_client::Cluster;
-use ringmain_tools::command::{ConnectArgs, Failure};
+use ringmain_command::{ConnectArgs, Failure};
 
 /// Declare it after [`ConnectArgs`], which would otherwise not see it and use the current profile.
 #[derive(Debug, Args)]

@@ -28,10 +28,10 @@ use local::{LocalArgs, LocalNode};
 use redaction::Secrets;
 use ringmain_base::text::{counted, listed, printable};
 use ringmain_base::units::show_bytes;
+use ringmain_command::output::print_result;
+use ringmain_command::{ConnectArgs, tell};
 use ringmain_io::device::within;
 use ringmain_security::admin_token::{self, AdminToken};
-use ringmain_tools::command::{ConnectArgs, tell};
-use ringmain_tools::output::print_result;
 
 /// Collect information for a bug report.
 #[derive(Debug, Args)]

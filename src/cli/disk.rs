@@ -13,8 +13,8 @@ use clap::{Args, Subcommand};
 use ringmain_client::configs::Resource;
 use ringmain_client::disks::DescribedDir;
 use ringmain_client::{BrokerInfo, ClientError, Cluster};
+use ringmain_command::{Failure, tell};
 use ringmain_config::dir_moves::CORDONED_DIRS;
-use ringmain_tools::command::{Failure, tell};
 
 /// List the brokers' disks, move replicas between them, or give up a failed one.
 #[derive(Debug, Args)]

@@ -9,7 +9,7 @@ use clap_mangen::Man;
 
 use super::Failure;
 use ringmain_base::text::counted;
-use ringmain_tools::output::{Output, print_line};
+use ringmain_command::output::{Output, print_line};
 
 /// Print a shell completion script.
 #[derive(Debug, Args)]

@@ -13,12 +13,12 @@ use ringmain_client::groups::GroupOffsets;
 use ringmain_client::groups::description::DescribedGroup;
 use ringmain_client::groups::share::Positions;
 use ringmain_client::offset_reset::{self, PlanError, Reset, Target};
-use ringmain_tools::command::options::{
+use ringmain_command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions,
 };
-use ringmain_tools::command::{Column, Failure, Listing, tell};
-use ringmain_tools::output::{print_json, print_line, print_result};
-use ringmain_tools::when::{When, parse_when};
+use ringmain_command::output::{print_json, print_line, print_result};
+use ringmain_command::when::{When, parse_when};
+use ringmain_command::{Column, Failure, Listing, tell};
 
 /// List, describe, reset and delete consumer groups and share groups.
 #[derive(Debug, Args)]

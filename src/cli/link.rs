@@ -16,11 +16,11 @@ use ringmain_base::units::parse_bytes;
 use ringmain_client::Cluster;
 use ringmain_client::connector::Connector;
 use ringmain_cluster::links::{LinkSpec, NameFilter};
+use ringmain_command::options::split_patterns;
+use ringmain_command::options::{ConnectArgs, parse_address};
+use ringmain_command::output::{Consent, print_json, print_result};
 use ringmain_config::client::{ClientProperties, SentProperties};
-use ringmain_services::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
-use ringmain_tools::command::options::split_patterns;
-use ringmain_tools::command::options::{ConnectArgs, parse_address};
-use ringmain_tools::output::{Consent, print_json, print_result};
+use ringmain_links::api::{self, Changes, LinkStatus, Report, Request, Stage};
 
 /// Copy a running Kafka or Ringmain cluster into this one, with every offset kept
 #[derive(Debug, Args)]

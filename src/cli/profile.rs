@@ -6,12 +6,12 @@ mod show;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use ringmain_command::client_config::{PROFILE_VARIABLE, overriding_variable};
+use ringmain_command::output::{confirm, print_result};
+use ringmain_command::profile::{check, load};
+use ringmain_command::profiles::{Profiles, parse_name};
+use ringmain_command::{Failure, tell};
 use ringmain_config::client::ClientFile;
-use ringmain_tools::command::client_config::{PROFILE_VARIABLE, overriding_variable};
-use ringmain_tools::command::profile::{check, load};
-use ringmain_tools::command::profiles::{Profiles, parse_name};
-use ringmain_tools::command::{Failure, tell};
-use ringmain_tools::output::{confirm, print_result};
 use settings::SettingsArgs;
 
 /// Save clusters under a name, with their addresses, TLS, SASL and schema registry.

@@ -11,9 +11,9 @@ use ringmain_base::text::counted;
 use ringmain_base::units::{parse_bytes, show_bytes};
 use ringmain_client::Cluster;
 use ringmain_client::quotas::{Entity, Limits, check_new_entity};
+use ringmain_command::output::{print_json, print_lines, print_result};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_security::quota::{QuotaEntity, QuotaKey};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines, print_result};
 
 /// List, set and delete quotas of users, client ids and IP addresses.
 #[derive(Debug, Args)]

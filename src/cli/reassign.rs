@@ -19,7 +19,7 @@ use ringmain_client::Cluster;
 use ringmain_client::reassignments::{
     Election, PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition,
 };
-use ringmain_tools::command::{Failure, tell};
+use ringmain_command::{Failure, tell};
 use snapshot::Snapshot;
 use throttle::Rate;
 

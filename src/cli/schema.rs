@@ -9,10 +9,10 @@ mod show;
 
 use clap::{Args, Subcommand};
 
+use ringmain_command::Failure;
+use ringmain_command::registry::RegistryArgs;
 use ringmain_registry::RegistryError;
 use ringmain_registry::client::escaped;
-use ringmain_tools::command::Failure;
-use ringmain_tools::command::registry::RegistryArgs;
 
 /// List, show, register, check and delete schemas in a schema registry.
 #[derive(Debug, Args)]

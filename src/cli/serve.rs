@@ -12,6 +12,8 @@ use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use crate::tuning::host_report;
 use crate::tuning::sizing::{Fitted, Host};
 use ringmain_cluster::quorum::is_single_node;
+use ringmain_command::output::print_line;
+use ringmain_command::{Failure, one_line, tell};
 use ringmain_config::io::{IO_BACKEND, IoBackend};
 use ringmain_config::load::ExtraSources;
 use ringmain_config::secrets::without_credentials;
@@ -20,8 +22,6 @@ use ringmain_io::open_files::OpenFiles;
 use ringmain_io::{backend, blocks, features, probe};
 use ringmain_node::{Node, NodeError};
 use ringmain_observability::logging;
-use ringmain_tools::command::{Failure, one_line, tell};
-use ringmain_tools::output::print_line;
 
 /// Enough to flush the log and to resolve a backtrace.
 const PANIC_REPORT_WAIT_MAX: Duration = Duration::from_secs(10);

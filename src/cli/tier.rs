@@ -13,11 +13,11 @@ use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_client::Cluster;
 use ringmain_cluster::controller::validate_topic_name;
-use ringmain_node::admin::tier::{
+use ringmain_command::output::{Consent, print_json, print_lines, print_result};
+use ringmain_command::{AdminClient, Column, ConnectArgs, Failure, Listing};
+use ringmain_http::admin::tier::{
     AdoptRequest, ClaimRequest, Claimed, PartitionStatus, TierStatus, Verified, VerifyRequest,
 };
-use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{Consent, print_json, print_lines, print_result};
 
 /// The node waits for its object store before it responds.
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);

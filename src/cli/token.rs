@@ -11,11 +11,11 @@ use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
 use ringmain_client::Cluster;
 use ringmain_client::tokens::Token;
+use ringmain_command::options::parse_timeout;
+use ringmain_command::output::{print_json, print_line, print_result};
+use ringmain_command::when::show_time;
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
 use ringmain_security::acl::validation::{parse_new_principal, parse_principal};
-use ringmain_tools::command::options::parse_timeout;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{print_json, print_line, print_result};
-use ringmain_tools::when::show_time;
 
 /// Create, list, renew and expire delegation tokens.
 #[derive(Debug, Args)]

@@ -20,13 +20,13 @@ use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::topic_description::{self, DescribedPartition, describe_partitions};
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
+use ringmain_command::options::{ConnectArgs, distinct, parse_topic_setting};
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::topic_selection::PatternArgs;
+use ringmain_command::when::ranges;
+use ringmain_command::{Column, Failure, Listing};
 use ringmain_config::pools::TOPIC_POOL;
 use ringmain_config::tier::ENABLE;
-use ringmain_tools::command::options::{ConnectArgs, distinct, parse_topic_setting};
-use ringmain_tools::command::topic_selection::PatternArgs;
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
-use ringmain_tools::when::ranges;
 
 mod analyze;
 mod delete_records;

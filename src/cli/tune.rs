@@ -12,8 +12,8 @@ use crate::tuning::profile::{self, Goal};
 use crate::tuning::{self, Report, apply};
 use ringmain_base::text::counted;
 use ringmain_base::units::parse_seconds;
-use ringmain_tools::command::progress::{bar, tell};
-use ringmain_tools::output::{print_json, print_line, print_lines, print_result};
+use ringmain_command::output::{print_json, print_line, print_lines, print_result};
+use ringmain_command::progress::{bar, tell};
 
 /// Check and tune this machine for running a broker.
 #[derive(Debug, Args)]

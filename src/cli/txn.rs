@@ -11,9 +11,9 @@ use ringmain_client::groups::KeyType;
 use ringmain_client::hanging::HangingTransaction;
 use ringmain_client::transactions::TransactionInfo;
 use ringmain_client::{Cluster, hanging};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{print_json, print_line, print_lines, print_result};
-use ringmain_tools::when::{parse_time, show_time};
+use ringmain_command::output::{print_json, print_line, print_lines, print_result};
+use ringmain_command::when::{parse_time, show_time};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
 
 /// List, describe and abort transactions.
 #[derive(Debug, Args)]

@@ -7,10 +7,10 @@ use serde::Serialize;
 use password::PasswordArgs;
 use ringmain_client::Cluster;
 use ringmain_client::users::Credentials;
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_security::acl::validation::check_edges;
 use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
 
 pub(crate) mod password;
 

@@ -73,7 +73,7 @@ pub fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
 }
 
 /// Like [`check_directory`], for a directory whose identity or metadata is to be rebuilt.
-pub(crate) fn check_incomplete_directory(path: &Path) -> Result<(), DataDirectoryError> {
+pub fn check_incomplete_directory(path: &Path) -> Result<(), DataDirectoryError> {
     match inspect(path) {
         Ok(()) | Err(Refusal::NoIdentity(_) | Refusal::NoMetadata(_)) => Ok(()),
         Err(refusal) => Err(refusal.of(path)),

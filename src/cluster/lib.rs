@@ -13,17 +13,11 @@ pub mod links;
 pub mod records;
 pub mod reports;
 
-pub mod affinity;
-pub mod balance;
 pub mod controller;
-pub mod packing;
-pub mod pools;
 
 pub mod directory_check;
 pub mod identity;
-pub mod log_dirs;
 pub mod quorum;
-pub mod rebuild;
 pub mod store;
 
 pub mod addressing;
@@ -31,17 +25,13 @@ pub mod control;
 mod events;
 pub mod plane;
 
-pub mod tier;
-
 pub use control::{ControlHandle, control_channel};
 pub use controller::{
     Command, ConfigResource, ControllerContext, ControllerError, ControllerErrorKind, Defaults,
     FeatureChange, FeatureUpdate, Reply,
 };
 pub use image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
-pub use placement::shard_of;
 pub use records::MetadataRecord;
-pub use ringmain_base::placement;
 
 #[cfg(fuzzing)]
 pub use quorum::fuzzing;

@@ -36,6 +36,7 @@ pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;
 pub mod splice;
+pub mod tasks;
 mod thread_pool;
 pub mod tokio_runtime;
 pub mod topology;

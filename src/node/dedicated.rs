@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
-use ringmain_services::tasks::spawn;
+use ringmain_io::tasks::spawn;
 use tokio::time::sleep;
 
 use super::lifecycle::{Service, Signals};
@@ -16,9 +16,9 @@ use ringmain_cluster::plane::{BrokerIdentity, Event};
 use ringmain_cluster::reports::{Incarnation, ReplicaReport};
 use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::ClusterConfig;
+use ringmain_control::quorum_thread::QuorumLink;
 use ringmain_security::node::NodeSecurity;
-use ringmain_services::admin::AdminState;
-use ringmain_services::quorum_thread::QuorumLink;
+use ringmain_status::AdminState;
 
 pub(super) struct DedicatedController {
     pub config: Arc<BrokerConfig>,

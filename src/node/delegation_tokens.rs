@@ -13,7 +13,7 @@ use ringmain_cluster::ControlHandle;
 use ringmain_cluster::controller::delegation_tokens::TokenCommand;
 use ringmain_security::delegation::{SECRET_KEY, TokenAuthority};
 use ringmain_security::node::NodeSecurity;
-use ringmain_services::admin::AdminState;
+use ringmain_status::AdminState;
 
 /// Runs until it is dropped.
 pub(super) async fn maintain(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringmain_base::log::warn;
-use ringmain_services::tasks::spawn;
+use ringmain_io::tasks::spawn;
 
 use ringmain_cluster::controller::NewTopic;
 use ringmain_cluster::{Command, ControlHandle, ControllerErrorKind, Reply};

@@ -14,11 +14,6 @@
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
 
-pub mod admin;
-mod console;
-mod nodes;
-mod registry;
-
 mod clean_stop;
 mod dedicated;
 mod delegation_tokens;
@@ -38,17 +33,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringmain_base::log::info;
+use ringmain_http::admin;
+use ringmain_http::console;
 use tokio::task::LocalSet;
 
-use crate::console::Console;
 use dedicated::DedicatedController;
 use lifecycle::{Lifecycle, Signals};
 use listeners::{Listeners, bind_admin, cannot_listen};
 use log_dirs::HeldDirs;
 pub use log_dirs::check_apart;
-use nodes::Nodes;
 use quorum_clients::QuorumClients;
-use registry::{RegistrySetup, SchemaRegistry};
 use ringmain_cluster::identity::read_identity;
 use ringmain_cluster::plane::{ControlPlane, PlaneSettings, check_controller_role};
 use ringmain_cluster::quorum::{Quorum, QuorumSettings};
@@ -56,20 +50,18 @@ use ringmain_cluster::reports::Incarnation;
 use ringmain_cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::ClusterConfig;
+use ringmain_control::quorum_thread::QuorumThread;
+use ringmain_control::tiering;
+use ringmain_http::console::Console;
+use ringmain_http::nodes::Nodes;
+use ringmain_http::registry::{RegistrySetup, SchemaRegistry};
 use ringmain_io::open_files::OpenFiles;
+use ringmain_io::tasks::runtime;
 use ringmain_observability::MetricsRegistry;
 use ringmain_security::node::NodeSecurity;
-use ringmain_services::admin::{AdminState, stats};
-use ringmain_services::quorum_thread::QuorumThread;
-use ringmain_services::tasks::runtime;
-use ringmain_services::tiering;
+use ringmain_status::{AdminState, stats};
 use settings::{EffectiveSettings, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
-
-/// The console's colours, which benchmark reports share.
-pub const THEME: &str = include_str!("console/web/src/styles/theme.css");
-/// The console's logo, as SVG.
-pub const LOGO: &str = include_str!("console/web/static/favicon.svg");
 
 /// Why a node failed to start or has stopped, in one line.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use ringmain_cluster::ConfigResource;
 use ringmain_cluster::control::ControlHandle;
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit};
 use ringmain_config::Entries;
-use ringmain_services::admin::AdminState;
+use ringmain_status::AdminState;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

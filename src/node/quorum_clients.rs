@@ -16,15 +16,15 @@ use tokio::time::{sleep, timeout};
 
 use ringmain_cluster::ControlHandle;
 use ringmain_config::BrokerConfig;
+use ringmain_control::transport::KafkaClient;
 use ringmain_engine::broker::admin::ControllerNode;
 use ringmain_engine::broker::controller_listener::{ADVICE, ControllerRequest};
 use ringmain_engine::shard::connections::{Handled, SaslSession, Verdict};
+use ringmain_io::tasks::spawn_blocking;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_security::node::NodeSecurity;
-use ringmain_services::admin::AdminState;
-use ringmain_services::tasks::spawn_blocking;
-use ringmain_services::transport::KafkaClient;
+use ringmain_status::AdminState;
 
 /// The most connections queued by the quorum thread. Further connections are closed.
 const QUEUED_CLIENTS_MAX: usize = 64;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
-use ringmain_services::tasks::spawn_blocking;
+use ringmain_io::tasks::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

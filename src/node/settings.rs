@@ -14,13 +14,13 @@ use ringmain_config::network::ConnectionLimits;
 use ringmain_config::{
     BrokerConfig, BrokerSettings, Entries, Problem, TopicDefaults, alter, flush,
 };
+use ringmain_control::quorum_thread::QuorumLink;
 use ringmain_engine::net::connection_quotas::ConnectionQuotas;
 use ringmain_engine::shard::broker_config;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_protocol::versions;
 use ringmain_security::node::NodeSecurity;
-use ringmain_services::admin::AdminState;
-use ringmain_services::quorum_thread::QuorumLink;
+use ringmain_status::AdminState;
 
 /// Returns the file's settings overlaid with the dynamic settings, without checking for conflicts.
 pub(super) fn layers(config: &BrokerConfig, image: &MetadataImage) -> BrokerSettings {

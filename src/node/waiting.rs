@@ -16,12 +16,12 @@ use tokio::time::sleep;
 
 use super::NodeError;
 use super::lifecycle::Signals;
-use crate::admin;
 use ringmain_config::{BrokerConfig, Endpoint, schema_registry};
+use ringmain_http::admin;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_security::FetchFailure;
 use ringmain_security::node::NodeSecurity;
-use ringmain_services::admin::AdminState;
+use ringmain_status::AdminState;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);

@@ -18,7 +18,6 @@ use super::waiting::WaitingConsumers;
 use super::world::World;
 use ringmain_base::{NodeId, ShardId};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use ringmain_config::{BrokerConfig, Overrides};
 use ringmain_engine::partition::Partition;
@@ -34,6 +33,7 @@ use ringmain_io::local::{Notify, Semaphore, join_all};
 use ringmain_io::runtime::Runtime;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_observability::ShardMetrics;
+use ringmain_placement::log_dirs::LogDirs;
 use ringmain_storage::backlog::BacklogSetup;
 use ringmain_storage::log_manager::PartitionKey;
 

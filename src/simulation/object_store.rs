@@ -12,9 +12,9 @@ use super::scheduler::Process;
 use super::world::{CLIENTS, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::tier::manifest::Manifest;
-use ringmain_cluster::tier::store::{Listed, Store, StoreError, Upload};
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::manifest::Manifest;
+use ringmain_tier::store::{Listed, Store, StoreError, Upload};
 
 /// A request may take effect this long after its sender has given up.
 const LATE_MS_MAX: u64 = 3_000;

@@ -13,14 +13,14 @@ use super::object_store::SimUpload;
 use super::runtime::SimRuntime;
 use super::scheduler::{Clock, Process};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs, TopicId};
-use ringmain_cluster::tier::cache::{Cache, Found, Host, RemoteRead};
-use ringmain_cluster::tier::keys::{Place, Stamp};
-use ringmain_cluster::tier::manifest::{Manifest, Meta, Object};
-use ringmain_cluster::tier::store::{Listed, Store, StoreError};
 use ringmain_io::runtime::Runtime;
 use ringmain_protocol::batch::{self, Compression};
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::BatchView;
+use ringmain_tier::cache::{Cache, Found, Host, RemoteRead};
+use ringmain_tier::keys::{Place, Stamp};
+use ringmain_tier::manifest::{Manifest, Meta, Object};
+use ringmain_tier::store::{Listed, Store, StoreError};
 
 const MIB: usize = 8 << 10;
 const LATENCY_MS: u64 = 50;

@@ -11,15 +11,15 @@ use ringmain_base::LeaderEpoch;
 use ringmain_cluster::control::Request;
 use ringmain_cluster::controller::tiers::{TierCommit, TierRequest};
 use ringmain_cluster::plane::Event;
-use ringmain_cluster::tier::cache::Host;
-use ringmain_cluster::tier::store::StoreError;
-use ringmain_cluster::tier::writers::Access;
 use ringmain_engine::partition::replication::ReplicaId;
 use ringmain_engine::partition::state::Isolation;
 use ringmain_engine::partition::tier::remote_reads::OffsetRequest;
 use ringmain_engine::partition::tier::{TierHost, Tiering, TieringSettings};
 use ringmain_storage::log::Expiry;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::cache::Host;
+use ringmain_tier::store::StoreError;
+use ringmain_tier::writers::Access;
 
 pub struct SimHost {
     store: SimStore,

@@ -23,10 +23,10 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use ringmain_client::error::io_reason;
+use ringmain_command::Failure;
+use ringmain_command::interrupt::die_of;
 use ringmain_config::format_cores;
 use ringmain_io::features;
-use ringmain_tools::command::Failure;
-use ringmain_tools::command::interrupt::die_of;
 
 const DIR_PREFIX: &str = "ringmain-scratch.";
 /// The suffix of a deleted partition's folder. Inside a data directory, that broker's next start then removes whatever

@@ -8,8 +8,8 @@ use super::placement::CoresPage;
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
 use ringmain_client::connection::host_of;
+use ringmain_command::{AdminClient, ConnectArgs, Failure, tell};
 use ringmain_config::broker::ADMIN_LISTENER;
-use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 
 /// The default port of a Ringmain broker's admin HTTP server.
 const ADMIN_PORT: u16 = 9644;

@@ -12,7 +12,7 @@ use super::Report;
 use super::replication::Replication;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::{Client, ClientError, Cluster, ClusterInfo, TopicInfo};
-use ringmain_services::admin::cluster::{BrokerRow, BrokerState};
+use ringmain_status::cluster::{BrokerRow, BrokerState};
 
 /// A controller that takes longer counts as absent.
 const TIMEOUT: Duration = Duration::from_secs(5);

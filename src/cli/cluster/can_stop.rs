@@ -5,9 +5,9 @@ use super::admin::locate;
 use crate::cluster::admin::StatusPages;
 use ringmain_base::text::printable;
 use ringmain_base::units::parse_seconds;
-use ringmain_services::admin::can_stop::{PERMIT_SECONDS, Reservation, StopCheck};
-use ringmain_tools::command::{AdminClient, Failure};
-use ringmain_tools::output::{print_json, print_line};
+use ringmain_command::output::{print_json, print_line};
+use ringmain_command::{AdminClient, Failure};
+use ringmain_status::can_stop::{PERMIT_SECONDS, Reservation, StopCheck};
 
 /// `--can-stop NODE`. Succeeds only if the node can stop, even if stdout is closed.
 pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {

@@ -8,20 +8,20 @@ use super::volumes::DiskVolume;
 use ringmain_base::TimestampMs;
 use ringmain_base::text::{grouped, printable};
 use ringmain_base::units::show_bytes;
+use ringmain_command::when::show_time;
+use ringmain_command::{Column, Listing, tell};
 use ringmain_config::cores::core_list;
 use ringmain_config::format_cores;
 use ringmain_config::per_core::EffectiveSetting;
 use ringmain_security::admin_token;
-use ringmain_services::admin::MovedPartition;
-use ringmain_services::admin::can_stop::StopCheck;
-use ringmain_services::admin::cluster::{BrokerRow, ClusterStatus};
-use ringmain_services::admin::disk_problems::DiskProblem;
-use ringmain_services::admin::missing_records::MissingRecords;
-use ringmain_services::admin::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
-use ringmain_services::admin::remote_problems::RemoteProblem;
-use ringmain_services::admin::stats::query::CoreStats;
-use ringmain_tools::command::{Column, Listing, tell};
-use ringmain_tools::when::show_time;
+use ringmain_status::MovedPartition;
+use ringmain_status::can_stop::StopCheck;
+use ringmain_status::cluster::{BrokerRow, ClusterStatus};
+use ringmain_status::disk_problems::DiskProblem;
+use ringmain_status::missing_records::MissingRecords;
+use ringmain_status::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
+use ringmain_status::remote_problems::RemoteProblem;
+use ringmain_status::stats::query::CoreStats;
 
 /// A broker's status, as reported over admin HTTP.
 #[derive(Debug, Clone, Default, Serialize)]

@@ -4,7 +4,7 @@ use super::availability::Availability;
 use super::replication::Replication;
 use super::{Report, StatusArgs, Trouble};
 use crate::cluster::admin::StatusPages;
-use ringmain_tools::command::{AdminClient, Failure};
+use ringmain_command::{AdminClient, Failure};
 
 /// `None` unless `--admin` names a dedicated controller.
 pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {

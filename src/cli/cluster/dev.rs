@@ -12,10 +12,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::bench::scratch::serve_command;
 use files::NodeFile;
-use ringmain_tools::command::interrupt::on_signal;
-use ringmain_tools::command::options::parse_pair;
-use ringmain_tools::command::{Failure, tell};
-use ringmain_tools::output::print_line;
+use ringmain_command::interrupt::on_signal;
+use ringmain_command::options::parse_pair;
+use ringmain_command::output::print_line;
+use ringmain_command::{Failure, tell};
 
 /// Run a cluster on this machine, for development and tests.
 ///

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringmain_client::{BrokerInfo, ClientError, Cluster};
-use ringmain_services::admin::disk_problems::{DiskProblem, DiskState};
+use ringmain_status::disk_problems::{DiskProblem, DiskState};
 
 /// A broker that is slow to respond is skipped.
 const TIMEOUT: Duration = Duration::from_secs(2);

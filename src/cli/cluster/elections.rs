@@ -10,9 +10,9 @@ use crate::topic::joined;
 use ringmain_base::text::{counted, listed};
 use ringmain_client::reassignments::{Election, TopicPartition};
 use ringmain_client::{Cluster, PartitionInfo, TopicInfo};
-use ringmain_tools::command::options::{PartitionList, parse_partitions, select_partitions};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{Consent, print_result};
+use ringmain_command::options::{PartitionList, parse_partitions, select_partitions};
+use ringmain_command::output::{Consent, print_result};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 
 /// The most partitions that the confirmation prompt names.
 const NAMED_MAX: usize = 10;

@@ -6,9 +6,9 @@ use clap::Args;
 
 use crate::controllers::ControllerArgs;
 use ringmain_client::features::{Feature, LevelChange};
-use ringmain_tools::command::options::parse_pair;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{Consent, print_result};
+use ringmain_command::options::parse_pair;
+use ringmain_command::output::{Consent, print_result};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
 
 /// Show or change the cluster's feature levels.
 #[derive(Debug, Args)]

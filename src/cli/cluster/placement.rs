@@ -13,12 +13,12 @@ use crate::topic::joined;
 use ringmain_base::text::printable;
 use ringmain_base::units::show_bytes;
 use ringmain_client::Cluster;
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_config::format_cores;
 use ringmain_config::per_core::EffectiveSetting;
-use ringmain_services::admin::MovedPartition;
-use ringmain_services::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
-use ringmain_services::admin::stats::query::CoreStats;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_status::MovedPartition;
+use ringmain_status::placement::{CoresInUse, PoolStatus, TopicOnCore};
+use ringmain_status::stats::query::CoreStats;
 
 /// The most topics that the text names for one core.
 const TOPICS_SHOWN_MAX: usize = 8;

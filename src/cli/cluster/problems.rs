@@ -7,9 +7,9 @@ use super::remote::Reported;
 use super::{Report, Trouble};
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_base::text::counted;
-use ringmain_services::admin::missing_records;
-use ringmain_services::admin::problems::Severity::{self, Critical, Warning};
-use ringmain_services::admin::problems::{
+use ringmain_status::missing_records;
+use ringmain_status::problems::Severity::{self, Critical, Warning};
+use ringmain_status::problems::{
     Commands, Problem, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION, UNDER_REPLICATED,
     UNDER_REPLICATED_ACTION,
 };

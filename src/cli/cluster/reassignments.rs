@@ -9,8 +9,8 @@ use crate::reassign::{elect, submit, watch};
 use ringmain_base::text::counted;
 use ringmain_client::Cluster;
 use ringmain_client::reassignment_progress::progress;
-use ringmain_tools::command::{ConnectArgs, Failure};
-use ringmain_tools::output::{print_json, print_lines};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::{ConnectArgs, Failure};
 
 /// List, watch, throttle or cancel running replica moves.
 #[derive(Debug, Args)]

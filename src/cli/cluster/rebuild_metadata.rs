@@ -6,9 +6,9 @@ use clap::Args;
 use serde::Serialize;
 
 use ringmain_base::NodeId;
-use ringmain_cluster::rebuild::{FoundTopic, Rebuild};
-use ringmain_tools::command::{Column, Failure, Listing, require_owner, tell};
-use ringmain_tools::output::{Consent, confirm, print_json, print_lines};
+use ringmain_cli_records::rebuild::{FoundTopic, Rebuild};
+use ringmain_command::output::{Consent, confirm, print_json, print_lines};
+use ringmain_command::{Column, Failure, Listing, require_owner, tell};
 
 const LOSSES: &str = "\
 These topics keep their records, and groups keep their offsets. All configs that were set at run time,

@@ -14,8 +14,8 @@ use ringmain_cluster::controller::recovery::{self, RecoveryPlan, Risk};
 use ringmain_cluster::identity::{Identity, is_one_of_several, lock_for_node, read_identity};
 use ringmain_cluster::quorum::{Survivor, is_single_node};
 use ringmain_cluster::store::{RealFiles, has_records};
-use ringmain_tools::command::{Column, Failure, Listing, require_owner, tell};
-use ringmain_tools::output::{confirm, print_json, print_lines};
+use ringmain_command::output::{confirm, print_json, print_lines};
+use ringmain_command::{Column, Failure, Listing, require_owner, tell};
 
 /// The most partitions of each kind that the text names. The JSON has all.
 const ROWS_MAX: usize = 20;

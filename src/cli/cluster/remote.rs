@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use ringmain_services::admin::missing_records;
-use ringmain_services::admin::problems::Severity;
-use ringmain_services::admin::remote_problems::RemoteProblem;
-use ringmain_tools::command::AdminClient;
+use ringmain_command::AdminClient;
+use ringmain_status::missing_records;
+use ringmain_status::problems::Severity;
+use ringmain_status::remote_problems::RemoteProblem;
 
 #[derive(Default)]
 pub(super) struct Problems {

@@ -7,8 +7,8 @@ use serde::Serialize;
 use ringmain_client::ClusterInfo;
 use ringmain_cluster::controller::internal_topics::Shortfall;
 use ringmain_config::secrets::HIDDEN;
-use ringmain_services::admin::can_stop::StopCheck;
-use ringmain_services::admin::cluster::{
+use ringmain_status::can_stop::StopCheck;
+use ringmain_status::cluster::{
     BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary,
 };
 

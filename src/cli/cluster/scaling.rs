@@ -6,8 +6,8 @@ use serde_json::json;
 use crate::reassign::snapshot::Snapshot;
 use crate::reassign::{MoveArgs, execute, planner};
 use ringmain_base::text::counted;
-use ringmain_tools::command::{ConnectArgs, Failure};
-use ringmain_tools::output::print_result;
+use ringmain_command::output::print_result;
+use ringmain_command::{ConnectArgs, Failure};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

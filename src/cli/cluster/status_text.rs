@@ -9,9 +9,9 @@ use super::replication::Replication;
 use crate::reassign::report::running_text;
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_base::text::{counted, listed, printable};
-use ringmain_services::admin::cluster::BrokerState;
-use ringmain_services::admin::problems::Severity;
-use ringmain_tools::command::{Column, Listing};
+use ringmain_command::{Column, Listing};
+use ringmain_status::cluster::BrokerState;
+use ringmain_status::problems::Severity;
 
 const PROBLEMS_MAX: usize = 6;
 /// The most items in a list: names in a line, or the causes of a problem.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::cores::show_duration;
 use ringmain_base::text::grouped;
 use ringmain_base::units::show_bytes;
-use ringmain_services::admin::stats::volume::{BacklogState, BacklogStats, VolumeStats};
+use ringmain_status::stats::volume::{BacklogState, BacklogStats, VolumeStats};
 
 /// An entry of `disks` in `/v1/status` or `/v1/cores`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

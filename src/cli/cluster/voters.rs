@@ -5,8 +5,8 @@ use kafka_protocol::ResponseError;
 
 use ringmain_base::text::counted;
 use ringmain_client::ClientError;
-use ringmain_tools::command::{ConnectArgs, Failure};
-use ringmain_tools::output::{print_json, print_line};
+use ringmain_command::output::{print_json, print_line};
+use ringmain_command::{ConnectArgs, Failure};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -6,9 +6,9 @@ use serde::Serialize;
 use ringmain_base::units::parse_seconds;
 use ringmain_client::configs::{ConfigChange, Resource};
 use ringmain_client::{Client, ClientError};
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
 use ringmain_config::client_metrics::{INTERVAL, MATCH, METRICS};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{print_json, print_line, print_lines};
 
 /// Show or change the subscriptions by which clients push their metrics.
 #[derive(Debug, Args)]

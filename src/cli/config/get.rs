@@ -12,10 +12,10 @@ use crate::topic::joined;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::{ConfigSource, DescribedConfig};
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_config::families::identity;
 use ringmain_config::per_core::node_wide_key;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
 
 /// How similar a known name must be to be suggested for an unknown one (Jaro-Winkler).
 const SIMILARITY_MIN: f64 = 0.9;

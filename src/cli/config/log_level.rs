@@ -10,9 +10,9 @@ use crate::controllers::ControllerArgs;
 use crate::topic::joined;
 use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::ConfigChange;
-use ringmain_tools::command::options::{ConnectArgs, distinct, parse_pair};
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines};
+use ringmain_command::options::{ConnectArgs, distinct, parse_pair};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::{Column, Failure, Listing};
 
 /// Show or change the log levels of running brokers.
 #[derive(Debug, Args)]

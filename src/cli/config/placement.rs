@@ -7,10 +7,10 @@ use crate::topic::joined;
 use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::DescribedConfig;
 use ringmain_client::{BrokerInfo, Cluster, TopicInfo};
-use ringmain_cluster::pools::warnings::{self, WARNINGS_MAX};
+use ringmain_command::tell;
 use ringmain_config::PinnedPartition;
 use ringmain_config::pools::{self, PINNED, PoolKey, PoolSettings, TOPIC_POOL};
-use ringmain_tools::command::tell;
+use ringmain_placement::pools::warnings::{self, WARNINGS_MAX};
 
 /// Call after the broker settings `names` have changed.
 pub(super) fn warn_of_brokers(cluster: &mut Cluster, brokers: &[BrokerInfo], names: &[&str]) {

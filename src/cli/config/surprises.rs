@@ -3,9 +3,9 @@
 
 use ringmain_client::configs::Resource;
 use ringmain_client::{ClientError, Cluster};
+use ringmain_command::tell;
 use ringmain_config::table::{Setting, topic_setting};
 use ringmain_config::{families, flush};
-use ringmain_tools::command::tell;
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_OPT_IN: &str = "errors.deadletterqueue.group.enable";

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::redaction::Redactor;
 use ringmain_base::units::show_bytes;
+use ringmain_command::Failure;
 use ringmain_io::device::within;
-use ringmain_tools::command::Failure;
 
 /// Longer parts are truncated.
 const PART_BYTES_MAX: usize = 16 << 20;

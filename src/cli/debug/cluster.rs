@@ -17,11 +17,11 @@ use crate::cluster::admin::admin_address;
 use ringmain_client::ClusterInfo;
 use ringmain_client::configs::{ConfigSource, DescribedConfig, Resource};
 use ringmain_client::connection::host_of;
+use ringmain_command::{AdminClient, ConnectArgs, Failure};
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_security::admin_token::AdminToken;
 use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
-use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 
 /// The file names and routes collected from each node, besides its status.
 const NODE_PAGES: [(&str, &str); 3] = [

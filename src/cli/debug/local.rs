@@ -13,13 +13,13 @@ use super::redaction::Secrets;
 use super::{data_dir, in_parallel, log, reason, referenced};
 use crate::tuning::{self, host_report};
 use ringmain_base::text::printable;
+use ringmain_command::{Failure, one_line};
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::load::{ExtraSources, written};
 use ringmain_config::secrets::HIDDEN;
 use ringmain_config::{BrokerConfig, Entries, Overrides};
 use ringmain_io::device::within;
 use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
-use ringmain_tools::command::{Failure, one_line};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "A node on this host")]

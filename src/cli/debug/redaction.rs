@@ -11,6 +11,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use fancy_regex::Regex;
 use serde_json::Value;
 
+use ringmain_command::Failure;
 use ringmain_config::client::ClientProperties;
 use ringmain_config::load::written::Written;
 use ringmain_config::secrets::{
@@ -19,7 +20,6 @@ use ringmain_config::secrets::{
 use ringmain_config::table;
 use ringmain_config::value::Kind;
 use ringmain_config::{families, units};
-use ringmain_tools::command::Failure;
 
 /// Parts of the names of environment variables that hold secrets.
 const SECRET_VARIABLES: [&str; 6] = [

@@ -13,9 +13,9 @@ use super::{Disk, DiskSelection};
 use crate::reassign::throttle::{self, Rate};
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
+use ringmain_command::output::{print_json, print_line};
+use ringmain_command::{ConnectArgs, Failure, tell, watch};
 use ringmain_config::dir_moves::CORDONED_DIRS;
-use ringmain_tools::command::{ConnectArgs, Failure, tell, watch};
-use ringmain_tools::output::{print_json, print_line};
 
 const DETACHED: &str = "submitted moves go on, and the cordon and a throttle stay; run the command again to watch them, or with --cancel";
 

@@ -11,11 +11,11 @@ use crate::cluster::admin::StatusPages;
 use crate::cluster::find_admin;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::progress::poll_until_done;
+use ringmain_command::{AdminClient, ConnectArgs, Failure, tell};
 use ringmain_config::secrets::HIDDEN;
-use ringmain_services::admin::forget::{ForgetPlan, ForgetRequest};
-use ringmain_tools::command::progress::poll_until_done;
-use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
-use ringmain_tools::output::{print_json, print_lines};
+use ringmain_status::forget::{ForgetPlan, ForgetRequest};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum and maximum interval between progress lines.

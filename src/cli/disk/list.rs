@@ -5,9 +5,9 @@ use serde::Serialize;
 
 use super::{Disk, Node, describe_nodes};
 use ringmain_base::units::show_bytes;
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_protocol::dir_details::FailedMove;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
 
 /// List the data directories of all brokers, and the moves between them.
 #[derive(Debug, Args)]

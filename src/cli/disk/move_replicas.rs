@@ -11,9 +11,9 @@ use crate::reassign::throttle::{self, Rate};
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
 use ringmain_client::reassignments::TopicPartition;
-use ringmain_tools::command::options::{PartitionList, parse_partitions, select_partitions};
-use ringmain_tools::command::{ConnectArgs, Failure, tell, watch};
-use ringmain_tools::output::{print_json, print_line};
+use ringmain_command::options::{PartitionList, parse_partitions, select_partitions};
+use ringmain_command::output::{print_json, print_line};
+use ringmain_command::{ConnectArgs, Failure, tell, watch};
 
 const DETACHED: &str = "submitted moves go on, and a throttle stays; run the command again to watch them, or with the former disk to cancel them";
 

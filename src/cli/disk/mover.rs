@@ -14,9 +14,9 @@ use ringmain_base::units::show_bytes;
 use ringmain_client::configs::{ConfigSource, Resource};
 use ringmain_client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
 use ringmain_client::{ClientError, Cluster};
+use ringmain_command::output::print_lines;
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
 use ringmain_config::dir_moves::MOVE_RATE;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::print_lines;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -7,9 +7,9 @@ use super::find;
 use ringmain_base::text::counted;
 use ringmain_client::groups::GroupOffsets;
 use ringmain_client::{ClientError, Cluster};
-use ringmain_tools::command::options::{ConnectArgs, PartitionList, distinct, parse_partitions};
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines};
+use ringmain_command::options::{ConnectArgs, PartitionList, distinct, parse_partitions};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::{Column, Failure, Listing};
 
 /// Delete a group's committed offsets in some topics, and keep the group.
 #[derive(Debug, Args)]

@@ -9,8 +9,8 @@ use super::find;
 use ringmain_base::text::{counted, printable};
 use ringmain_client::groups::MemberInfo;
 use ringmain_client::lag::{self, LagReader};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::print_result;
+use ringmain_command::output::print_result;
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 
 /// Show a group's members, committed offsets and lag.
 #[derive(Debug, Args)]

@@ -6,8 +6,8 @@ use serde::Serialize;
 use ringmain_client::groups::KeyType;
 use ringmain_client::lag::{self, LagReader, PartitionLag};
 use ringmain_client::{ClientError, Cluster};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{print_json, print_line, print_lines};
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
 
 /// List consumer groups and share groups with their lag.
 #[derive(Debug, Args)]

@@ -11,13 +11,11 @@ use super::status::{ago, causes, causes_in, time_left};
 use super::{Selection, listed};
 use ringmain_base::text::counted;
 use ringmain_client::Cluster;
-use ringmain_services::mirror::api::{
-    self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored,
-};
-use ringmain_tools::command::options::parse_timeout;
-use ringmain_tools::command::progress::poll_until_done;
-use ringmain_tools::command::{Column, Failure, Listing, tell};
-use ringmain_tools::output::{Consent, print_json, print_line, print_lines};
+use ringmain_command::options::parse_timeout;
+use ringmain_command::output::{Consent, print_json, print_line, print_lines};
+use ringmain_command::progress::poll_until_done;
+use ringmain_command::{Column, Failure, Listing, tell};
+use ringmain_links::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum and maximum interval between lines about what the command is waiting for.

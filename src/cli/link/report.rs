@@ -3,9 +3,9 @@
 use super::{CreateArgs, listed};
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
-use ringmain_services::mirror::api::{Note, Report, ReportedTopic};
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_line, print_lines};
+use ringmain_command::output::{print_line, print_lines};
+use ringmain_command::{Column, Failure, Listing};
+use ringmain_links::api::{Note, Report, ReportedTopic};
 
 pub(super) fn print(report: &Report, args: &CreateArgs) -> Result<(), Failure> {
     let brokers = counted(report.source_brokers as u64, "broker");

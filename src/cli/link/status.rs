@@ -10,9 +10,9 @@ use super::report::print_notes;
 use ringmain_base::TimestampMs;
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
-use ringmain_services::mirror::api::{self, LinkStatus, PartitionState, Stage};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_links::api::{self, LinkStatus, PartitionState, Stage};
 
 /// Show the lag, rate and time left of links, and each stopped partition with its cause
 #[derive(Debug, Args)]

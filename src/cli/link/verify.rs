@@ -10,10 +10,10 @@ use super::report::print_notes;
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
 use ringmain_client::Client;
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::{Column, Failure, Listing};
 use ringmain_engine::partition::mirror::comparison::Tally;
-use ringmain_services::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
+use ringmain_links::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
 
 const PARTITIONS_PER_REQUEST: usize = 1000;
 

@@ -6,13 +6,13 @@ use clap::{Args, ValueHint};
 
 use crate::user::password::PasswordArgs;
 use ringmain_base::text::nearest_name;
+use ringmain_command::Failure;
+use ringmain_command::http_credentials::PLAINTEXT_CREDENTIALS;
+use ringmain_command::options::parse_pair;
+use ringmain_command::profile::{ADMIN, BOOTSTRAP, REGISTRY, is_relative_path};
 use ringmain_config::client::ClientFile;
 use ringmain_config::security::SecurityProtocol;
 use ringmain_config::{Entries, jaas};
-use ringmain_tools::command::Failure;
-use ringmain_tools::command::http_credentials::PLAINTEXT_CREDENTIALS;
-use ringmain_tools::command::options::parse_pair;
-use ringmain_tools::command::profile::{ADMIN, BOOTSTRAP, REGISTRY, is_relative_path};
 
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";

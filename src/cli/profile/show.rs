@@ -6,13 +6,13 @@ use serde::Serialize;
 use super::settings::is_read;
 use super::{read, warn_if_overridden};
 use ringmain_base::text::{counted, printable};
+use ringmain_command::client_config::PROFILE_VARIABLE;
+use ringmain_command::output::print_result;
+use ringmain_command::profile::{ADMIN, BOOTSTRAP, REGISTRY, load};
+use ringmain_command::profiles::{Profiles, parse_name};
+use ringmain_command::{Column, Failure, Listing, tell};
 use ringmain_config::Entries;
 use ringmain_config::secrets::{HIDDEN, logged_value};
-use ringmain_tools::command::client_config::PROFILE_VARIABLE;
-use ringmain_tools::command::profile::{ADMIN, BOOTSTRAP, REGISTRY, load};
-use ringmain_tools::command::profiles::{Profiles, parse_name};
-use ringmain_tools::command::{Column, Failure, Listing, tell};
-use ringmain_tools::output::print_result;
 
 /// The last segments of keys whose values are known not to be secret. All other values are hidden.
 const PUBLIC_ENDINGS: [&str; 20] = [

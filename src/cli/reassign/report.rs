@@ -11,8 +11,8 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
 use ringmain_client::reassignment_progress::Move;
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::{Column, Failure, Listing};
 
 /// The most moves shown in the text; the JSON has all.
 const ROWS_MAX: usize = 40;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use ringmain_base::units::{parse_bytes, show_bytes};
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
-use ringmain_tools::command::{Failure, tell};
+use ringmain_command::{Failure, tell};
 
 const SETTING: &str = "ringmain.reassignment.throttled.rate";
 

@@ -9,7 +9,7 @@ use ringmain_base::text::counted;
 use ringmain_client::reassignment_progress::progress;
 use ringmain_client::reassignments::{Reassignments, TopicPartition};
 use ringmain_client::{Client, ClientError, Cluster};
-use ringmain_tools::command::{Failure, tell, watch};
+use ringmain_command::{Failure, tell, watch};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 

@@ -6,10 +6,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{CommonArgs, if_found};
+use ringmain_command::Failure;
+use ringmain_command::output::print_result;
 use ringmain_registry::RegistryError;
 use ringmain_registry::client::{RegistryClient, escaped};
-use ringmain_tools::command::Failure;
-use ringmain_tools::output::print_result;
 
 const LEVELS: [&str; 7] = [
     "BACKWARD",

@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::{CommonArgs, failure, subject_path};
 use ringmain_base::text::printable;
-use ringmain_tools::command::Failure;
-use ringmain_tools::command::registry::parse_version;
-use ringmain_tools::output::print_result;
+use ringmain_command::Failure;
+use ringmain_command::output::print_result;
+use ringmain_command::registry::parse_version;
 
 /// Delete a subject, or one of its versions.
 #[derive(Debug, Args)]

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum, ValueHint};
 use serde_json::{Value, json};
 
+use ringmain_command::options::parse_pair;
+use ringmain_command::registry::{SubjectVersion, parse_subject_version};
+use ringmain_command::{Failure, is_watched, tell};
 use ringmain_config::encoding::decode;
 use ringmain_registry::client::RegistryClient;
 use ringmain_schema::Format;
 use ringmain_schema::json::Json;
-use ringmain_tools::command::options::parse_pair;
-use ringmain_tools::command::registry::{SubjectVersion, parse_subject_version};
-use ringmain_tools::command::{Failure, is_watched, tell};
 
 /// Keeps a wrong path, such as a device, from exhausting memory. The registry has its own limit.
 const FILE_BYTES_MAX: u64 = 16 << 20;

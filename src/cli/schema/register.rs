@@ -9,10 +9,10 @@ use super::file::SchemaFile;
 use super::refusal::Refusal;
 use super::{CommonArgs, failure, if_found, subject_path};
 use ringmain_base::text::printable;
+use ringmain_command::output::{print_json, print_line, print_result};
+use ringmain_command::registry::parse_version;
+use ringmain_command::{Failure, tell};
 use ringmain_registry::client::Registered;
-use ringmain_tools::command::registry::parse_version;
-use ringmain_tools::command::{Failure, tell};
-use ringmain_tools::output::{print_json, print_line, print_result};
 
 /// Register a schema as the next version of a subject.
 #[derive(Debug, Args)]

@@ -6,12 +6,12 @@ use serde::Serialize;
 
 use super::compatibility::level_of;
 use super::{CommonArgs, failure, if_found};
+use ringmain_command::output::{print_document, print_json, print_result};
+use ringmain_command::registry::parse_version;
+use ringmain_command::{Column, Failure, Listing, is_watched, tell};
 use ringmain_registry::client::{Reference, Registered};
 use ringmain_schema::Format;
 use ringmain_schema::json::{Json, Quoted};
-use ringmain_tools::command::registry::parse_version;
-use ringmain_tools::command::{Column, Failure, Listing, is_watched, tell};
-use ringmain_tools::output::{print_document, print_json, print_result};
 
 /// List subjects with their type, latest version and compatibility level.
 #[derive(Debug, Args)]

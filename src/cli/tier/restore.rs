@@ -10,9 +10,9 @@ use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_client::Cluster;
 use ringmain_client::groups::GroupOffsets;
-use ringmain_node::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::{Column, Failure, Listing};
+use ringmain_http::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
 
 /// Bring back a topic, or all of a cluster, from the object store alone.
 ///

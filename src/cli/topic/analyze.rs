@@ -1,4 +1,4 @@
-//! `ringmain topic analyze`: options and output. The measurements are in [`ringmain_tools::analyze`].
+//! `ringmain topic analyze`: options and output. The measurements are in [`ringmain_cli_records::analyze`].
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use jiff::tz::TimeZone;
 use ringmain_base::TimestampMs;
 use ringmain_base::text::{counted, grouped, percent, printable};
 use ringmain_base::units::{parse_bytes, show_bytes};
-use ringmain_tools::analyze::advice::Advice;
-use ringmain_tools::analyze::report::{Percentiles, Report};
-use ringmain_tools::analyze::window::TimeRange;
-use ringmain_tools::analyze::{Options, analyze};
-use ringmain_tools::command::topic_selection::PatternArgs;
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines};
-use ringmain_tools::when::{When, parse_when, show_time};
+use ringmain_cli_records::analyze::advice::Advice;
+use ringmain_cli_records::analyze::report::{Percentiles, Report};
+use ringmain_cli_records::analyze::window::TimeRange;
+use ringmain_cli_records::analyze::{Options, analyze};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::topic_selection::PatternArgs;
+use ringmain_command::when::{When, parse_when, show_time};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 
 const DEFAULT_RANGE: Duration = Duration::from_secs(3600);
 

@@ -11,12 +11,10 @@ use ringmain_base::memory::Unlimited;
 use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::topics::all_of;
 use ringmain_client::{Cluster, TopicInfo};
-use ringmain_tools::command::options::{
-    ConnectArgs, PartitionList, parse_partitions, select_partitions,
-};
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{print_json, print_lines};
-use ringmain_tools::when::{When, offsets_at, parse_when, ranges};
+use ringmain_command::options::{ConnectArgs, PartitionList, parse_partitions, select_partitions};
+use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::when::{When, offsets_at, parse_when, ranges};
+use ringmain_command::{Column, Failure, Listing};
 
 /// Delete a topic's records before an offset or time.
 #[derive(Debug, Args)]

@@ -4,9 +4,9 @@ use clap::Args;
 
 use super::Summary;
 use ringmain_base::text::printable;
-use ringmain_tools::command::topic_selection::{PatternArgs, TopicSelection};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{print_json, print_line, print_lines};
+use ringmain_command::output::{print_json, print_line, print_lines};
+use ringmain_command::topic_selection::{PatternArgs, TopicSelection};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 
 /// List topics.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::finding::{Finding, Setting};
 use super::machine::Machine;
 use super::system::chosen;
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
 
 /// The values from before the first change, as JSON. A reboot clears this file, just as it reverts the changes.
 pub const FORMER: &str = "/run/ringmain/tune-former.json";

@@ -39,7 +39,7 @@ pub fn offer(config: &BrokerConfig, host: &Host, shards: &[usize], obstacle: Opt
         directories: Vec::new(),
         io_uring: obstacle.map_or(Ok(()), Err),
     });
-    ringmain_node::admin::set_host_report(move || {
+    ringmain_http::admin::set_host_report(move || {
         let mut plan = plan.lock().unwrap_or_else(PoisonError::into_inner);
         let paths = plan.config.log_dirs();
         plan.directories = paths.into_iter().map(Directory::inspect).collect();

@@ -31,10 +31,10 @@ use std::path::PathBuf;
 use check::{Directory, Plan};
 pub(crate) use report::Report;
 use ringmain_cluster::quorum::is_single_node;
+use ringmain_command::{Failure, one_line};
 use ringmain_config::{BrokerConfig, Overrides};
 use ringmain_io::backend;
 use ringmain_node::check_apart;
-use ringmain_tools::command::{Failure, one_line};
 use sizing::Host;
 
 /// Determines how a broker would run on this machine. `data_dirs` and `cores` override its configuration file.

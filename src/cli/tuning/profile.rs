@@ -31,12 +31,12 @@ use ringmain_base::units::show_bytes;
 use ringmain_client::error::io_reason;
 use ringmain_cluster::directory_check::{check_directory, check_further_directory};
 use ringmain_cluster::identity::is_one_of_several;
+use ringmain_command::Failure;
 use ringmain_config::Entries;
 use ringmain_config::cores::core_list;
 use ringmain_config::io::IO_BACKEND;
 use ringmain_config::memory::COMMIT_LOG;
 use ringmain_io::{backend, features};
-use ringmain_tools::command::Failure;
 use text::Profile;
 
 /// Each run first initializes its commit logs, so they are smaller than the default unless their size is set.

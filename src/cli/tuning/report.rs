@@ -6,7 +6,7 @@ use super::finding::{Finding, Level};
 use super::points;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::{counted, printable};
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
 
 #[derive(Debug, Serialize)]
 pub struct Report {

@@ -8,17 +8,17 @@ use procfs_core::{FromRead, Meminfo};
 
 use ringmain_base::ShardId;
 use ringmain_base::units::show_bytes;
-use ringmain_cluster::pools::CoreLayout;
+use ringmain_command::Failure;
 use ringmain_config::memory::{self, COMMIT_LOG, MEMORY};
 use ringmain_config::{BrokerConfig, Entries};
 use ringmain_io::cgroup::CgroupLimits;
 use ringmain_io::device::within;
 use ringmain_io::disk::Space;
 use ringmain_io::{features, mounts};
+use ringmain_placement::pools::CoreLayout;
 use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::commit::files::{FILE_COUNT, file_path};
 use ringmain_storage::log::RESERVE_PART;
-use ringmain_tools::command::Failure;
 
 const COMMIT_LOG_BYTES_MIN: u64 = 4 << 20;
 /// How long to wait for one disk of a node that has several.

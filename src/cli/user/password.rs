@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use ringmain_tools::command::{Failure, interrupt};
+use ringmain_command::{Failure, interrupt};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 

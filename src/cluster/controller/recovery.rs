@@ -1,5 +1,5 @@
 //! What the loss of nodes means for the partitions when the quorum is recovered from one survivor, and the topics of
-//! metadata that is [rebuilt](crate::rebuild) from partition folders.
+//! metadata that is [rebuilt](ringmain_cli_records::rebuild) from partition folders.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +96,7 @@ fn remove_lost(draft: &mut PartitionDraft, lost: &BTreeSet<NodeId>) -> Option<Ri
 }
 
 /// The topic's configs are unknown, so it gets configs that delete no record. `last_epochs` may be behind the logs.
-pub(crate) fn rebuilt_topic(
+pub fn rebuilt_topic(
     id: TopicId,
     name: &str,
     last_epochs: &[Option<LeaderEpoch>],

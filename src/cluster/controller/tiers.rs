@@ -8,10 +8,10 @@ use crate::image::MetadataImage;
 use crate::image::tiers::{TIER_LEVEL, TierChange, TierState};
 use crate::records::MetadataRecord;
 use crate::reports::LogEnd;
-use crate::tier::keys::{Origin, Stamp};
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerId, TopicId};
 use ringmain_config::tier::is_tiered;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::keys::{Origin, Stamp};
 
 #[derive(Debug, Clone)]
 pub enum TierRequest {

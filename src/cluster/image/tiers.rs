@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::{ApplyError, MetadataImage, TopicImage};
 use crate::entries::MetadataEntry;
 use crate::reports::LogEnd;
-use crate::tier::keys::{Origin, Place, Stamp, topic_prefix};
-use crate::tier::writers::Writer;
 use ringmain_base::shared_map::SharedMap;
 use ringmain_base::{Offset, PartitionIndex, TopicId};
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::keys::{Origin, Place, Stamp, topic_prefix};
+use ringmain_tier::writers::Writer;
 
 /// The metadata level that tiered storage needs.
 pub(crate) const TIER_LEVEL: u16 = 2;
@@ -166,7 +166,7 @@ impl MetadataImage {
             && self.broker_default_overrides == other.broker_default_overrides
     }
 
-    /// Whether all inputs of a [`crate::tier::catalog::Catalog`] are unchanged. Does not iterate over the topics.
+    /// Whether all inputs of a [`ringmain_tier::catalog::Catalog`] are unchanged. Does not iterate over the topics.
     pub fn has_catalog_of(&self, former: &Self) -> bool {
         self.topics.by_id.is_clone_of(&former.topics.by_id)
             && self.group_overrides.is_clone_of(&former.group_overrides)

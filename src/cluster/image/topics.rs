@@ -94,7 +94,7 @@ impl MetadataImage {
     }
 
     /// The topics that request a core pool, in order of their names.
-    pub(crate) fn pooled_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+    pub fn pooled_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.topics.pooled.values()
     }
 

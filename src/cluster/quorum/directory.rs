@@ -128,9 +128,9 @@ pub fn check_metadata_exists(data_dir: &Path, cluster: &ClusterConfig) -> Result
     }
 }
 
-/// A quorum of one with a [rebuilt](crate::rebuild) image. Its history conflicts with that of any cluster, so a member
+/// A quorum of one with a [rebuilt](ringmain_cli_records::rebuild) image. Its history conflicts with that of any cluster, so a member
 /// that was rebuilt by mistake is [refused](super::divergence).
-pub(crate) fn create_rebuilt(
+pub fn create_rebuilt(
     data_dir: &Path,
     node: NodeId,
     image: MetadataImage,
@@ -202,7 +202,7 @@ pub fn is_single_node(data_dir: &Path) -> bool {
 }
 
 /// The identity that the node last registered with, if the metadata can be read.
-pub(crate) fn registered_identity(data_dir: &Path) -> Option<Identity> {
+pub fn registered_identity(data_dir: &Path) -> Option<Identity> {
     let path = path_in(data_dir);
     let Contents { id, log, .. } = Contents::decode(&path, &RealFiles.read(&path).ok()?).ok()?;
     let node_id = *log.state.membership.nodes.get(&id)?;

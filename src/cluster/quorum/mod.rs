@@ -10,11 +10,11 @@
 mod damage;
 mod deletions;
 mod dial_only;
-pub(super) mod directory;
+pub mod directory;
 mod discovery;
 mod divergence;
 mod early_election;
-pub(super) mod file;
+pub mod file;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod history;
@@ -88,7 +88,7 @@ const START_EMPTY: &str = "Move all of this node's data directories away and sta
     others, and loses the partitions that only it held";
 
 /// The remedy for a voter whose metadata is lost while no other voter has it.
-pub(crate) const ONLY_VOTER_REMEDY: &str = "If this node is the only voter and other nodes are its brokers, stop them, \
+pub const ONLY_VOTER_REMEDY: &str = "If this node is the only voter and other nodes are its brokers, stop them, \
     and run `ringmain cluster recover --dry-run` on each. Copy the metadata/quorum.log with the highest term and index over \
     this node's, and run `ringmain cluster recover` here";
 

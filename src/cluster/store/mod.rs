@@ -210,7 +210,7 @@ fn file_name(kind: FileKind, offset: i64) -> String {
     format!("{offset:020}.{extension}")
 }
 
-pub(super) fn io_error(action: &'static str, path: &Path, error: io::Error) -> StoreError {
+pub fn io_error(action: &'static str, path: &Path, error: io::Error) -> StoreError {
     StoreError::Io {
         action,
         path: path.to_owned(),

@@ -27,7 +27,6 @@ use ringmain_base::NodeId;
 use ringmain_cluster::controller::named_configs::{Named, NamedEdits};
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use ringmain_cluster::image::ELECTION_SETTINGS;
-use ringmain_cluster::pools;
 use ringmain_cluster::{
     Command, ConfigResource, ControllerError, ControllerErrorKind, MetadataImage, Reply,
 };
@@ -38,6 +37,7 @@ use ringmain_config::describe::{
 use ringmain_config::schema_registry::check_change_without_registry;
 use ringmain_config::{AlterError, BrokerConfig, BrokerSettings, Entries, group_overrides};
 use ringmain_io::executor;
+use ringmain_placement::pools;
 
 /// Resource types of the protocol.
 pub(super) const TOPIC: i8 = 2;

@@ -24,7 +24,7 @@ use crate::shard::offsets::Inspect;
 use ringmain_base::PartitionIndex;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::limits::TOPIC_NAME_CHARS_MAX;
-use ringmain_cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
+use ringmain_placement::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
 use ringmain_protocol::dir_details;
 use ringmain_protocol::transcode::set_added_field;
 

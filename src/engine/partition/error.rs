@@ -1,9 +1,9 @@
 //! The errors of partition operations and of corrupt checkpoint files.
 
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use ringmain_cluster::tier::store::StoreError;
 use ringmain_protocol::records::RecordsError;
 use ringmain_storage::error::{AppendError, LogError, ReadError};
+use ringmain_tier::store::StoreError;
 
 /// Each has exactly one Kafka error code, named in its comment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! A core's budgets, and how [packing](ringmain_cluster::packing) lends a packed core's budgets to its host core.
+//! A core's budgets, and how [packing](ringmain_placement::packing) lends a packed core's budgets to its host core.
 //!
 //! Caches stay full, so a packed core gives up what its host core gains. The other budgets refuse or delay work when
 //! they are full. A packed core keeps those, because the node spreads before the host core has used more than its own.

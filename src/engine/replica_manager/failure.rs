@@ -12,10 +12,10 @@ use futures_lite::future::or;
 use super::{ReplicaManager, Store};
 use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{PartitionKey, TopicId};
-use ringmain_cluster::log_dirs::DirIndex;
-use ringmain_cluster::log_dirs::assignment::Assignment;
-use ringmain_cluster::log_dirs::failure::{name_of, or_disk_change};
 use ringmain_io::runtime::Runtime;
+use ringmain_placement::log_dirs::DirIndex;
+use ringmain_placement::log_dirs::assignment::Assignment;
+use ringmain_placement::log_dirs::failure::{name_of, or_disk_change};
 
 /// The replicas in failed directories that a shard is responsible for, with their names.
 pub(super) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
@@ -232,7 +232,7 @@ impl<R: Runtime> ReplicaManager<R> {
 /// Exits the process immediately after a failed write or flush. The device's contents are unknown, so nothing more may
 /// be acknowledged, and recovery at the next startup decides.
 fn end_process<R: Runtime>(reason: &str) {
-    ringmain_base::log::error!(target: "ringmain::shard",
+    ringmain_base::log::error!(
         reason,
         "a write or flush failed; the broker ends so that recovery can decide what is on the disk"
     );

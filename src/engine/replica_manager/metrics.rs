@@ -224,7 +224,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 }
 
-/// The counters behind the disk's part of a [load](ringmain_cluster::packing::Load).
+/// The counters behind the disk's part of a [load](ringmain_placement::packing::Load).
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskUse {
     pub direct_fsync_time: std::time::Duration,

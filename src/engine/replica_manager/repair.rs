@@ -12,11 +12,11 @@ use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
 use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use ringmain_cluster::PartitionImage;
-use ringmain_cluster::log_dirs::LogDir;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::local_task;
 use ringmain_io::local::Notify;
 use ringmain_io::runtime::{Runtime, Task};
+use ringmain_placement::log_dirs::LogDir;
 use ringmain_storage::log_manager::Slot;
 
 const INTERVAL: Duration = Duration::from_millis(500);

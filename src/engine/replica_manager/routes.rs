@@ -6,10 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringmain_base::id_map::IdMap;
+use ringmain_base::placement;
 use ringmain_base::{PartitionKey, ShardId};
-use ringmain_cluster::log_dirs::{DirIndex, Homes, LogDirs};
-use ringmain_cluster::{MetadataImage, placement};
+use ringmain_cluster::MetadataImage;
 use ringmain_io::local::{Gate, Notify, Semaphore};
+use ringmain_placement::log_dirs::{DirIndex, Homes, LogDirs};
 
 /// A partition is where [`placement`] puts it among the cores of its disk, unless it has moved.
 pub struct Routes {

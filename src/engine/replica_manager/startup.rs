@@ -9,15 +9,16 @@ use super::compaction::DiskShare;
 use super::store::BacklogRule;
 use super::{ManagerParts, ReplicaManager, Store};
 use crate::partition::repair::folders_of;
+use ringmain_base::placement;
 use ringmain_base::{PartitionKey, ShardId, TopicId};
-use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
-use ringmain_cluster::{MetadataImage, placement};
+use ringmain_cluster::MetadataImage;
 use ringmain_config::BrokerConfig;
 use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_io::error::with_path;
 use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::Runtime;
+use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_storage::CoreStorage;
 use ringmain_storage::log_manager::{StartupReader, StartupScan};
 

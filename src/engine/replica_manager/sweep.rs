@@ -10,8 +10,8 @@ use ringmain_base::log::{info, warn};
 use crate::partition::flaw;
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
 use ringmain_io::folders::{Folders, RealFolders};
+use ringmain_placement::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
 use ringmain_storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use ringmain_storage::log_manager::PartitionKey;
 use ringmain_storage::log_manager::damaged::key_of_copy;
@@ -265,7 +265,7 @@ pub fn put_second_copies_aside<F: Folders>(dirs: &LogDirs, copies: Vec<(DirIndex
     for (index, folder) in copies {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         let aside = folder.with_file_name(stray_name(&name));
-        warn!(target: "ringmain::node::log_dirs::preparing", dir = %folder.display(), aside = %aside.display(),
+        warn!(dir = %folder.display(), aside = %aside.display(),
             "this replica lies in another data directory; its old copy is put aside, remove it when it is not needed");
         attempt::<F, _>(dirs.get(index), move |_| F::rename(&folder, &aside));
     }

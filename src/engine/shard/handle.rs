@@ -17,9 +17,10 @@ use super::replication::status::ReplicaStatus;
 use crate::replica_manager::core_moves::{Handover, MAINTENANCE_TIMEOUT, Owners, move_to_cores};
 use ringmain_base::ShardId;
 use ringmain_base::compact::SortCompact;
-use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
-use ringmain_cluster::{MetadataImage, placement};
+use ringmain_base::placement;
+use ringmain_cluster::MetadataImage;
 use ringmain_io::executor;
+use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_storage::log_manager::StartupReader;
 
 /// Reaches all shards from another thread.

@@ -7,9 +7,9 @@ use std::sync::{Arc, Weak};
 
 use super::core::Shard;
 use ringmain_base::ShardId;
-use ringmain_cluster::pools::CoreLayout;
 use ringmain_config::BrokerConfig;
 use ringmain_io::local::Notify;
+use ringmain_placement::pools::CoreLayout;
 
 #[derive(Default)]
 pub(super) struct Layout {

@@ -1,4 +1,4 @@
-//! A shard's part in [packing](ringmain_cluster::packing): it measures its load, and as a host core gets its packed
+//! A shard's part in [packing](ringmain_placement::packing): it measures its load, and as a host core gets its packed
 //! cores' budgets.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use crate::replica_manager::metrics::DiskUse;
 use ringmain_base::ShardId;
 use ringmain_base::limits::DISK_THREADS_PER_EXECUTOR_MIN;
 use ringmain_base::sync::lock;
-use ringmain_cluster::packing::{Load, LogLoad, Probe};
 use ringmain_io::{executor, workers};
+use ringmain_placement::packing::{Load, LogLoad, Probe};
 
 /// The longest that a former host core retains its packed cores' connection budgets. Equals the clients' request
 /// timeout.

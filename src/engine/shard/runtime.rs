@@ -27,7 +27,6 @@ use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use ringmain_base::ShardId;
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_config::BrokerConfig;
 use ringmain_io::disk::Disk;
 use ringmain_io::executor::{
@@ -37,6 +36,7 @@ use ringmain_io::open_files::OpenFiles;
 use ringmain_io::ring::{self, across_threads};
 use ringmain_io::socket::BoundListener;
 use ringmain_observability::{CoreTime, ShardMetrics};
+use ringmain_placement::log_dirs::LogDirs;
 use ringmain_storage::backlog::BacklogSetup;
 
 /// What the shards of a process are started with.

@@ -13,13 +13,13 @@ use ringmain_cluster::identity::{
     DataDirectoryError, IDENTITY_FILE_NAME, Identity, SEVERAL_DIRS_FORMAT_VERSION,
     is_one_of_several, read_identity_file,
 };
-use ringmain_cluster::log_dirs::absolute;
-use ringmain_cluster::log_dirs::file::{self, KnownDir, StoredDirs};
-use ringmain_cluster::log_dirs::survey::{Content, Role, survey};
 use ringmain_cluster::store::{RealFiles, has_records, read_image};
 use ringmain_config::BrokerConfig;
 use ringmain_io::device::within;
 use ringmain_io::shortage::retry_blocking;
+use ringmain_placement::log_dirs::absolute;
+use ringmain_placement::log_dirs::file::{self, KnownDir, StoredDirs};
+use ringmain_placement::log_dirs::survey::{Content, Role, survey};
 use ringmain_storage::names::parse_partition_folder;
 
 /// The contents found at a path.

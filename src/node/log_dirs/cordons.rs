@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use crate::own_flags::OwnFlag;
 use ringmain_cluster::control::ControlHandle;
-use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_config::Entries;
 use ringmain_config::dir_moves::{ALL_DIRS_CORDONED, CORDONED_DIRS, CordonedDirs};
-use ringmain_services::admin::AdminState;
+use ringmain_placement::log_dirs::LogDirs;
+use ringmain_status::AdminState;
 
 /// `in_file` is the setting without dynamic changes.
 pub(crate) async fn report_cordons(

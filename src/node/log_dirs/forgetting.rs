@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ringmain_base::compact::SortCompact;
 use ringmain_base::log::warn;
-use ringmain_services::tasks::spawn_blocking;
+use ringmain_io::tasks::spawn_blocking;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
@@ -22,17 +22,17 @@ use ringmain_cluster::directory_check::check_further_directory;
 use ringmain_cluster::identity::{
     IDENTITY_FILE_NAME, Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity,
 };
-use ringmain_cluster::log_dirs::failure::{is_last_copy, is_released, name_of};
-use ringmain_cluster::log_dirs::file::is_in_doubt;
-use ringmain_cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
 use ringmain_cluster::store::RealFiles;
 use ringmain_config::BrokerConfig;
 use ringmain_engine::shard::{ShardsHandle, broker_config};
 use ringmain_io::device::within;
 use ringmain_io::disk::Space;
 use ringmain_observability::logging;
-use ringmain_services::admin::AdminState;
-use ringmain_services::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
+use ringmain_placement::log_dirs::failure::{is_last_copy, is_released, name_of};
+use ringmain_placement::log_dirs::file::is_in_doubt;
+use ringmain_placement::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
+use ringmain_status::AdminState;
+use ringmain_status::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use ringmain_storage::log_manager::PartitionKey;
 
 /// How long to wait for the controller to remove the replicas from the ISR and ELR.

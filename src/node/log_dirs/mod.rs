@@ -22,11 +22,11 @@ use std::time::Duration;
 use super::NodeError;
 use ringmain_base::sync::lock;
 use ringmain_cluster::identity::{DataDirectoryError, check_for_node, lock_checked, lock_for_node};
-use ringmain_cluster::log_dirs::file::StoredDirs;
-use ringmain_cluster::log_dirs::survey::{Content, Role};
 use ringmain_cluster::quorum::check_metadata_exists;
 use ringmain_config::BrokerConfig;
 use ringmain_io::device::within;
+use ringmain_placement::log_dirs::file::StoredDirs;
+use ringmain_placement::log_dirs::survey::{Content, Role};
 
 pub use checks::check_apart;
 pub(super) use cordons::report_cordons;

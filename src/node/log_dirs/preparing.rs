@@ -15,11 +15,6 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::identity::{
     BACKLOG_FORMAT_VERSION, Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity,
 };
-use ringmain_cluster::log_dirs::binding::bind;
-use ringmain_cluster::log_dirs::survey::{Content, Role};
-use ringmain_cluster::log_dirs::{
-    DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, ballast_of, file,
-};
 use ringmain_cluster::store::{RealFiles, remedy_for};
 use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_engine::replica_manager::sweep::{
@@ -31,6 +26,11 @@ use ringmain_io::device::within;
 use ringmain_io::disk::Space;
 use ringmain_io::folders::RealFolders;
 use ringmain_io::topology::Topology;
+use ringmain_placement::log_dirs::binding::bind;
+use ringmain_placement::log_dirs::survey::{Content, Role};
+use ringmain_placement::log_dirs::{
+    DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, ballast_of, file,
+};
 use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log_manager::PartitionKey;

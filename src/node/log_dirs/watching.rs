@@ -10,11 +10,11 @@ use tokio::time::sleep;
 
 use super::Locks;
 use ringmain_base::sync::lock;
-use ringmain_cluster::log_dirs::LogDirs;
-use ringmain_cluster::log_dirs::failure::{is_unconfirmed, or_disk_change};
 use ringmain_observability::logging;
-use ringmain_services::admin::AdminState;
-use ringmain_services::admin::disk_problems::FAILED_ACTION;
+use ringmain_placement::log_dirs::LogDirs;
+use ringmain_placement::log_dirs::failure::{is_unconfirmed, or_disk_change};
+use ringmain_status::AdminState;
+use ringmain_status::disk_problems::FAILED_ACTION;
 
 /// The confirmation timeout is counted in these steps, so that a process pause does not use it up.
 const INTERVAL: Duration = Duration::from_millis(100);

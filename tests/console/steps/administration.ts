@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Group, Overview } from "../../../src/node/console/web/src/types";
+import type { Group, Overview } from "../../../src/http/console/web/src/types";
 import type { Tab } from "../support/browser";
 import { eventually } from "../support/processes";
 import type { Steps } from "../support/step";

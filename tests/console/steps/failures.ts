@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Overview } from "../../../src/node/console/web/src/types";
+import type { Overview } from "../../../src/http/console/web/src/types";
 import { eventually } from "../support/processes";
 import type { Steps } from "../support/step";
 import { confirmEmptying, produce } from "./export";

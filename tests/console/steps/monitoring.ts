@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Cores, Overview } from "../../../src/node/console/web/src/types";
+import type { Cores, Overview } from "../../../src/http/console/web/src/types";
 import type { Steps } from "../support/step";
 
 export const monitoring: Steps = {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Topic } from "../../../src/node/console/web/src/types";
+import type { Topic } from "../../../src/http/console/web/src/types";
 import type { Tab } from "../support/browser";
 import { type Cluster, type Node, startCluster } from "../support/cluster";
 import { eventually } from "../support/processes";

@@ -2,7 +2,7 @@
 #![no_main]
 
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use ringmain_services::mirror::fuzzing::source_bytes;
+use ringmain_links::fuzzing::{source_bytes};
 use ringmain_protocol::batch::{Compression, assign};
 use ringmain_protocol::builder::BatchBuilder;
 

@@ -6,7 +6,7 @@ use ringmain_engine::shard::fuzzing::CODECS;
 use ringmain_fuzz::metadata::{entries, image_of};
 use ringmain_fuzz::{RAW, framed, piece, pieces};
 use ringmain_io::sim_disk::SimRandom;
-use ringmain_services::fuzzing as node_fuzzing;
+use ringmain_control::{fuzzing as node_fuzzing};
 
 ringmain_fuzz::target!(check, seeds);
 

@@ -12,11 +12,11 @@ use super::survey::Survey;
 use super::words::nodes;
 use crate::bench::results::{Disk, Link};
 use ringmain_client::error::io_reason;
-use ringmain_tools::bench::disk::{self, FILE_BYTES_DEFAULT};
-use ringmain_tools::bench::limit::{NetworkLimit, NetworkSource};
-use ringmain_tools::bench::report::Report;
-use ringmain_tools::bench::{net, save};
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
+use ringmain_loadgen::disk::{self, FILE_BYTES_DEFAULT};
+use ringmain_loadgen::limit::{NetworkLimit, NetworkSource};
+use ringmain_loadgen::report::Report;
+use ringmain_loadgen::{net, save};
 
 /// The directories on one file system.
 pub(super) struct Volume {

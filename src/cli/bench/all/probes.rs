@@ -9,8 +9,8 @@ use procfs_core::{DiskStat, DiskStats, FromRead};
 use super::evidence::{DiskUse, NodeSetup, NodeUse, ProcessUse, Setup, Usage};
 use super::scrape::Scrape;
 use crate::bench::results::{CoreLoad, Disk};
-use ringmain_tools::bench::resources::{Counters, Thread, read_threads};
-use ringmain_tools::command::AdminClient;
+use ringmain_command::AdminClient;
+use ringmain_loadgen::resources::{Counters, Thread, read_threads};
 
 pub(super) const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 

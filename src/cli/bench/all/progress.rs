@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish};
 
-use ringmain_tools::command::progress::{is_watched, style, tell};
+use ringmain_command::progress::{is_watched, style, tell};
 
 pub(super) struct Progress {
     begun: usize,

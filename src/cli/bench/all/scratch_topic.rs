@@ -13,10 +13,10 @@ use super::evidence::Setup;
 use ringmain_base::sync::lock;
 use ringmain_client::topics::LATEST;
 use ringmain_client::{ClientError, NewTopic, TopicInfo};
-use ringmain_tools::bench::TargetArgs;
-use ringmain_tools::bench::target::Target;
-use ringmain_tools::command::interrupt::{die_of, on_signal};
-use ringmain_tools::command::{Failure, tell};
+use ringmain_command::interrupt::{die_of, on_signal};
+use ringmain_command::{Failure, tell};
+use ringmain_loadgen::TargetArgs;
+use ringmain_loadgen::target::Target;
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
 

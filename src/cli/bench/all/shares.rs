@@ -5,7 +5,7 @@ use super::words::figure;
 use crate::bench::results::{Bound, Disk, Share, Verdict};
 use ringmain_base::text::percent;
 use ringmain_config::cores::core_list;
-use ringmain_tools::bench::limit::SHARE_MAX;
+use ringmain_loadgen::limit::SHARE_MAX;
 
 /// A broker that is running or runnable for less than this fraction of the time is not limited by a busy core.
 const DEMAND_MIN: f64 = 0.6;

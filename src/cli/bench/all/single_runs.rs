@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::evidence::Setup;
 use super::hardware::Hardware;
 use super::words::figure;
-use ringmain_tools::bench::limit::share_warning;
-use ringmain_tools::bench::report::Report;
+use ringmain_loadgen::limit::share_warning;
+use ringmain_loadgen::report::Report;
 
 pub(super) struct SingleRuns {
     pub produced: Report,

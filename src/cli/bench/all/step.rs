@@ -8,12 +8,12 @@ use indicatif::ProgressBar;
 use super::evidence::{NodeSetup, NodeUse, Setup, Usage};
 use super::probes::{Local, Probes, Scrapes};
 use crate::bench::results::{CoreLoad, Delivery, Latency, NodeLoad, Offered, Step};
-use ringmain_tools::bench::consume::read_until_over;
-use ringmain_tools::bench::end_to_end;
-use ringmain_tools::bench::load::{Goal, Load, drive_with};
-use ringmain_tools::bench::receiver::Receiver;
-use ringmain_tools::bench::sender::{Sender, Timing};
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
+use ringmain_loadgen::consume::read_until_over;
+use ringmain_loadgen::end_to_end;
+use ringmain_loadgen::load::{Goal, Load, drive_with};
+use ringmain_loadgen::receiver::Receiver;
+use ringmain_loadgen::sender::{Sender, Timing};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

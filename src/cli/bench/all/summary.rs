@@ -3,8 +3,8 @@
 use super::words::{figure, nodes, offered};
 use crate::bench::results::{Bound, Disk, LoadResult, Run};
 use ringmain_base::text::{counted, grouped, percent};
+use ringmain_command::{Column, Listing};
 use ringmain_config::cores::core_list;
-use ringmain_tools::command::{Column, Listing};
 
 const WIDTH: usize = 100;
 

@@ -19,11 +19,11 @@ use ringmain_client::configs::Resource;
 use ringmain_client::connection::host_of;
 use ringmain_client::metadata::BrokerInfo;
 use ringmain_client::{Cluster, TopicInfo};
+use ringmain_command::{AdminClient, ConnectArgs, Failure};
 use ringmain_io::cgroup::CpuQuota;
 use ringmain_io::link;
-use ringmain_tools::bench::meter::find_listener;
-use ringmain_tools::bench::resources::read_threads;
-use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
+use ringmain_loadgen::meter::find_listener;
+use ringmain_loadgen::resources::read_threads;
 
 pub(super) struct Survey {
     pub setup: Setup,

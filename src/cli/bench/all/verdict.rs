@@ -20,7 +20,7 @@ use super::words::{figure, nodes};
 use crate::bench::results::{Bound, Share, Verdict};
 use ringmain_base::io_class::Resource;
 use ringmain_base::text::percent;
-use ringmain_tools::bench::limit::{SHARE_MAX, share_warning};
+use ringmain_loadgen::limit::{SHARE_MAX, share_warning};
 
 #[cfg(test)]
 mod tests;

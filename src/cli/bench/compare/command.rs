@@ -8,9 +8,9 @@ use clap::Args;
 use super::{Comparison, compare, page};
 use crate::bench::page::number;
 use ringmain_base::text::{counted, printable};
-use ringmain_tools::bench::PageArgs;
-use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::print_result;
+use ringmain_command::output::print_result;
+use ringmain_command::{Column, Failure, Listing};
+use ringmain_loadgen::PageArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

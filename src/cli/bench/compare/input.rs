@@ -7,8 +7,8 @@ use std::path::Path;
 use serde_json::Value;
 
 use ringmain_base::units::show_bytes;
+use ringmain_command::Failure;
 use ringmain_config::encoding::decode;
-use ringmain_tools::command::Failure;
 
 const FILE_BYTES_MAX: u64 = 32 << 20;
 const KINDS: [&str; 7] = [

@@ -14,7 +14,7 @@ use std::path::Path;
 
 pub use command::{CompareArgs, run};
 use comparison::Comparison;
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
 use side::Side;
 
 fn compare(names: [String; 2], paths: [&Path; 2]) -> Result<Comparison, Failure> {

@@ -13,7 +13,7 @@ use crate::bench::results::{Disk, Latency, Link, LoadResult, Run, Step};
 use ringmain_base::text::{counted, percent};
 use ringmain_base::units::show_bytes;
 use ringmain_config::cores::core_list;
-use ringmain_tools::bench::report::Report;
+use ringmain_loadgen::report::Report;
 
 pub fn page(run: &Run, report: &Report) -> Page {
     let headlines = run.loads.iter().filter_map(|load| {

@@ -16,7 +16,7 @@ pub use all::capitalized;
 use html::{Html, html, prose};
 use ringmain_base::text::grouped;
 use ringmain_base::units::show_bytes;
-use ringmain_tools::bench::report::Report;
+use ringmain_loadgen::report::Report;
 pub use single::{doubts, load_by_core};
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Page {
     }
 
     pub fn document(&self) -> String {
-        use ringmain_node::{LOGO, THEME};
+        use ringmain_http::{LOGO, THEME};
         const STYLE: &str = include_str!("style.css");
         let title = html!("<title>{} · Ringmain</title>", self.title);
         let main = html!(

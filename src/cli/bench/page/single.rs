@@ -10,7 +10,7 @@ use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::percent;
 use ringmain_base::units::show_bytes;
-use ringmain_tools::bench::report::Report;
+use ringmain_loadgen::report::Report;
 
 /// JSON pointer, label and unit.
 const HEADLINES: [(&str, &str, &str); 11] = [

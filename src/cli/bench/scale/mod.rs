@@ -22,14 +22,14 @@ use results::{Counts, Load, Sample, Scaling, Step};
 use ringmain_base::TimestampMs;
 use ringmain_base::text::counted;
 use ringmain_base::units::parse_seconds;
+use ringmain_command::{Failure, progress};
 use ringmain_config::CoreSelection;
 use ringmain_config::pools::CORES_MIN;
 use ringmain_io::cgroup::CgroupLimits;
 use ringmain_io::disk::Space;
 use ringmain_io::mounts;
 use ringmain_io::{backend, features};
-use ringmain_tools::bench::PageArgs;
-use ringmain_tools::command::{Failure, progress};
+use ringmain_loadgen::PageArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

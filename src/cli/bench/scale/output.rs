@@ -9,8 +9,8 @@ use crate::bench::page::{
 };
 use crate::bench::results::Bound;
 use ringmain_base::text::{counted, percent, printable};
+use ringmain_command::{Column, Listing};
 use ringmain_config::cores::core_list;
-use ringmain_tools::command::{Column, Listing};
 
 const CHART_WIDTH: f64 = 48.0;
 

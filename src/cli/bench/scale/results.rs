@@ -9,7 +9,7 @@ use super::verdict::verdict;
 use crate::bench::results::{Host, Verdict};
 use ringmain_base::compact::SortCompact;
 use ringmain_base::units::{parse_bytes, show_bytes};
-use ringmain_tools::command::options::parse_pair;
+use ringmain_command::options::parse_pair;
 
 /// The maximum that `bench produce` accepts.
 const CONNECTIONS_MAX: usize = 1024;

@@ -9,8 +9,8 @@ use crate::tuning::sizing::cores_of;
 use ringmain_cluster::directory_check::check_directory;
 use ringmain_cluster::identity::IDENTITY_FILE_NAME;
 use ringmain_cluster::store::files::{RealFiles, publish_file};
+use ringmain_command::{Failure, one_line};
 use ringmain_config::{BrokerConfig, Overrides, schema_registry};
-use ringmain_tools::command::{Failure, one_line};
 
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 19092;

@@ -6,8 +6,8 @@ use super::choice::{Difference, Effect};
 use super::goal::Goal;
 use super::trials::{Outcome, ROUNDS, Trial};
 use ringmain_base::text::printable;
+use ringmain_command::{Column, Listing};
 use ringmain_config::cores::core_list;
-use ringmain_tools::command::{Column, Listing};
 
 #[derive(Debug, Serialize)]
 pub struct Profile {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::choice::{Difference, Effect, gain};
 use super::goal::{Candidate, Figure};
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
 
 /// Each variant runs once per round.
 pub const ROUNDS: usize = 5;

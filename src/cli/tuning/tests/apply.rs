@@ -7,7 +7,7 @@ use super::fake::{FakeMachine, plan};
 use crate::tuning::apply::{FORMER, advised, apply, former, refusal, undo};
 use crate::tuning::check::check;
 use crate::tuning::machine::Machine;
-use ringmain_tools::command::Failure;
+use ringmain_command::Failure;
 
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const SWAPPINESS: &str = "/proc/sys/vm/swappiness";

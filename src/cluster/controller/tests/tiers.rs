@@ -2,12 +2,12 @@ use super::super::tiers::{TierCommit, TierRequest, TierUpdate, decide};
 use super::context;
 use crate::entries::{MetadataEntry, decode_entries, encode_entries};
 use crate::reports::LogEnd;
-use crate::tier::keys::Stamp;
 use crate::{MetadataImage, MetadataRecord, PartitionImage};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TopicId};
 use ringmain_config::Entries;
 use ringmain_config::tier::ENABLE;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::keys::Stamp;
 
 const KEY: PartitionKey = PartitionKey {
     topic_id: TopicId(uuid::Uuid::from_u128(7)),

@@ -29,11 +29,6 @@ use super::Partition;
 use super::replication::ReplicaId;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::TierCommit;
-use ringmain_cluster::tier::cache::{Cache, Host};
-use ringmain_cluster::tier::keys::{MANIFEST, Stamp};
-use ringmain_cluster::tier::manifest::Manifest;
-use ringmain_cluster::tier::store::StoreError;
-use ringmain_cluster::tier::writers::Access;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Semaphore;
 use ringmain_io::runtime::{Runtime, Task};
@@ -41,6 +36,11 @@ use ringmain_observability::rate_limit::RateLimit;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Expiry;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::cache::{Cache, Host};
+use ringmain_tier::keys::{MANIFEST, Stamp};
+use ringmain_tier::manifest::Manifest;
+use ringmain_tier::store::StoreError;
+use ringmain_tier::writers::Access;
 
 /// The most concurrent uploads per core.
 const UPLOADS_MAX: usize = 4;

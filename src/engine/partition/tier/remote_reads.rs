@@ -12,12 +12,12 @@ use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::image::tiers::TierState;
-use ringmain_cluster::tier::cache::{Cache, Demand, Found, RemoteRead};
-use ringmain_cluster::tier::keys::Place;
-use ringmain_cluster::tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
-use ringmain_cluster::tier::store::StoreError;
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_storage::BatchView;
+use ringmain_tier::cache::{Cache, Demand, Found, RemoteRead};
+use ringmain_tier::keys::Place;
+use ringmain_tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
+use ringmain_tier::store::StoreError;
 
 /// A consumer's read parameters for one partition.
 #[derive(Debug, Clone, Copy)]

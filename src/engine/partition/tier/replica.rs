@@ -13,18 +13,18 @@ use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::reports::LogEnd;
-use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
-use ringmain_cluster::tier::keys::{Place, Stamp};
-use ringmain_cluster::tier::manifest::{Manifest, Object};
-use ringmain_cluster::tier::rebuild::Rebuild;
-use ringmain_cluster::tier::store::{Store, StoreError};
-use ringmain_cluster::tier::writers::Access;
 use ringmain_config::tier::TierConfig;
 use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::TierSnapshot;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Age;
+use ringmain_tier::inspect::{Listing, newest_manifest};
+use ringmain_tier::keys::{Place, Stamp};
+use ringmain_tier::manifest::{Manifest, Object};
+use ringmain_tier::rebuild::Rebuild;
+use ringmain_tier::store::{Store, StoreError};
+use ringmain_tier::writers::Access;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 

@@ -20,14 +20,14 @@ use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::{TierCommit, TierUpdate};
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::reports::LogEnd;
-use ringmain_cluster::tier::keys::{Place, Stamp};
-use ringmain_cluster::tier::manifest::Manifest;
-use ringmain_cluster::tier::store::{Store, StoreError};
-use ringmain_cluster::tier::writers::Access;
 use ringmain_config::tier::TierConfig;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
 use ringmain_io::runtime::Runtime;
+use ringmain_tier::keys::{Place, Stamp};
+use ringmain_tier::manifest::Manifest;
+use ringmain_tier::store::{Store, StoreError};
+use ringmain_tier::writers::Access;
 
 /// One tiering step of a leader, within one epoch.
 struct Step<'a, D: Disk, H> {

@@ -19,11 +19,11 @@ use crate::replica_manager::core_moves::{
     Departed, MoveRefusal, all_shards, check_image, hold_calls, release_calls, send_departed,
 };
 use ringmain_base::ShardId;
-use ringmain_cluster::log_dirs::DirIndex;
-use ringmain_cluster::log_dirs::file::is_in_doubt;
 use ringmain_io::local::{Permit, oneshot};
 use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::{Runtime, Task};
+use ringmain_placement::log_dirs::DirIndex;
+use ringmain_placement::log_dirs::file::is_in_doubt;
 use ringmain_storage::log::copy::CopyError;
 use ringmain_storage::log_manager::{FormerLog, moves_of};
 

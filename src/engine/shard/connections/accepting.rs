@@ -16,13 +16,13 @@ use crate::net::{ConnectionContext, ConnectionUnsent, RequestBudget, Service, co
 use crate::shard::replication::accept_peer;
 use ringmain_base::ShardId;
 use ringmain_base::time::monotonic_now;
-use ringmain_cluster::affinity::Affinity;
 use ringmain_config::security::SecurityProtocol;
 use ringmain_io::executor;
 use ringmain_io::local::Semaphore;
 use ringmain_io::shortage::{is_out_of_files, request_file_release};
 use ringmain_io::socket::{Listener, Socket};
 use ringmain_io::workers::{self, Lane};
+use ringmain_placement::affinity::Affinity;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::quota::buckets::CONNECTION_DELAY_MAX;
 

@@ -26,10 +26,10 @@ use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, Service};
 use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use ringmain_base::ShardId;
-use ringmain_cluster::affinity::{Affinity, Position};
 use ringmain_io::executor;
 use ringmain_io::socket::Socket;
 use ringmain_observability::request_log;
+use ringmain_placement::affinity::{Affinity, Position};
 
 /// A connection that has logged in, on the core that serves it.
 pub(super) struct Client<S> {

@@ -76,7 +76,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         {
             missing_bytes = missing_bytes.saturating_sub(bytes);
             connection.socket.shutdown();
-            info!(target: "ringmain::shard::connections", peer = %connection.socket.peer(), "closing a connection that does not read its replies: they take too much memory");
+            info!(peer = %connection.socket.peer(), "closing a connection that does not read its replies: they take too much memory");
         }
     }
 }

@@ -29,10 +29,10 @@ use crate::shard::messages::PartitionKey;
 use ringmain_base::id_map::IdMap;
 use ringmain_base::timers::Timers;
 use ringmain_base::{NodeId, TimestampMs};
-use ringmain_cluster::log_dirs::DirIndex;
 use ringmain_config::cluster::ClusterConfig;
 use ringmain_io::executor;
 use ringmain_io::local::{Gate, Semaphore};
+use ringmain_placement::log_dirs::DirIndex;
 
 const TRUNCATIONS_AT_A_TIME: usize = 16;
 const PING_INTERVAL: Duration = Duration::from_secs(1);

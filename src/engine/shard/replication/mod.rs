@@ -28,10 +28,10 @@ use super::connections::ConsoleLink;
 use super::contacts::{Contacts, NodeContacts, SharedQuorumContact};
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use ringmain_io::local::{Gate, Notify, Semaphore};
 use ringmain_observability::rate_limit::RateLimit;
+use ringmain_placement::log_dirs::LogDirs;
 use ringmain_security::node::NodeSecurity;
 
 pub(super) use handshake::accept_peer;

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use super::Step;
 use crate::partition::tier::TierHost;
 use ringmain_base::Offset;
-use ringmain_cluster::tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
-use ringmain_cluster::tier::store::Store;
 use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::BatchView;
+use ringmain_tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
+use ringmain_tier::store::Store;
 
 /// The local batches that are still to be compared.
 struct Cursor {

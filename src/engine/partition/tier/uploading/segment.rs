@@ -10,13 +10,13 @@ use crate::partition::tier::TierHost;
 use crate::partition::tier::replica::producers_after;
 use ringmain_base::Offset;
 use ringmain_base::compact::SortCompact;
-use ringmain_cluster::tier::keys::Stamp;
-use ringmain_cluster::tier::manifest::{Meta, Object};
-use ringmain_cluster::tier::store::{Store, Upload};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_io::runtime::Runtime;
 use ringmain_io::scheduler::IoClass;
 use ringmain_storage::{BatchView, DerivedState};
+use ringmain_tier::keys::Stamp;
+use ringmain_tier::manifest::{Meta, Object};
+use ringmain_tier::store::{Store, Upload};
 
 /// The bytes that the core reads and validates between two yields.
 const READ_BYTES: u64 = 256 << 10;

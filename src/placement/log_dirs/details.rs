@@ -1,0 +1,50 @@
+//! The status of each directory, for operators.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::LogDirs;
+use ringmain_cluster::MetadataImage;
+use ringmain_config::BrokerConfig;
+use ringmain_protocol::dir_details::{DirDetails, FailedMove};
+
+impl LogDirs {
+    /// In the order of the directories. `config` has the effective settings.
+    pub fn details(
+        self: &Arc<Self>,
+        image: &MetadataImage,
+        config: &BrokerConfig,
+    ) -> Vec<DirDetails> {
+        let (homes, cordoned) = (self.homes(), config.disks.cordoned.clone());
+        let details = self.iter().map(|(index, dir)| {
+            (
+                index,
+                DirDetails {
+                    id: dir.id.clone(),
+                    holds_metadata: dir.has_metadata,
+                    is_cordoned: cordoned.contains(&dir.path),
+                    is_full: dir.space().is_some_and(|it| it.is_full),
+                    failure: dir.failure().map(str::to_owned),
+                    ..DirDetails::default()
+                },
+            )
+        });
+        let mut details: BTreeMap<_, _> = details.collect();
+        let mut failures = self.moves.failures();
+        for topic in image.topics() {
+            for (key, assigned) in topic.keys().zip(&topic.partitions) {
+                if let Some(details) = homes.dir_of(key).and_then(|it| details.get_mut(&it))
+                    && assigned.replicas.contains(&config.node_id)
+                {
+                    details.replica_count += 1;
+                    let failed = failures.remove(&key).map(|reason| FailedMove {
+                        partition: format!("{}-{}", topic.name, key.partition),
+                        reason,
+                    });
+                    details.failed_moves.extend(failed);
+                }
+            }
+        }
+        details.into_values().collect()
+    }
+}
