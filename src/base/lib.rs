@@ -2,6 +2,7 @@
 
 pub mod compact;
 pub mod crc;
+pub mod free_list;
 pub mod id_map;
 pub mod ids;
 pub mod io_class;
@@ -14,7 +15,6 @@ pub mod schema_ids;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeds;
 pub mod shared_map;
-pub mod spares;
 pub mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

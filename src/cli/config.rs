@@ -2,9 +2,9 @@
 
 mod client_metrics;
 mod get;
+pub(super) mod ineffective_settings;
 mod log_level;
 pub(super) mod placement;
-pub(super) mod surprises;
 
 use std::collections::BTreeMap;
 
@@ -227,12 +227,12 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
     args.connect.target(&mut cluster).announce();
     let altered = cluster.alter_broker_configs(scope, &changes);
     match scope {
-        Scope::Group(_) => surprises::warn_of_group_settings(
+        Scope::Group(_) => ineffective_settings::warn_of_group_settings(
             &mut cluster,
             set,
             &args.connect.config.profile_option(),
         ),
-        _ => surprises::warn_of_broker_settings(&mut cluster, set, altered.is_ok()),
+        _ => ineffective_settings::warn_of_broker_settings(&mut cluster, set, altered.is_ok()),
     }
     altered?;
     cluster.await_broker_configs(scope, &brokers, &changes);

@@ -7,8 +7,8 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::cluster::TopicCores;
+use super::config::ineffective_settings::warn_of_topic_settings;
 use super::config::placement::warn_of_topic;
-use super::config::surprises::warn_of_topic_settings;
 use super::reassign::MoveArgs;
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;

@@ -20,7 +20,7 @@ use super::cluster::{Cluster, by_leader, require_leaders};
 use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
-use super::fetched::{FetchedPartition, parse_fetch_response, whole_batches};
+use super::fetch_response::{FetchedPartition, parse_fetch_response, whole_batches};
 use super::metadata::TopicInfo;
 use super::retry::Retry;
 use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of};

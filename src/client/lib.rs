@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`error`] (messages for the user), [`connection`] (one connection, version negotiation), its requests
 //! ([`metadata`], [`topics`], [`configs`]), [`cluster`] (routing to all brokers), then records: [`producer`] with
-//! [`partitioner`] and [`produced`], [`consumer`] with [`fetched`], and consumer groups: [`groups`] (administration),
+//! [`partitioner`] and [`produce_response`], [`consumer`] with [`fetch_response`], and consumer groups: [`groups`] (administration),
 //! [`member`], `share_member`. [`transactions`] has administration only. `connector` and `stream` add TLS and SASL;
 //! `users`, `acls`, `quotas` and `tokens` administer security. `retry` has the deadline and backoff of every retry
 //! loop.
@@ -31,7 +31,7 @@ mod deletions;
 pub mod disks;
 pub mod error;
 pub mod features;
-pub mod fetched;
+pub mod fetch_response;
 pub mod groups;
 pub mod hanging;
 pub mod lag;
@@ -40,7 +40,7 @@ pub mod metadata;
 pub mod offset_reset;
 pub mod partitioner;
 pub mod positions;
-pub mod produced;
+pub mod produce_response;
 pub mod producer;
 pub(crate) mod quorum;
 pub mod quotas;

@@ -16,7 +16,7 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::TopicInfo;
 use super::partitioner::partition_of_key;
-use super::produced::read_producer_id;
+use super::produce_response::read_producer_id;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{ProducerEpoch, ProducerId, TimestampMs};

@@ -20,7 +20,7 @@ use kafka_protocol::ResponseError::TopicAuthorizationFailed;
 use memchr::memmem::Finder;
 
 use super::consumer::AbortedTransactions;
-use super::fetched::whole_batches;
+use super::fetch_response::whole_batches;
 use super::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap, PerTopic, Survey};
 use super::topics::EARLIEST_LOCAL;
 use super::{ClientError, Cluster, TopicInfo};

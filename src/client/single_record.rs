@@ -6,7 +6,7 @@ use kafka_protocol::messages::{ApiKey, ProduceRequest};
 
 use super::error::is_retriable;
 use super::partitioner::partition_of_key;
-use super::produced::parse_produce_response;
+use super::produce_response::parse_produce_response;
 use super::producer::OutgoingRecord;
 use super::topics::{EARLIEST, topic_name};
 use super::{ClientError, Cluster, TopicInfo};

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 
 use super::connection::Client;
 use super::error::ClientError;
-use super::fetched::{FetchHead, FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
+use super::fetch_response::{FetchHead, FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
 use super::responses::{read_structs, text};
 use super::topics::topic_name;
 use ringmain_base::TopicId;

@@ -20,7 +20,7 @@ use ringmain_cluster::store::RealFiles;
 use ringmain_cluster::{ControlHandle, MetadataImage, control_channel};
 use ringmain_config::BrokerConfig;
 use ringmain_engine::net::handshake_thread::HandshakeThread;
-use ringmain_engine::replica_manager::sweep::mark_dropped;
+use ringmain_engine::replica_manager::startup::sweep::mark_dropped;
 use ringmain_engine::shard::SharedQuorumContact;
 use ringmain_io::folders::RealFolders;
 use ringmain_observability::logging;

@@ -8,7 +8,7 @@ use futures_lite::future::block_on;
 
 use super::device::Device;
 use super::disk::Disk;
-use super::reading_disk::ReadingDisk;
+use super::read_only_disk::ReadingDisk;
 use super::shortage::retry_blocking;
 
 /// The kernel's file system, or the disks of the cluster simulation.

@@ -21,8 +21,8 @@
 //! The ring is created on first use, and shut down with its executor: see [`end`].
 #![allow(unsafe_code)]
 
-mod bell;
 mod call;
+mod cross_thread_waker;
 mod driver;
 mod epoll;
 mod files;
@@ -46,13 +46,13 @@ use std::time::{Duration, Instant};
 
 use super::executor;
 use super::local::{Notify, Permit, Semaphore};
-use bell::CrossThreadWaker;
+use cross_thread_waker::CrossThreadWaker;
 use reactor::Reactor;
 use ringmain_observability::RingUsage;
 use state::State;
 
-pub use bell::across_threads;
 pub(super) use call::Call;
+pub use cross_thread_waker::across_threads;
 pub(super) use driver::EpollDriver;
 pub(super) use files::Files;
 pub use memory::{StableBytes, StableBytesMut};

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use kafka_protocol::ResponseError;
 use ringmain_base::log::info;
 
-use super::directory::CopyFailure;
 use super::progress::SourceOffsets;
 use super::runner::Runner;
 use super::source::explain;
+use super::source_metadata::CopyFailure;
 use super::tombstones::TombstoneRetentions;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::time::monotonic_now;

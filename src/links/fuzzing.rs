@@ -7,9 +7,9 @@ use ringmain_client::source::{SourceFetch, read_group_offsets, read_offsets, rea
 use ringmain_client::{configs, metadata};
 use ringmain_cluster::links::FirstCopy;
 use ringmain_engine::partition::LeaderEpochs;
+use ringmain_engine::partition::derived_state::Replayed;
 use ringmain_engine::partition::mirror::comparison::{Tally, compare};
 use ringmain_engine::partition::mirror::{Cursor, MirrorPosition, MirrorRules, SourceRead};
-use ringmain_engine::partition::replayed::Replayed;
 use ringmain_protocol::batch::write_crc;
 use ringmain_protocol::wire::Reader;
 use ringmain_storage::BatchView;

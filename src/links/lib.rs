@@ -5,8 +5,8 @@
 //! | Thread | File | Work |
 //! |---|---|---|
 //! | worker | [`runner`] | Assigns the mirror partitions that the node leads to fetchers; reports stops and seals |
-//! | directory | [`directory`] | Finds their leaders at the source |
-//! | ends | [`ends`] | Reads their end offsets at the source, for their [`progress`] |
+//! | directory | [`source_metadata`] | Finds their leaders at the source |
+//! | ends | [`source_offsets`] | Reads their end offsets at the source, for their [`progress`] |
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
 //! | sync, active on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`] time; completes [`draining`] |
 //!
@@ -17,9 +17,7 @@
 
 pub mod api;
 mod catch_up;
-mod directory;
 mod draining;
-mod ends;
 mod fetcher;
 mod formats;
 #[cfg(any(test, fuzzing))]
@@ -32,6 +30,8 @@ mod runner;
 mod security;
 mod settings;
 mod source;
+mod source_metadata;
+mod source_offsets;
 mod status;
 mod sync;
 mod tombstones;
@@ -49,7 +49,7 @@ use ringmain_cluster::controller::links::{LinkCommand, LinkReply};
 use ringmain_cluster::{ControlHandle, ControllerError};
 use ringmain_config::BrokerConfig;
 use ringmain_config::value::Value;
-use ringmain_engine::broker::links::LinkCall;
+use ringmain_engine::broker::admin::links::LinkCall;
 use ringmain_engine::shard::ShardsHandle;
 use ringmain_engine::shard::mirrors::MirrorPort;
 use ringmain_io::tasks::spawn;

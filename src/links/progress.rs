@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::directory::CopyFailure;
+use super::source_metadata::CopyFailure;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_cluster::links::Stop;
 
@@ -19,7 +19,7 @@ pub(super) struct Progress {
     pub source: Option<SourceOffsets>,
     /// The address of the source's leader, and the topic. `None` if the source's end cannot be read or would mean nothing.
     pub probe: Option<(Arc<str>, Arc<str>)>,
-    /// When [`super::ends`] last asked for the end, with or without success.
+    /// When [`super::source_offsets`] last asked for the end, with or without success.
     pub probed: Option<Instant>,
     /// Why the partition is not assigned to a fetcher.
     pub unassigned: Option<CopyFailure>,

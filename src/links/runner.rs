@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use ringmain_base::log::{info, warn};
 
-use super::directory::{self, CopyFailure};
 use super::fetcher::{self, Assigned, FetcherId};
 use super::progress::Progress;
 use super::source::{Access, SourceMetadata};
+use super::source_metadata::{self, CopyFailure};
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
-use super::{Host, ends};
+use super::{Host, source_offsets};
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
@@ -74,8 +74,8 @@ impl Runner {
             woken: Condvar::new(),
         });
         this.spawn_when_possible("link", Self::work);
-        this.spawn_when_possible("link-directory", |it| directory::run(it));
-        this.spawn_when_possible("link-ends", |it| ends::run(it));
+        this.spawn_when_possible("link-directory", |it| source_metadata::run(it));
+        this.spawn_when_possible("link-ends", |it| source_offsets::run(it));
         this.spawn_when_possible("link-sync", |it| sync::run(it));
         this
     }

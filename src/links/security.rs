@@ -12,7 +12,7 @@ use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use ringmain_client::ClientError;
 use ringmain_cluster::controller::links::LinkCommand;
 use ringmain_cluster::links::Link;
-use ringmain_engine::broker::quotas::entity_of;
+use ringmain_engine::broker::admin::quotas::entity_of;
 use ringmain_security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD_PRINCIPAL};
 use ringmain_security::image::{SecurityChange, SecurityImage};
 use ringmain_security::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus};
-use super::directory::CopyFailure;
 use super::progress::{Progress, STALL_TIME};
 use super::runner::{Runner, Shared};
+use super::source_metadata::CopyFailure;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::controller::links::select;

@@ -12,7 +12,7 @@ use super::fetcher::RESPONSE_BYTES_MAX;
 use super::runner::{Runner, tombstone_retention_ms};
 use super::source::{Source, refusal};
 use ringmain_base::Offset;
-use ringmain_client::fetched::whole_batches;
+use ringmain_client::fetch_response::whole_batches;
 use ringmain_client::source::{FetchLimits, SourceFetch};
 use ringmain_client::topics::{EARLIEST, LATEST};
 use ringmain_engine::partition::mirror::comparison::compare;

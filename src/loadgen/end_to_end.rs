@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
+use super::batch_tracker::BatchTracker;
 use super::fetcher::FetchShape;
 use super::fetching::Cursor;
-use super::flights::BatchTracker;
 use super::load::{Load, drive};
 use super::produce::{Prepared, ProduceArgs, prepare, share_disjointly};
 use super::receiver::Receiver;

@@ -13,7 +13,7 @@ use rustix::event::PollFlags;
 use super::fetching::{Cursor, Fetched, put_fetch_request, read_fetch_response};
 use super::router::{Connection, RESPONSE_WAIT_MAX};
 use ringmain_base::compact::CollectCompact;
-use ringmain_client::fetched::LEADER_FETCH_VERSION;
+use ringmain_client::fetch_response::LEADER_FETCH_VERSION;
 use ringmain_client::{Client, ClientError};
 use ringmain_protocol::frame::patch_length;
 

@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::request::put_header;
 use ringmain_client::error::{error_name, is_retriable};
-use ringmain_client::fetched::parse_fetch_response;
+use ringmain_client::fetch_response::parse_fetch_response;
 use ringmain_protocol::batch::LOG_OVERHEAD_BYTES;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 

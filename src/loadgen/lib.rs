@@ -1,7 +1,7 @@
 //! `ringmain bench`: measures this machine's disk and network, and a broker's performance on them.
 //!
 //! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often),
-//! [`consume`] with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`] and
+//! [`consume`] with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`batch_tracker`] between them), [`disk`] and
 //! [`net`] (each measures a [`limit`], which [`save`] stores), then what they share: [`load`] (duration and progress),
 //! [`meter`] (CPU time of both sides), [`resources`] (utilisation), [`histogram`] and [`report`]. Producers (over a
 //! [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the [`target`] topic through a
@@ -10,13 +10,13 @@
 //! Deliberately absent: the ordinary client's batching. The generator sends the same bytes repeatedly, so that it
 //! measures the broker rather than the client.
 
+mod batch_tracker;
 pub mod consume;
 pub mod disk;
 mod disk_report;
 pub mod end_to_end;
 pub mod fetcher;
 pub mod fetching;
-mod flights;
 mod histogram;
 pub mod limit;
 pub mod load;

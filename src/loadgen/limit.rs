@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use ringmain_io::bench_disk::Transfer;
 use ringmain_io::bench_disk::sweep::{Sweep, WINDOWS};
-use ringmain_io::link::Link;
+use ringmain_io::network_interface::Link;
 
 /// Usage beyond this multiple of a limit means that the limit was measured too low.
 pub const SHARE_MAX: f64 = 1.05;

@@ -18,7 +18,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::units::{parse_bytes, parse_seconds};
 use ringmain_command::options::parse_address;
 use ringmain_command::{Failure, tell};
-use ringmain_io::link::{self, Link};
+use ringmain_io::network_interface::{self, Link};
 
 /// One connection rarely saturates a fast link, and cloud providers cap each connection.
 const CONNECTIONS_DEFAULT: u16 = 4;
@@ -129,7 +129,7 @@ pub fn find_limit(
     budget: Duration,
 ) -> Result<(Option<NetworkLimit>, Option<Report>), Failure> {
     let address = broker.to_socket_addrs().ok().and_then(|mut it| it.next());
-    let is_local = address.is_some_and(|it| link::is_loopback(it.ip()));
+    let is_local = address.is_some_and(|it| network_interface::is_loopback(it.ip()));
     if server.is_none() && !is_local {
         let link = address.and_then(Link::towards);
         return Ok((link.as_ref().and_then(NetworkLimit::of_link), None));
@@ -175,7 +175,7 @@ fn measure(server: Option<&str>, plan: &Plan) -> Result<(NetworkLimit, Report), 
     let lost = |error| failed(name, &error);
     let address = net_traffic::reach(name).map_err(lost)?;
     let found = one_connection(address, first, plan).map_err(lost)?;
-    if link::is_loopback(address.ip()) {
+    if network_interface::is_loopback(address.ip()) {
         let title = format!("net: TCP over loopback ({name} is this host), sender on core {first}");
         return Ok(loopback_report(title, &found));
     }

@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
 use ringmain_client::error::is_retriable;
-use ringmain_client::produced::{ProducedPartition, parse_produce_response_with_throttle};
+use ringmain_client::produce_response::{ProducedPartition, parse_produce_response_with_throttle};
 use ringmain_client::{ClientError, ConnectOptions};
 use ringmain_protocol::frame::patch_length;
 use ringmain_protocol::wire::{Reader, WireError, Writer};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::flights::{BatchTracker, SendTime};
+use super::batch_tracker::{BatchTracker, SendTime};
 use super::load::Load;
 use super::pipeline::{Attempt, Pipeline};
 use super::request::{ProduceReply, batch_error};

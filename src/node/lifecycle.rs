@@ -28,7 +28,7 @@ use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_control::balancer::{Balancer, MoveLock};
 use ringmain_control::quorum_thread::QuorumLink;
 use ringmain_control::tiering;
-use ringmain_engine::broker::links::LinkCall;
+use ringmain_engine::broker::admin::links::LinkCall;
 use ringmain_engine::broker::spawn_shards;
 use ringmain_engine::net::connection_quotas::ConnectionQuotas;
 use ringmain_engine::partition::cut_off::Contacts;

@@ -18,7 +18,7 @@ use ringmain_cluster::ControlHandle;
 use ringmain_config::BrokerConfig;
 use ringmain_control::transport::KafkaClient;
 use ringmain_engine::broker::admin::ControllerNode;
-use ringmain_engine::broker::controller_listener::{ADVICE, ControllerRequest};
+use ringmain_engine::broker::admin::controller_listener::{ADVICE, ControllerRequest};
 use ringmain_engine::shard::connections::{Handled, SaslSession, Verdict};
 use ringmain_io::tasks::spawn_blocking;
 use ringmain_observability::rate_limit::RateLimit;

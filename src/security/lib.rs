@@ -1,7 +1,7 @@
 //! Authentication, authorization and quotas.
 //!
 //! Reading order: [`tls`] and [`sasl`] with [`delegation`] (authentication), [`acl`] (authorization), [`quota`],
-//! [`image`] (what the metadata quorum stores of these), [`listener`] and [`node`] (all of it put together), [`trial`]
+//! [`image`] (what the metadata quorum stores of these), [`listener`] and [`node`] (all of it put together), [`dry_run`]
 //! (dry runs of changed settings), [`audit`].
 //!
 //! Deliberately absent: client sockets and Kafka's messages. `net` and `broker` drive what is here.
@@ -10,6 +10,7 @@ pub mod acl;
 pub mod admin_token;
 pub mod audit;
 pub mod delegation;
+pub mod dry_run;
 pub mod image;
 pub mod listener;
 pub mod node;
@@ -18,7 +19,6 @@ pub mod quota;
 pub mod sasl;
 mod substitution;
 pub mod tls;
-pub mod trial;
 
 /// The principal of a connection that has not authenticated.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";

@@ -12,6 +12,7 @@ use rustls::CommonState;
 use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType, Rules};
 use super::admin_token::{self, AdminToken};
 use super::delegation::TokenAuthority;
+use super::dry_run::{ListenerAddresses, Trial};
 use super::image::SecurityImage;
 use super::listener::{CONTROLLER_MECHANISM, ListenerSecurity};
 use super::peer_denials::PeerDenials;
@@ -20,7 +21,6 @@ use super::sasl::credential::{
     ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
 };
 use super::sasl::{CredentialLookup, set_replay_cache_dir};
-use super::trial::{ListenerAddresses, Trial};
 use super::{ANONYMOUS, FetchFailure, SecurityError, audit};
 use ringmain_base::sync::lock;
 use ringmain_config::listeners::security_protocol;

@@ -40,7 +40,7 @@ pub mod waiters;
 pub use aborted::AbortedTransaction;
 pub use batch_view::{BatchFault, BatchView};
 pub use checkpoint::PartitionCheckpoint;
-pub use commit::kept::{SPILL_FILE, read_spill_file};
+pub use commit::spill::{SPILL_FILE, read_spill_file};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
 pub use log::AgeCheck;

@@ -27,7 +27,6 @@
 mod announce;
 mod append;
 mod backlog_reads;
-mod carried;
 mod compaction;
 pub mod copy;
 mod damage;
@@ -42,6 +41,7 @@ mod indexes;
 mod keys;
 pub mod lifecycle;
 mod locate;
+mod maintenance;
 mod member;
 mod moving;
 mod offsets;
@@ -59,8 +59,8 @@ mod tiering;
 mod times;
 mod truncate;
 pub mod unopened;
-mod upkeep;
 mod verify;
+mod wal_only;
 mod write_back;
 mod writer;
 
@@ -89,6 +89,7 @@ use deferring::Deferring;
 use in_flight::InFlight;
 use indexes::pages::IndexPages;
 use indexes::spilling::Spilling;
+use maintenance::Maintenance;
 use recovery::memory::RECOVERY_BYTES_MIN;
 use ringmain_base::limits::{
     DISK_BLOCK_BYTES, INDEX_SAVES_AT_A_TIME, TIME_SEARCHES_AT_A_TIME, WRITERS_AT_A_TIME_MAX,
@@ -100,7 +101,6 @@ use ringmain_io::local::{Notified, Notify, Semaphore};
 use ringmain_observability::snapshot::DiskWrites;
 use segment::Segment;
 use space::Reserve;
-use upkeep::Maintenance;
 
 pub(crate) use self::member::place;
 pub use append::AgeCheck;

@@ -4,11 +4,11 @@
 //! This module knows nothing of topics, their settings, or the messages between cores. The caller says which logs
 //! exist, and synchronises the cores where [`startup`] requires it.
 
-mod awaited;
 mod checkpoints;
 pub mod damaged;
 mod failure;
 mod reading;
+mod retained;
 pub mod salvage;
 mod startup;
 mod unassigned;

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::commit::format::{Entry, EntryKind};
-use super::commit::kept::spill;
+use super::commit::spill::spill;
 use super::error::SALVAGE_ADVICE;
 use super::inventory::{self, RequiredFile};
 use super::names::{

@@ -22,7 +22,7 @@ use rand::seq::SliceRandom;
 use super::Options;
 use super::tally::{Meter, Tally};
 use super::window::{Window, length};
-use ringmain_client::fetched::whole_batches;
+use ringmain_client::fetch_response::whole_batches;
 use ringmain_client::retry::BACKOFF;
 use ringmain_client::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap};
 use ringmain_protocol::batch::BatchHeader;

@@ -13,7 +13,7 @@ use super::format::{Printer, RecordFormat};
 use super::pattern::ReadError;
 use ringmain_client::TopicInfo;
 use ringmain_client::consumer::{Consumer, Event, FetchedBatch, Next, PartitionRange};
-use ringmain_client::fetched::whole_batches;
+use ringmain_client::fetch_response::whole_batches;
 use ringmain_client::share_member::Delivery;
 use ringmain_command::interrupt::{die_of, on_signal};
 use ringmain_command::output::Output;

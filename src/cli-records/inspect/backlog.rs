@@ -10,7 +10,7 @@ use futures_lite::future::block_on;
 
 use ringmain_base::{Offset, ShardId};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
-use ringmain_io::reading_disk::{ReadingDisk, ReadingFile};
+use ringmain_io::read_only_disk::{ReadingDisk, ReadingFile};
 use ringmain_storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
 use ringmain_storage::backlog::startup::BacklogReader;
 use ringmain_storage::backlog::write_back::segments_with_runs;

@@ -4,12 +4,12 @@
 //! The effects of a crash are not damage if the next start can recover from them: batches that are only in a commit
 //! log, and a torn tail that was never acknowledged. Records in the backlog count as part of their segments.
 //!
-//! Reading order: [`folder`] (one partition), [`promise`] (its acknowledged offsets), [`report`].
+//! Reading order: [`folder`] (one partition), [`durable_state`] (its acknowledged offsets), [`report`].
 
+mod durable_state;
 mod folder;
 mod missing;
 mod node_dirs;
-mod promise;
 mod report;
 
 use std::collections::HashMap;
@@ -22,8 +22,8 @@ use indicatif::ProgressBar;
 use super::backlog::{BacklogView, markers};
 use super::holder::holder;
 use super::segment::Finding;
+use durable_state::DurableState;
 use node_dirs::NodeDirs;
-use promise::DurableState;
 pub(crate) use report::Findings;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::placement::shard_of;
@@ -32,7 +32,7 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::identity::{IDENTITY_FILE_NAME, is_one_of_several, read_identity};
 use ringmain_cluster::store::read_image;
 use ringmain_command::Failure;
-use ringmain_io::reading_disk::ReadingDisk;
+use ringmain_io::read_only_disk::ReadingDisk;
 use ringmain_storage::checkpoint::{self, core_dir};
 use ringmain_storage::commit::files::file_paths;
 use ringmain_storage::commit::{ReplayError, replay};

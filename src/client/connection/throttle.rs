@@ -8,7 +8,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::{Client, InFlightRequest};
 use crate::error::ClientError;
-use crate::produced::parse_produce_response_with_throttle;
+use crate::produce_response::parse_produce_response_with_throttle;
 use ringmain_protocol::wire::Reader;
 
 /// Exceeds the number of requests that any caller has in flight.

@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use super::{PARTITION_BYTES_MAX, PartitionRange, Reader};
 use crate::connection::Client;
 use crate::error::ClientError;
-use crate::fetched::{LEADER_FETCH_VERSION, TOPIC_IDS_FROM};
+use crate::fetch_response::{LEADER_FETCH_VERSION, TOPIC_IDS_FROM};
 use crate::topics::topic_name;
 use ringmain_base::TopicId;
 

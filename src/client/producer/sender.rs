@@ -21,7 +21,7 @@ use crate::connection::{Client, InFlightRequest};
 use crate::connector::Connector;
 use crate::error::ClientError;
 use crate::metadata::TopicInfo;
-use crate::produced::{ProducedPartition, parse_produce_response};
+use crate::produce_response::{ProducedPartition, parse_produce_response};
 use crate::retry::{BACKOFF, Retry};
 use crate::topics::topic_name;
 use ringmain_base::compact::CollectCompact;

@@ -9,7 +9,7 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
 
 use super::{FetchLimits, SourceFetch, SourceFetched, fetch_request};
-use crate::fetched::{FetchHead, TOPIC_IDS_FROM};
+use crate::fetch_response::{FetchHead, TOPIC_IDS_FROM};
 use ringmain_base::TopicId;
 
 /// The client's copy of one broker's session state. If the broker grants no session, every request is a full fetch.

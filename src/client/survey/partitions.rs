@@ -15,7 +15,7 @@ use kafka_protocol::protocol::Encodable;
 
 use super::{Found, Gap, Survey};
 use crate::TopicInfo;
-use crate::fetched::{LEADER_FETCH_VERSION, parse_fetch_response};
+use crate::fetch_response::{LEADER_FETCH_VERSION, parse_fetch_response};
 use crate::responses::{read_structs, skip_throttle_time};
 use crate::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name};
 use crate::transactions::{OpenTransaction, read_producers};

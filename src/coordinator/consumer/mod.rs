@@ -13,7 +13,6 @@
 //! the revocation, or has left the group.
 
 pub mod assignors;
-mod census;
 pub mod classic;
 pub mod heartbeat;
 pub mod partitions;
@@ -22,6 +21,7 @@ pub mod reconcile;
 pub mod records;
 mod rights;
 pub mod state;
+mod subscription_counts;
 mod targets;
 pub mod views;
 

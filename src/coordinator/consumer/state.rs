@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
-use super::census::SubscriptionCounts;
 use super::partitions::Partitions;
 use super::patterns::Resolution;
 use super::reconcile::Current;
 use super::records::{AssignmentEpoch, ConsumerRecord, GroupEpoch, Matches, Subscription};
 use super::rights::MemberRights;
+use super::subscription_counts::SubscriptionCounts;
 use crate::Text;
 use crate::group::EventContext;
 use crate::notices::Rebalance;

@@ -18,11 +18,11 @@
 //! becomes empty. After a crash, the group has the state of that record.
 
 pub mod classic;
+pub mod context;
 pub mod joining;
 pub mod members;
 pub mod syncing;
-pub mod turn;
 pub mod views;
 
 pub use classic::{ClassicGroup, State};
-pub use turn::EventContext;
+pub use context::EventContext;

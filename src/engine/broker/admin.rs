@@ -1,5 +1,22 @@
 //! The node access for the handlers of configs, ACLs, users, quotas, features, reassignments and the quorum. These
-//! handlers use no replica, so they run on the [controller listener](super::controller_listener) as well as on a shard.
+//! handlers use no replica, so they run on the [controller listener](controller_listener) as well as on a shard.
+
+pub(crate) mod acls;
+pub mod configs;
+pub mod controller_listener;
+pub(crate) mod delegation_tokens;
+pub mod elect_leaders;
+pub mod features;
+pub mod links;
+pub mod log_dirs;
+pub(crate) mod mutation_quota;
+pub(crate) mod quorum;
+pub mod quotas;
+pub mod reassignments;
+pub mod security_changes;
+pub mod topics;
+pub(crate) mod unregister_controller;
+pub(crate) mod users;
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -14,11 +14,13 @@ use kafka_protocol::messages::{self as api, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use ringmain_base::log::error;
 
+use super::admin::{features, unregister_controller};
 use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
 use super::context::RequestContext;
+use super::groups::members;
 use super::throttling::Meter;
-use super::{Broker, features, fetch, members, produce, share, telemetry, unregister_controller};
+use super::{Broker, fetch, produce, share, telemetry};
 use crate::net::connection::ServiceState;
 use crate::net::{
     ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service,
@@ -120,7 +122,10 @@ impl BrokerService {
         let Some(api) = versions::find(header.api_key) else {
             if header.api_key == ringmain_protocol::link::LINK_API_KEY {
                 return done(
-                    Box::pin(super::links::handle(&self.0, connection, &header, frame)).await,
+                    Box::pin(super::admin::links::handle(
+                        &self.0, connection, &header, frame,
+                    ))
+                    .await,
                 );
             }
             if header.api_key == unregister_controller::API_KEY {

@@ -3,7 +3,7 @@
 pub use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
-use super::fetch_session::SessionError;
+use super::fetch::fetch_session::SessionError;
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::{AppendFailure, CommitError};
 use crate::partition::share::sessions::SessionError as ShareSessionError;

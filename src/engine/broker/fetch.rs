@@ -7,10 +7,12 @@
 //! A fetch visits only the *due* partitions: those that have changed or on which the consumer is behind. If it has less
 //! than `min_bytes`, it waits without holding records until an owner reports a change or `max_wait_ms` expires.
 
+pub mod fetch_session;
 mod loads;
 mod next_response;
 mod part;
 mod reading;
+pub(crate) mod replica_selector;
 pub(super) mod resolution;
 mod response;
 
@@ -23,20 +25,20 @@ use std::time::{Duration, Instant};
 use futures_lite::future::or;
 use futures_util::FutureExt;
 
+use super::Broker;
 use super::authorization::records::Fetcher;
 use super::context::RequestContext;
 use super::cut_off::refuse_cut_off;
 use super::dispatch::BrokerOutcome;
 use super::errors::ResponseError;
-use super::fetch_session::kept::SessionlessCache;
-use super::fetch_session::{
-    FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
-};
-use super::{Broker, replica_selector};
 use crate::net::unsent::RecordMemory;
 use crate::net::{Outcome, ReplyCharge};
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
+use fetch_session::sessionless::SessionlessCache;
+use fetch_session::{
+    FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
+};
 pub(super) use part::Part;
 use resolution::Access;
 use ringmain_base::limits::FETCH_RESPONSE_BYTES_MAX;

@@ -1,5 +1,10 @@
 //! FindCoordinator, ListGroups, DescribeGroups and DeleteGroups.
 
+pub mod consumers;
+pub mod group_offsets;
+pub mod members;
+pub(crate) mod topic_ids;
+
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;

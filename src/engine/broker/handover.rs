@@ -1,7 +1,7 @@
 //! The broker's part in moving a connection to another core: counting its traffic, and handing over its fetch sessions and software name.
 
 use super::Broker;
-use super::fetch_session::{DetachedSessions, NO_SESSION};
+use super::fetch::fetch_session::{DetachedSessions, NO_SESSION};
 use crate::net::connection::ServiceState;
 use crate::net::usage::ConnectionUsage;
 use crate::shard::messages::PartitionKey;

@@ -176,7 +176,7 @@ async fn describe_wanted(
     if !create {
         return failed(ResponseError::UnknownTopicOrPartition, Some(name));
     }
-    let created = super::mutation_quota::auto_create(broker, context, &name).await;
+    let created = super::admin::mutation_quota::auto_create(broker, context, &name).await;
     if created == Ok(true) {
         context.audit_change(format_args!(
             "created topic {} automatically",

@@ -8,48 +8,23 @@
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
 
-mod acls;
 pub mod admin;
 mod authorization;
-pub mod committed;
-pub mod configs;
-pub mod consumers;
 pub mod context;
-pub mod controller_listener;
 mod cut_off;
-mod delegation_tokens;
 pub mod dispatch;
 pub mod errors;
-pub mod features;
 pub mod fetch;
-pub mod fetch_session;
 pub mod groups;
 mod handover;
-pub mod links;
-pub mod log_dirs;
-pub mod markers;
-pub mod members;
 pub mod metadata;
-mod mutation_quota;
 pub mod offsets;
 pub mod produce;
-pub mod producer_ids;
-mod quorum;
-pub mod quotas;
-pub mod reassignments;
 mod redirects;
-mod replica_selector;
-pub mod replicas;
-pub mod security_changes;
 mod share;
 mod telemetry;
 mod throttling;
-mod topic_ids;
-pub mod topics;
-pub mod transactional_offsets;
 pub mod transactions;
-mod unregister_controller;
-mod users;
 mod view;
 
 use std::cell::RefCell;
@@ -60,9 +35,10 @@ use std::sync::Arc;
 use crate::partition::admission::early::EarlyBatches;
 use crate::shard::messages::PartitionKey;
 use crate::shard::{ClusterLink, Shard, Shards, ShardsSetup};
-use fetch_session::FetchSessionCache;
-use fetch_session::kept::SessionlessCache;
-use producer_ids::ProducerIds;
+use admin::links;
+use fetch::fetch_session;
+use fetch::fetch_session::FetchSessionCache;
+use fetch::fetch_session::sessionless::SessionlessCache;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{NodeId, PartitionIndex};
 use ringmain_cluster::{ControlHandle, MetadataImage, TopicImage};
@@ -71,6 +47,7 @@ use ringmain_io::executor::ExecutorError;
 use ringmain_io::local::Semaphore;
 use ringmain_protocol::fetch::TopicRef;
 use ringmain_security::acl::{Authorizer, Rules};
+use transactions::producer_ids::ProducerIds;
 use view::ClusterView;
 
 /// Starts a node's shards, each with a broker for every listener.

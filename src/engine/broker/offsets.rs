@@ -24,11 +24,11 @@ use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
 use crate::partition::{EpochEnd, ListedOffset, PartitionError};
 use crate::shard::calls::PartitionCall;
-use crate::shard::commits::deadline_after;
 use crate::shard::messages::{EpochEndQuery, ListOffsetsQuery};
 use crate::shard::offsets::{
     DeleteRecords, EndOfEpochs, EndOfRemoteEpochs, ListOffsets, SearchTiers,
 };
+use crate::shard::produce::commits::deadline_after;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_cluster::controller::schemas;
 
@@ -241,8 +241,9 @@ pub async fn delete_records(
     const HIGH_WATERMARK: i64 = -1;
     let deadline = deadline_after(request.timeout_ms);
     let image = broker.image();
-    let is_protected =
-        |name: &str| super::links::is_mirror(&image, name) || schemas::is_protected(&image, name);
+    let is_protected = |name: &str| {
+        super::admin::links::is_mirror(&image, name) || schemas::is_protected(&image, name)
+    };
     let mut queries = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {

@@ -17,12 +17,12 @@ use crate::net::{Frame, Outcome, Reply, ReplyCharge, Started};
 use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::AppendFailure;
 use crate::partition::{PartitionError, Produced};
-use crate::shard::commits::deadline_after;
 use crate::shard::messages::ProduceItem;
+use crate::shard::produce::commits::deadline_after;
 use crate::shard::produce::{Produce, Producing, RequestState};
 use crate::shard::registry_link::TopicWriter;
+use ringmain_base::free_list::{FreeList, capacity_bytes};
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
-use ringmain_base::spares::{FreeList, capacity_bytes};
 use ringmain_base::{Offset, TimestampMs, TopicId};
 use ringmain_coordinator::Text;
 use ringmain_io::executor;
@@ -148,7 +148,7 @@ fn admit(
         if refusal.is_none() && known.is_some_and(|it| *it.name == *SCHEMAS_TOPIC) {
             note_schemas_writer(broker, context, header);
         }
-        let as_mirror = known.and_then(|it| super::links::produce_refusal(&image, it.id));
+        let as_mirror = known.and_then(|it| super::admin::links::produce_refusal(&image, it.id));
         response.partitions.reserve_exact(topic.partitions.len());
         for partition in topic.partitions.drain(..) {
             let index = partition.index;

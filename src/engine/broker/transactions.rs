@@ -1,6 +1,10 @@
 //! InitProducerId with a transactional id, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, DescribeTransactions and
 //! ListTransactions.
 
+pub mod markers;
+pub mod producer_ids;
+pub mod transactional_offsets;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -19,9 +23,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
-use super::producer_ids::{next_id, session_of};
+use crate::shard::coordinators::patterns;
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
-use crate::shard::patterns;
+use producer_ids::{next_id, session_of};
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use ringmain_coordinator::Text;

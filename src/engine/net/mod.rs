@@ -34,4 +34,4 @@ pub use reply::{Reply, SentBytes};
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
 
 /// The network interface behind a listener's address.
-pub use ringmain_io::link::Link;
+pub use ringmain_io::network_interface::Link;

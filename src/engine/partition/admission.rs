@@ -8,7 +8,7 @@
 //! until the first one is retried.
 
 pub mod early;
-pub(crate) mod gaps;
+pub(crate) mod sequence_gaps;
 #[cfg(test)]
 mod tests;
 pub(crate) mod truncated;
@@ -71,7 +71,7 @@ pub struct Admission {
     /// Whether the budget was ever exceeded. Until it is, every recovered producer may be one that was admitted, whose
     /// state a retry may need.
     was_exceeded: bool,
-    pub(crate) gaps: gaps::SequenceGaps,
+    pub(crate) gaps: sequence_gaps::SequenceGaps,
 }
 
 impl Admission {

@@ -29,12 +29,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::derived_state::Replayed;
 use super::epochs::{EpochEnd, LeaderEpochs};
 use super::error::{PartitionError, StorageError};
 use super::list_offsets::{self, ListedOffset, Plan};
 use super::producers::ActiveProducer;
 use super::producers::expiry::ReplayBound;
-use super::replayed::Replayed;
 use super::state::{Assignment, FetchRange, Isolation, LogRange, PartitionState};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
 use ringmain_config::TopicConfig;

@@ -21,6 +21,8 @@
 //! Several cores may move sets at the same time. An old owner applies no image meanwhile, so a deletion finds each
 //! partition on one of the two cores. Shutdown must let the moves finish before it stops the shards.
 
+pub(crate) mod moving;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,5 +1,14 @@
 //! The background tasks of a core's replicas, and their shutdown.
 
+pub mod compaction;
+pub(crate) mod high_watermarks;
+pub(crate) mod offsets_file;
+pub(crate) mod producers;
+pub(crate) mod repair;
+pub(crate) mod replication;
+pub(crate) mod retention;
+pub(crate) mod tiered;
+
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,12 +17,12 @@ use std::time::Duration;
 use futures_lite::future::{or, zip};
 use ringmain_base::log::info;
 
-use super::catching_up::run_catch_up;
-use super::compaction::{DiskShare, run_compaction};
 use super::core::Core;
 use super::dir_moves::run_disk_moves;
-use super::removal::run_retention;
+use super::metadata::catching_up::run_catch_up;
 use super::{ReplicaManager, store};
+use compaction::{DiskShare, run_compaction};
+use retention::run_retention;
 use ringmain_base::TimestampMs;
 use ringmain_config::BrokerConfig;
 use ringmain_io::local::Permit;

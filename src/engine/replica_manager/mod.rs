@@ -16,49 +16,33 @@
 //! Deliberately absent: threads, mailboxes and sockets.
 
 pub(crate) mod budgets;
-mod catching_up;
-pub mod compaction;
 pub mod coordinators;
 pub mod core;
 pub mod core_moves;
 mod dir_moves;
-mod dropping;
 pub(crate) mod events;
-mod failure;
-mod high_watermarks;
 pub mod hooks;
-mod maintenance;
+pub mod maintenance;
+pub(crate) mod metadata;
 pub(crate) mod metrics;
-mod moving;
-mod offsets_file;
-mod opening;
-mod postponed;
-mod producers;
 pub mod reads;
-pub(crate) mod removal;
-mod repair;
-mod replication;
-mod roles;
 pub mod routes;
-mod settings;
 pub mod share;
-mod space;
 pub mod startup;
 mod store;
-pub mod sweep;
-mod tiered;
-pub mod unfinished_moves;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::partition::derived_state::Replayed;
 use crate::partition::admission::Admission;
-use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::routes::Routes;
-use failure::{FailedReplicas, FailureScan};
+use maintenance::producers;
+use maintenance::replication;
+use maintenance::tiered::TieredKeys;
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_cluster::reports::Incarnation;
 use ringmain_cluster::{MetadataImage, TopicImage};
@@ -78,9 +62,9 @@ use ringmain_storage::log_manager::{LogOwner, Slot};
 use startup::StoreSetup;
 pub use store::Store;
 use store::StoreList;
-use tiered::TieredKeys;
+use store::failure::{FailedReplicas, FailureScan};
 
-pub use settings::broker_config;
+pub use metadata::settings::broker_config;
 
 impl<D: Disk> LogOwner<D> for Partition<D> {
     type Derived = Replayed;

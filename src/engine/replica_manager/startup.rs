@@ -1,11 +1,14 @@
 //! Reads what the last run left in a shard's data directories, and creates a log store for each.
 
+pub mod sweep;
+pub mod unfinished_moves;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::compaction::DiskShare;
+use super::maintenance::compaction::DiskShare;
 use super::store::BacklogRule;
 use super::{ManagerParts, ReplicaManager, Store};
 use crate::partition::repair::folders_of;

@@ -1,6 +1,9 @@
 //! A log store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions.
 //! A shard has one log store, or one for each of its disks if there are more disks than cores.
 
+pub(crate) mod failure;
+pub(crate) mod space;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -10,9 +13,9 @@ use std::time::Duration;
 
 use ringmain_base::log::warn;
 
-use super::offsets_file::OffsetsFile;
-use super::postponed::Postponed;
-use super::removal::PendingDeletions;
+use super::maintenance::offsets_file::OffsetsFile;
+use super::maintenance::retention::PendingDeletions;
+use super::metadata::postponed::Postponed;
 use super::{OTHER_RESERVE_BYTES, Replica, ReplicaManager};
 use crate::partition::repair::Repairs;
 use ringmain_base::placement;

@@ -3,8 +3,12 @@
 //! offsets after a loss of records.
 
 mod lag;
+pub mod markers;
+pub(crate) mod patterns;
 mod rewinds;
 mod subscriptions;
+pub(crate) mod verification;
+pub(crate) mod watermarks;
 
 pub use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 pub use crate::replica_manager::coordinators::partition_of_group;

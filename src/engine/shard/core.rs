@@ -6,7 +6,6 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::appends::AppendQueues;
 use super::calls::{Jobs, Lane, Pending};
 use super::connections::Acceptors;
 use super::coordinators::{
@@ -15,11 +14,12 @@ use super::coordinators::{
 use super::layout::Layout;
 use super::mailbox::Router;
 use super::messages::{PartitionKey, Replicas, ShardCosts};
-use super::openings::PendingVerifications;
 use super::produce::Produces;
+use super::produce::appends::AppendQueues;
+use super::produce::pending_verifications::PendingVerifications;
+use super::produce::schema_checks::AllowedIds;
 use super::registry_link::RegistryLink;
 use super::replication::Peers;
-use super::schema_checks::AllowedIds;
 use super::tiering::{ShardHost, TierLink};
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::partition::tier::Tiering;

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::calls::{Lane, PartitionCall, Pending, Replies};
+use super::coordinators::watermarks::query_leaders;
 use super::coordinators::{OFFSETS_TOPIC, partition_of_group};
 use super::core::{Shard, TakeRequest};
 use super::messages::{PartitionKey, ShardDisk};
 use super::offsets::Inspect;
 use super::replication::messages::{PeerRequest, PeerResponse};
 use super::runtime::ShardsHandle;
-use super::watermarks::query_leaders;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;

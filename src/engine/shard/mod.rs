@@ -12,43 +12,32 @@
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the data path.
 
-mod appends;
 pub mod calls;
-pub(crate) mod commits;
-mod conditional_appends;
 pub mod connections;
-mod contacts;
 pub mod coordinators;
 pub mod core;
-pub(crate) mod follower_reads;
 mod handle;
 mod layout;
 pub mod mailbox;
-pub mod markers;
 pub mod messages;
 pub mod mirrors;
 pub(crate) mod offsets;
-pub mod openings;
 pub mod packing;
-pub(crate) mod patterns;
 pub(crate) mod produce;
 pub mod reads;
 pub mod registry_link;
 mod replicas;
 mod replication;
 pub mod runtime;
-mod schema_checks;
 pub mod share;
 mod snapshots;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod tiering;
-mod verification;
-pub(crate) mod watermarks;
 
 pub use crate::replica_manager::broker_config;
-pub use contacts::SharedQuorumContact;
 pub use core::Shard;
+pub use replication::contacts::SharedQuorumContact;
 pub use replication::{ClusterLink, status::ReplicaLag};
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 

@@ -6,6 +6,12 @@
 //!
 //! A request has no task, and its memory is reused. One task on each core waits for the commits of all parts.
 
+pub(crate) mod appends;
+pub(crate) mod commits;
+pub(crate) mod conditional_appends;
+pub mod pending_verifications;
+pub(crate) mod schema_checks;
+
 use std::cell::{OnceCell, Ref, RefCell};
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
@@ -14,7 +20,6 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use super::appends::{Appended, Appending};
 use super::calls::{Job, Lane};
 use super::core::Shard;
 use super::messages::ProduceItem;
@@ -23,7 +28,8 @@ use crate::partition::replica::commit::AppendFailure;
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{PartitionError, Produced};
 use crate::replica_manager::Store;
-use ringmain_base::spares::{FreeList, capacity_bytes};
+use appends::{Appended, Appending};
+use ringmain_base::free_list::{FreeList, capacity_bytes};
 use ringmain_base::{PartitionKey, ShardId, TimestampMs};
 use ringmain_coordinator::Text;
 use ringmain_io::executor;

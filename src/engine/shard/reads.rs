@@ -1,5 +1,7 @@
 //! The reads of consumers, on the cores that own the partitions.
 
+pub(crate) mod follower_reads;
+
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -9,11 +9,11 @@ use ringmain_base::log::{info, warn};
 use super::connections::{
     Acceptor, ConnectionSlots, Connections, ConsoleServer, refuse_until_registered,
 };
+use super::coordinators::markers::send_markers;
 use super::coordinators::{publish_lag, run_rewinds};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
-use super::markers::send_markers;
 use super::messages::{CoordinatorReply, Replicas, Request, ShardDisk};
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
@@ -21,9 +21,9 @@ use super::tiering::run_shard_tiering;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::replica_manager::ManagerParts;
-use crate::replica_manager::compaction::DiskShare;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::hooks::DefaultHooks;
+use crate::replica_manager::maintenance::compaction::DiskShare;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use ringmain_base::ShardId;
 use ringmain_cluster::MetadataImage;

@@ -9,7 +9,7 @@ use crate::admin::tier::restore::{RestoredSchemas, SchemasRequest};
 use ringmain_base::memory::Reservation;
 use ringmain_base::text::printable;
 use ringmain_client::error::error_name;
-use ringmain_client::fetched::whole_batches;
+use ringmain_client::fetch_response::whole_batches;
 use ringmain_client::source::{FetchLimits, SourceFetch};
 use ringmain_client::topics::{EARLIEST, LATEST};
 use ringmain_client::{ClientError, Cluster};

@@ -15,7 +15,7 @@ use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
 use super::Call;
-use super::bell::CrossThreadWaker;
+use super::cross_thread_waker::CrossThreadWaker;
 use super::reactor::{Completion, DiskQueue, Reactor, SubmitStats};
 use crate::memlock;
 use crate::thread_pool::ThreadPool;

@@ -17,10 +17,10 @@ use ringmain_cluster::identity::{
 };
 use ringmain_cluster::store::{RealFiles, remedy_for};
 use ringmain_config::{BrokerConfig, format_cores};
-use ringmain_engine::replica_manager::sweep::{
+use ringmain_engine::replica_manager::startup::sweep::{
     attempt, mark_dropped, put_second_copies_aside, put_unowned_aside, sweep_data_dir,
 };
-use ringmain_engine::replica_manager::unfinished_moves;
+use ringmain_engine::replica_manager::startup::unfinished_moves;
 use ringmain_engine::shard::broker_config;
 use ringmain_io::device::within;
 use ringmain_io::disk::Space;

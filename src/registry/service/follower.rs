@@ -14,7 +14,7 @@ use ringmain_base::sync::lock;
 use ringmain_base::text::printable;
 use ringmain_client::Client;
 use ringmain_client::error::error_name;
-use ringmain_client::fetched::whole_batches;
+use ringmain_client::fetch_response::whole_batches;
 use ringmain_client::source::{FetchLimits, SourceFetch, SourceFetched};
 use ringmain_client::topics::EARLIEST;
 use ringmain_observability::rate_limit::RateLimit;

@@ -1,18 +1,18 @@
 //! This node's recent history, for the console's charts.
 //!
 //! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`], [`topics`], [`lag`] and [`volume`] (what is kept),
-//! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured) and
+//! [`query`] and [`responses`] (how it is read), [`limits`] (what `ringmain bench` measured) and
 //! [`hardware`] (which limits apply).
 //!
 //! Samples are aligned to the wall clock, so that those of several nodes add up. Nothing is stored on disk.
 
-mod answer;
 mod hardware;
 mod hot;
 pub mod io_classes;
 mod lag;
 pub mod limits;
 pub mod query;
+mod responses;
 mod sampler;
 mod series;
 mod topics;
@@ -23,10 +23,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-pub use answer::{answer, latency_bounds_seconds};
 pub use hot::HOTTEST_PER_CORE;
 pub use lag::{LAG_POINTS, LAG_STEP_MS};
 pub use query::{Query, QueryResponse};
+pub use responses::{answer, latency_bounds_seconds};
 pub use sampler::sample;
 pub use topics::{TOPIC_SECONDS, TOPIC_STEP_MS};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::answer::total_lag;
+use super::responses::total_lag;
 use super::series::{CoreSample, CoreShares, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, hardware, volume};
 use crate::AdminState;

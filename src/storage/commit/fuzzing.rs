@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::LoggedEntries;
-use super::replay::remains::Remains;
+use super::replay::salvaged::Remains;
 use crate::checkpoint::MergedCheckpoint;
 use ringmain_io::disk::Disk;
 

@@ -3,7 +3,7 @@
 //! their segments later, in large writes.
 //!
 //! Reading order: the on-disk format ([`format`]), the files ([`files`]), the running log ([`log`]), and recovery
-//! ([`replay`], and [`kept`] for entries that cannot be applied yet). Under overload ([`pressure`]), a second lane
+//! ([`replay`], and [`spill`] for entries that cannot be applied yet). Under overload ([`pressure`]), a second lane
 //! writes large runs of batches to the [backlog](super::backlog), where they stay.
 //!
 //! ```text
@@ -23,10 +23,10 @@ pub mod files;
 pub mod format;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-pub mod kept;
 pub mod log;
 mod pressure;
 pub mod replay;
+pub mod spill;
 
 pub use log::{CommitLog, CommitMember, Group};
 pub use replay::{LoggedEntries, ReplayError};

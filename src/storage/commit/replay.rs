@@ -26,7 +26,7 @@ use ringmain_base::{PartitionIndex, ShardId, TopicId};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use shared::SharedLogs;
 
-pub(crate) mod remains;
+pub(crate) mod salvaged;
 pub(crate) mod shared;
 pub(crate) mod survey;
 #[cfg(test)]

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use super::carried::FORMER_FILES;
 use super::deferring::Deferring;
+use super::wal_only::FORMER_FILES;
 use super::{BLOCK, CommitState, Condition, LogIdentity, LogInner, LogState, Mark, Route};
 use crate::backlog::BacklogFile;
 use crate::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};

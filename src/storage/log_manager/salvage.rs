@@ -11,7 +11,7 @@ use crate::BatchView;
 use crate::checkpoint::{MergedCheckpoint, PartitionCheckpoint};
 use crate::commit::ReplayError;
 use crate::commit::format::EntryKind;
-use crate::commit::replay::remains::Remains;
+use crate::commit::replay::salvaged::Remains;
 use crate::error::{SALVAGE_ADVICE, is_unreadable};
 use crate::names::{FileKind, file_name};
 use crate::partition_files::{PARTITION_METADATA, encode_partition_metadata, replace_file};

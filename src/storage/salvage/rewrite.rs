@@ -11,7 +11,7 @@ use super::merge::{Epochs, merge};
 use super::transactions::Hole;
 use super::{Finding, GIVEN_UP_SEQUENCE, Replica, SEGMENT_OFFSETS_MAX, Salvage, aside_prefix};
 use crate::BatchView;
-use crate::commit::kept::{SPILL_FILE, append_to_spill_file};
+use crate::commit::spill::{SPILL_FILE, append_to_spill_file};
 use crate::log::Output;
 use crate::log::recovery::folder::Folder;
 use crate::log_manager::salvage::INCOMPLETE;

@@ -14,7 +14,7 @@ use crate::backlog::segment::SegmentBacklog;
 use crate::backlog::{MarkerId, Span};
 use crate::commit::LoggedEntries;
 use crate::commit::format::{Entry, EntryKind};
-use crate::commit::kept::SPILL_FILE;
+use crate::commit::spill::SPILL_FILE;
 use crate::log::recovery::folder::Folder;
 use crate::log_manager::salvage::{AFTER_DAMAGE, INCOMPLETE};
 use crate::names::{FileKind, file_name};

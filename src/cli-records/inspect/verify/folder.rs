@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use futures_lite::future::block_on;
 
 use super::Verification;
-use super::promise::DurableState;
+use super::durable_state::DurableState;
 use crate::inspect::backlog::SegmentView;
 use crate::inspect::segment::{Epochs, Expected, Gap, Tail, Walked, walk_segment};
 use ringmain_base::Offset;

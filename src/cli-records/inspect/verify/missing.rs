@@ -10,7 +10,7 @@ use super::{DurableStates, Verification};
 use ringmain_base::{Offset, PartitionIndex, PartitionKey};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::disk::Disk;
-use ringmain_io::reading_disk::ReadingDisk;
+use ringmain_io::read_only_disk::ReadingDisk;
 use ringmain_storage::backlog::missing::LogOutline;
 use ringmain_storage::backlog::segment::parse_marker_name;
 use ringmain_storage::names::{FileKind, file_name};

@@ -21,7 +21,7 @@ use ringmain_client::metadata::BrokerInfo;
 use ringmain_client::{Cluster, TopicInfo};
 use ringmain_command::{AdminClient, ConnectArgs, Failure};
 use ringmain_io::cgroup::CpuQuota;
-use ringmain_io::link;
+use ringmain_io::network_interface;
 use ringmain_loadgen::meter::find_listener;
 use ringmain_loadgen::resources::read_threads;
 
@@ -167,7 +167,8 @@ fn resolve(address: &str) -> Option<std::net::SocketAddr> {
 }
 
 fn inspect_node(broker: &BrokerInfo, cluster: &mut Cluster, given_pid: Option<u32>) -> NodeSetup {
-    let is_loopback = resolve(&broker.address).is_some_and(|it| link::is_loopback(it.ip()));
+    let is_loopback =
+        resolve(&broker.address).is_some_and(|it| network_interface::is_loopback(it.ip()));
     let host = host_of(&broker.address).unwrap_or(&broker.address);
     // This request needs an ACL that a user of the topic may lack.
     let dirs = cluster

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{AdminCall, AdminRule, CLUSTER_DENIED, Call, Rule, message};
-use crate::broker::{features, log_dirs, quorum, reassignments, replicas};
+use crate::broker::admin::{elect_leaders, features, log_dirs, quorum, reassignments};
 use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{Alter, Describe};
 use ringmain_security::acl::ResourceType::Cluster;
@@ -72,7 +72,7 @@ impl AdminRule for ElectLeadersRequest {
             "unclean"
         };
         let mut response = match call.context.authorize(Alter, Cluster, CLUSTER) {
-            true => replicas::hold_elections(call.broker, self).await,
+            true => elect_leaders::hold_elections(call.broker, self).await,
             false => refuse_elections(self),
         };
         for topic in &response.replica_election_results {

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::{AdminCall, AdminRule, CLUSTER_DENIED, message};
-use crate::broker::configs::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use crate::broker::admin::configs::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
 use crate::broker::repeated;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{Call, Rule};
-use crate::broker::delegation_tokens::{self as tokens, authority};
+use crate::broker::admin::delegation_tokens::{self as tokens, authority};
 use crate::broker::errors::{ResponseError, text};
 use ringmain_io::executor::yield_if_needed;
 use ringmain_security::ANONYMOUS;

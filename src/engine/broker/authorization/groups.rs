@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct, message};
-use crate::broker::{consumers, groups};
+use crate::broker::groups::{self, consumers};
 use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{ClusterAction, Delete, Describe};
 use ringmain_security::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};

@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, message};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
-use crate::broker::{consumers, members};
+use crate::broker::groups::{consumers, members};
 use ringmain_security::acl::Operation::{Describe, Read};
 use ringmain_security::acl::ResourceType::{Group, Topic};
 

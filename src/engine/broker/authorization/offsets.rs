@@ -26,8 +26,9 @@ use uuid::Uuid;
 
 use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct};
 use crate::broker::errors::ResponseError;
-use crate::broker::topic_ids::TopicIds;
-use crate::broker::{committed, transactional_offsets};
+use crate::broker::groups::group_offsets;
+use crate::broker::groups::topic_ids::TopicIds;
+use crate::broker::transactions::transactional_offsets;
 use ringmain_base::Offset;
 use ringmain_cluster::MetadataImage;
 use ringmain_protocol::transcode::set_added_field;
@@ -68,7 +69,7 @@ impl Rule for OffsetCommitRequest {
                 let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
                 // There was no await since the ids were resolved, so the commit uses the same metadata.
                 let mut response =
-                    committed::offset_commit(call.broker, call.version(), self).await;
+                    group_offsets::offset_commit(call.broker, call.version(), self).await;
                 response.topics.extend(refuse(denied, TOPIC_DENIED));
                 response.topics.extend(refuse(unknown, UNKNOWN_ID));
                 response
@@ -168,7 +169,7 @@ async fn fetch_of_one_group(
     }
     let named = request.topics.as_mut();
     let denied = named.map(|topics| context.take_denied(Describe, Topic, topics, |it| &it.name));
-    let mut response = committed::offset_fetch(call.broker, call.version(), request).await;
+    let mut response = group_offsets::offset_fetch(call.broker, call.version(), request).await;
     let topics = &mut response.topics;
     match denied {
         None => topics.retain(|it| context.allows(Describe, Topic, &it.name)),
@@ -193,7 +194,7 @@ async fn fetch_of_groups(mut request: OffsetFetchRequest, call: Call<'_>) -> Off
         Some(refuse_fetch(denied, TOPIC_DENIED).chain(refuse_fetch(unknown, UNKNOWN_ID)))
     });
     let refused_topics: Vec<_> = refused_topics.collect();
-    let mut response = committed::offset_fetch(call.broker, call.version(), request).await;
+    let mut response = group_offsets::offset_fetch(call.broker, call.version(), request).await;
     let image = call.broker.image();
     for (group, refused) in response.groups.iter_mut().zip(refused_topics) {
         let (topics, is_named) = (&mut group.topics, refused.is_some());
@@ -266,7 +267,7 @@ impl Rule for OffsetDeleteRequest {
         }
         let denied = context.take_denied(Read, Topic, &mut self.topics, |it| &it.name);
         let group = shorten(&self.group_id);
-        let mut response = committed::offset_delete(call.broker, self).await;
+        let mut response = group_offsets::offset_delete(call.broker, self).await;
         if response.error_code != 0 {
             return response;
         }

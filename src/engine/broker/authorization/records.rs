@@ -17,7 +17,8 @@ use kafka_protocol::messages::{
 use super::{Call, Rule, TOPIC_DENIED, message};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
-use crate::broker::{offsets, producer_ids};
+use crate::broker::offsets;
+use crate::broker::transactions::producer_ids;
 use ringmain_base::Offset;
 use ringmain_cluster::TopicImage;
 use ringmain_cluster::controller::validate_topic_name;

@@ -3,8 +3,8 @@
 use kafka_protocol::messages::{self as api, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::{AdminCall, AdminRule, Call, Rule};
+use crate::broker::admin::{acls, quotas, users};
 use crate::broker::errors::ResponseError;
-use crate::broker::{acls, quotas, users};
 
 /// A listener with SASL handles this request before dispatch.
 impl Rule for SaslHandshakeRequest {

@@ -12,9 +12,9 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::{Call, Rule, TOPIC_DENIED, distinct, message};
+use crate::broker::admin::{mutation_quota, reassignments};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::{ResponseError, text};
-use crate::broker::{mutation_quota, reassignments};
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::MetadataImage;

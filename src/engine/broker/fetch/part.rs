@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::fetch_session::Session;
 use crate::broker::errors::ResponseError;
-use crate::broker::fetch_session::Session;
 use crate::partition::EpochEnd;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::consumers::watch_set::{Position, Status};
@@ -15,7 +15,7 @@ use ringmain_base::NodeId;
 /// The result of a read, or its error code.
 pub(super) type Found = Result<CountedRead, ResponseError>;
 
-pub(in crate::broker) struct Part {
+pub(crate) struct Part {
     /// The partition's slot in the session.
     pub slot: Slot,
     /// `None` if the partition does not exist, or the caller may not read it.

@@ -2,9 +2,9 @@
 
 use futures_lite::future::or;
 
+use super::fetch_session::SessionError;
 use super::{Fetch, Part};
 use crate::broker::errors::{ResponseError, partition_code};
-use crate::broker::fetch_session::SessionError;
 use crate::net::unsent::RecordMemory;
 use crate::partition::PartitionError;
 use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds, is_worth_reading};

@@ -4,10 +4,10 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use super::fetch_session::{FetchPartition, Session};
 use crate::broker::authorization::records::{FetchCheck, Fetcher};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
-use crate::broker::fetch_session::{FetchPartition, Session};
 use crate::broker::key_of;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
@@ -21,7 +21,7 @@ const OFFSETS_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The properties of a request that decide whether and how its partitions are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::broker) struct Access {
+pub(crate) struct Access {
     pub fetcher: Fetcher,
     pub isolation: Isolation,
     pub is_debugging: bool,
@@ -34,7 +34,7 @@ pub(in crate::broker) struct Access {
 
 /// The inputs that a session's [`Target`]s depend on.
 #[derive(Debug)]
-pub(in crate::broker) struct Resolution {
+pub(crate) struct Resolution {
     image_version: i64,
     principal: Box<str>,
     address: IpAddr,
@@ -43,7 +43,7 @@ pub(in crate::broker) struct Resolution {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::broker) struct Target {
+pub(crate) struct Target {
     pub key: PartitionKey,
     /// If set, every fetch calls the owner, because the consumer may need a redirect even though the log has not
     /// changed.

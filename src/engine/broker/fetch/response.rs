@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::fetch_session::{
+    FetchOutcome, FetchPartition, Session, SessionError, TOPIC_ID_VERSION_MIN,
+};
 use super::part::Found;
 use super::{Fetch, Part};
 use crate::broker::dispatch::BrokerOutcome;
 use crate::broker::errors::{ResponseError, session_code};
-use crate::broker::fetch_session::{
-    FetchOutcome, FetchPartition, Session, SessionError, TOPIC_ID_VERSION_MIN,
-};
 use crate::broker::redirects::Redirects;
 use crate::net::{Outcome, Reply, ReplyCharge};
 use crate::partition::consumers::watch_set::Status;

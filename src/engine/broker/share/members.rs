@@ -11,7 +11,7 @@ use super::{Refusal, check_member_id, invalid, refusal, store_feature};
 use crate::broker::Broker;
 use crate::broker::authorization::Call;
 use crate::broker::errors::text;
-use crate::broker::members::{client_host, owned};
+use crate::broker::groups::members::{client_host, owned};
 use crate::replica_manager::share::ShareHost;
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::consumer::Partitions;

@@ -19,10 +19,10 @@ use kafka_protocol::messages::{
 
 use super::{Refusal, refusal, store_feature};
 use crate::broker::errors::{ResponseError, text};
-use crate::broker::members::owned;
+use crate::broker::groups::members::owned;
 use crate::broker::{Broker, key_of};
+use crate::shard::coordinators::watermarks::query_leaders;
 use crate::shard::messages::PartitionKey;
-use crate::shard::watermarks::query_leaders;
 use ringmain_base::{NodeId, Offset};
 use ringmain_coordinator::GroupError;
 use ringmain_coordinator::share::messages::Position;

@@ -2,10 +2,10 @@
 //!
 //! **Invariant:** the cluster link writes only in epochs below [`PROMOTED_EPOCH`], and clients only from that epoch on.
 
+use crate::partition::derived_state::GAP_COORDINATOR_EPOCH;
 use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::producers::RememberedBatch;
-use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
 use crate::partition::replica::commit::{CommitTarget, CommitWait};
 use crate::partition::replica::{Partition, bytes_of};
 use crate::partition::{PartitionError, StorageError};

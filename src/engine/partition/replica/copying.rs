@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gaps::is_gap_batch;
 use super::{Partition, SharedFile};
-use crate::partition::replayed::TransactionChange;
+use crate::partition::derived_state::TransactionChange;
 use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Partition;
 use crate::partition::LeaderEpochs;
-use crate::partition::replayed::Replayed;
+use crate::partition::derived_state::Replayed;
 use crate::partition::state::LogRange;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::reports::LogEnd;

@@ -15,15 +15,15 @@
 //! reloaded once everything that its log accepted is committed.
 //!
 //! Reading order: [`Kind`] (what differs between groups and transactions), [`outbox`] (pending records and replies),
-//! [`log`] (replay and rewrite), [`groups`] with their `topics`, transaction markers ([`ends`]) and `shares`,
+//! [`log`] (replay and rewrite), [`groups`] with their `topics`, transaction markers ([`offset_markers`]) and `shares`,
 //! [`transactions`] with their `markers` and `verification`, `events` (for the event log), [`consumed`] (for salvage).
 
 pub mod consumed;
-mod ends;
 mod events;
 pub mod groups;
 mod log;
 pub mod markers;
+mod offset_markers;
 mod outbox;
 mod shares;
 mod topics;

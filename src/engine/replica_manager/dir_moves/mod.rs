@@ -20,7 +20,7 @@ use super::core::Core;
 use super::hooks::ReplicaEvent;
 use super::{OTHER_RESERVE_BYTES, Replica, Store};
 use crate::partition::PartitionError;
-use crate::partition::replayed::Replayed;
+use crate::partition::derived_state::Replayed;
 use ringmain_base::PartitionKey;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::join_all;

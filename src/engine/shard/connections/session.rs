@@ -105,7 +105,7 @@ pub(super) async fn establish(
 }
 
 /// The broker's service behind one connection's SASL state.
-pub(super) struct Session<S> {
+pub struct Session<S> {
     service: Rc<S>,
     shard: Rc<Shard>,
     sasl: Option<RefCell<SaslSession>>,

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::watermarks::query_leaders;
 use crate::replica_manager::coordinators::Hosted;
 use crate::replica_manager::coordinators::groups::{GroupCoordinators, Groups};
 use crate::shard::core::Shard;
 use crate::shard::replication::messages::ReadableRange;
-use crate::shard::watermarks::query_leaders;
 use ringmain_base::{NodeId, Offset, PartitionIndex, TopicId};
 use ringmain_cluster::image::NO_LEADER;
 use ringmain_cluster::{MetadataImage, TopicImage};

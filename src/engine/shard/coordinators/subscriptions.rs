@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use ringmain_base::log::warn;
 
+use super::patterns;
 use crate::replica_manager::coordinators::groups::Groups;
 use crate::replica_manager::coordinators::{Coordinators, Hosted};
+use crate::shard::Shard;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::messages::PartitionKey;
-use crate::shard::{Shard, patterns};
 use ringmain_base::TimestampMs;
 use ringmain_coordinator::consumer::records::Matches;
 use ringmain_coordinator::consumer::{ConsumerGroup, TopicRights};

@@ -1,22 +1,23 @@
 //! Connections between brokers, core to core, on the shards' rings.
 //!
 //! Reading order: [`messages`], [`handshake`], [`fetcher`] (a follower core's connection to a leader node), [`session`]
-//! (its other end), [`throttle`], [`requests`] (markers and transaction verification), [`upkeep`], [`status`].
+//! (its other end), [`throttle`], [`requests`] (markers and transaction verification), [`maintenance`], [`status`].
 //!
 //! Deliberately absent: decisions. They are in `partition`, where the simulation runs them.
 
+pub(crate) mod contacts;
 mod fetcher;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod gaps;
 mod handshake;
 mod key_queue;
+mod maintenance;
 pub(super) mod messages;
 mod requests;
 mod session;
 pub(super) mod status;
 mod throttle;
-mod upkeep;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connections::ConsoleLink;
-use super::contacts::{Contacts, NodeContacts, SharedQuorumContact};
+use contacts::{Contacts, NodeContacts, SharedQuorumContact};
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
@@ -35,7 +36,7 @@ use ringmain_placement::log_dirs::LogDirs;
 use ringmain_security::node::NodeSecurity;
 
 pub(super) use handshake::accept_peer;
-pub(super) use upkeep::replicate;
+pub(super) use maintenance::replicate;
 
 /// How long a marker or a verification may take before it is retried.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,9 +7,9 @@ pub mod sessions;
 
 use bytes::Bytes;
 
-use super::commits::deadline_after;
 use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem};
+use super::produce::commits::deadline_after;
 use super::produce::{Produce, Producing};
 use super::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
 use crate::partition::PartitionError;

@@ -6,8 +6,8 @@ mod acls;
 mod clients;
 mod configs;
 mod cursor;
+mod delete_records;
 mod disks;
-mod emptying;
 mod export;
 mod group_list;
 mod groups;
@@ -51,7 +51,7 @@ pub(super) fn routes() -> Router<Console> {
             "/v1/topics/{name}/records",
             get(records::read)
                 .post(produce::produce)
-                .delete(emptying::empty),
+                .delete(delete_records::empty),
         )
         .route("/v1/topics/{name}/records/export", post(export::export))
         .route("/v1/groups", get(group_list::list))

@@ -3,7 +3,7 @@
 //! Handlers get a [`RegistryClient`], and need not know which. [`decoding`] uses one for a page of records.
 
 pub(super) mod decoding;
-mod outside;
+mod external;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use super::{ApiError, Session};
 use crate::registry::SchemaRegistry;
-pub(super) use outside::ContextId;
-use outside::ExternalRegistry;
+pub(super) use external::ContextId;
+use external::ExternalRegistry;
 use ringmain_base::memory::Reservation;
 use ringmain_base::sync::lock;
 use ringmain_config::BrokerConfig;

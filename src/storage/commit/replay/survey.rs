@@ -8,7 +8,7 @@ use super::{BLOCK, OneLog, ReplayError, headers, read_log};
 use crate::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
 use crate::commit::files::file_paths;
 use crate::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
-use crate::commit::kept::read_entries;
+use crate::commit::spill::read_entries;
 use crate::error::SALVAGE_ADVICE;
 use crate::inventory::InventoryEntry;
 use crate::{core_folders, inventory, lost};

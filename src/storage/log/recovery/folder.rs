@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::backlog::MarkerId;
 use crate::backlog::segment::parse_marker_name;
-use crate::commit::kept::SPILL_FILE;
+use crate::commit::spill::SPILL_FILE;
 use crate::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::log::compaction::{IN_WORK, Replacement};
 use crate::log_manager::salvage::INCOMPLETE;

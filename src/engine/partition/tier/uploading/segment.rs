@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Step;
 use crate::partition::LeaderEpochs;
-use crate::partition::replayed::Replayed;
+use crate::partition::derived_state::Replayed;
 use crate::partition::replica::bytes_of;
 use crate::partition::tier::TierHost;
 use crate::partition::tier::replica::producers_after;

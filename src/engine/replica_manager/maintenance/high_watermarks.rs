@@ -1,0 +1,45 @@
+//! Saves the high watermarks of replicated partitions, so that a restarted leader serves committed records
+//! before its followers are back.
+
+use std::rc::Rc;
+
+use crate::replica_manager::{Replica, ReplicaManager, Store};
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::log_manager::Slot;
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// Called at startup, when the partitions are open and have no roles yet.
+    pub(crate) async fn restore_high_watermarks(&self, store: &Store<R>) {
+        for (key, saved) in store.high_watermarks.read(store).await {
+            if let Some(Slot::Online(partition)) = store.logs.get(key) {
+                partition.restore_high_watermark(saved);
+            }
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run_high_watermark_checkpoints(&self) {
+        let interval = self.config().cluster.high_watermark_checkpoint_interval;
+        loop {
+            R::sleep(interval).await;
+            for store in self
+                .stores()
+                .iter()
+                .filter(|it| !it.high_watermarks.is_busy() && !it.has_failed())
+            {
+                // Detached, so that a write in progress ends before the one at shutdown begins.
+                let (this, store) = (self.clone(), Rc::clone(store));
+                R::spawn(async move { this.save_high_watermarks(&store).await }).detach();
+            }
+        }
+    }
+
+    pub(crate) async fn save_high_watermarks(&self, store: &Store<R>) {
+        let offset_of = |replica: &Replica<R>| {
+            let image = self.0.image.borrow();
+            let (_, partition) = image.partition(replica.key())?;
+            (partition.replicas.len() > 1).then(|| replica.high_watermark_to_save())
+        };
+        store.high_watermarks.save(store, offset_of).await;
+    }
+}

@@ -1,0 +1,137 @@
+//! Gives the replicas of this shard their roles.
+
+use ringmain_base::log::warn;
+
+use crate::replica_manager::hooks::ReplicaEvent;
+use crate::replica_manager::{ReplicaManager, Store};
+use ringmain_base::PartitionKey;
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::lost;
+
+use ringmain_cluster::MetadataImage;
+
+use crate::partition::producers::expiry::ReplayBound;
+use crate::partition::replication::{MarkerSerial, ReplicaId};
+use crate::partition::{Partition, PartitionSetup};
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// `None` until this process has registered.
+    pub fn own_id(&self) -> Option<ReplicaId> {
+        let (node, image) = (self.0.config.borrow().node_id, self.0.image.borrow());
+        let registration = image
+            .registration(node)
+            .filter(|it| it.incarnation == self.0.incarnation)?;
+        Some(ReplicaId {
+            node,
+            broker_epoch: registration.epoch,
+        })
+    }
+
+    pub fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
+        let count = &self.0.marker_count;
+        MarkerSerial {
+            coordinator_epoch,
+            broker_epoch: self.own_id().map_or(BrokerEpoch(0), |own| own.broker_epoch),
+            number: count.replace(count.get() + 1),
+        }
+    }
+
+    /// Returns the image that the replicas follow. It is published to requests shortly afterwards.
+    pub fn image(&self) -> MetadataImage {
+        self.0.image.borrow().clone()
+    }
+
+    pub fn lost(&self) -> Vec<PartitionKey> {
+        self.0.lost.borrow().clone()
+    }
+
+    /// Whether the partition exists on any node of the cluster.
+    pub(crate) fn exists(&self, key: PartitionKey) -> bool {
+        self.0
+            .image
+            .borrow()
+            .topic_by_id(key.topic_id)
+            .is_some_and(|topic| topic.partition(key.partition).is_some())
+    }
+
+    pub(crate) async fn open(
+        &self,
+        store: &Store<R>,
+        key: PartitionKey,
+        setup: PartitionSetup,
+    ) -> Result<Partition<R::Disk>, String> {
+        let is_replicated = self
+            .0
+            .image
+            .borrow()
+            .topic_by_id(key.topic_id)
+            .and_then(|topic| topic.partition(key.partition))
+            .is_some_and(|it| it.replicas.len() > 1);
+        if is_replicated {
+            let is_lost = lost::detect(
+                &store.storage,
+                &setup.dir,
+                key,
+                setup.checkpoint.as_ref(),
+                &setup.logged,
+            )
+            .await;
+            if is_lost.map_err(|error| format!("cannot use {}: {error}", setup.dir.display()))? {
+                warn!(dir = %setup.dir.display(), "a replica's folder was missing; it will be copied from the leader");
+                self.0.lost.borrow_mut().push(key);
+            }
+        }
+        let mut budget = self.producer_budget();
+        // One producer over the limit shows that the replay has exceeded the budget.
+        budget.count_max += 1;
+        let was_mirror = self.0.image.borrow().links().was_mirror(key);
+        let bound = ReplayBound::Budget(budget);
+        // Boxed, or the futures nest deeper than the compiler allows.
+        Box::pin(Partition::open(&store.storage, setup, bound, was_mirror)).await
+    }
+
+    /// Clears the lost replicas once the registration has reported them to the controller.
+    async fn forget_lost(&self) {
+        for key in self.0.lost.take() {
+            if let Ok(partition) = self.get(key)
+                && let Some(store) = self.store_with(key)
+                && let Err(error) = lost::clear(store.disk(), partition.log().dir()).await
+            {
+                warn!(%error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
+            }
+        }
+    }
+
+    pub async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+        let incarnation = self.0.incarnation;
+        if self.own_id().is_some() {
+            self.forget_lost().await;
+        }
+        let (config, image) = (self.config(), self.image());
+        let (mut topic_id, mut tier) = (None, None);
+        for key in keys {
+            let (Ok(partition), Some(store)) = (self.get(key), self.store_with(key)) else {
+                continue;
+            };
+            if topic_id.replace(key.topic_id) != Some(key.topic_id) {
+                let topic = image.topic_by_id(key.topic_id);
+                tier = topic.and_then(|it| self.0.hooks.tier_config(&config, it));
+            }
+            partition.configure_tier(tier, &image);
+            if partition.is_tiered() {
+                self.0.tiered.add(key);
+            }
+            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            // A truncation holds up a new leader epoch until its disk responds.
+            let following = partition.follow_image(&image, config.node_id, incarnation, R::now());
+            let has_changed = store.until_stalled(following).await;
+            store
+                .postponed
+                .is_behind
+                .update(|it| it || has_changed.is_none());
+            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            R::yield_if_needed().await;
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Applies a core's settings to its running storage.
+
+use std::sync::Arc;
+
+use ringmain_base::log::error;
+
+use crate::replica_manager::ReplicaManager;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::ELECTION_SETTINGS;
+use ringmain_config::per_core::CoreConfig;
+use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
+use ringmain_io::runtime::Runtime;
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// Returns this core's effective settings.
+    pub(crate) fn core_config(&self) -> CoreConfig {
+        self.0.core_config.get()
+    }
+
+    /// Applies the broker's dynamic settings. Returns true if they changed.
+    pub(crate) fn follow_settings(&self, image: &MetadataImage) -> bool {
+        let present = self.config();
+        if present.settings == broker_settings(image, &present) {
+            return false;
+        }
+        match broker_config(image, &present) {
+            Ok(config) => {
+                *self.0.config.borrow_mut() = Arc::new(config);
+                true
+            }
+            Err(problems) => {
+                let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
+                error!(
+                    problems = problems.join("; "),
+                    "the broker's settings do not fit each other; those from before stay in force"
+                );
+                false
+            }
+        }
+    }
+
+    /// To be called when the broker's settings have changed.
+    pub(crate) async fn follow_core_config(&self) {
+        let config = self.config().of_core(self.0.metrics.core());
+        let former_budgets = self.budgets();
+        let former = self.0.core_config.replace(config);
+        if config.direct_bytes != former.direct_bytes {
+            for store in self.stores() {
+                store.storage.set_direct_bytes_min(config.direct_bytes);
+            }
+            for (_, partition) in self.online() {
+                partition.log().set_direct_bytes_min(config.direct_bytes);
+            }
+        }
+        self.follow_budgets(former_budgets).await;
+    }
+}
+
+/// Returns the broker's effective settings: the dynamic settings layered over the static ones.
+///
+/// # Errors
+/// The settings conflict.
+pub fn broker_config(
+    image: &MetadataImage,
+    config: &BrokerConfig,
+) -> Result<BrokerConfig, Vec<Problem>> {
+    let settings = broker_settings(image, config);
+    let mut config = config.clone();
+    config.settings.static_entries = settings.static_entries;
+    config.with_dynamic(
+        settings.dynamic_default_entries,
+        settings.dynamic_broker_entries,
+    )
+}
+
+/// Returns the settings layers according to `image`. In a cluster, settings that affect elections have no per-node
+/// value.
+fn broker_settings(image: &MetadataImage, config: &BrokerConfig) -> BrokerSettings {
+    let mut settings = BrokerSettings {
+        static_entries: config.settings.static_entries.clone(),
+        dynamic_default_entries: image.broker_default_overrides().clone(),
+        dynamic_broker_entries: image.broker_overrides(config.node_id).clone(),
+    };
+    if let Some(defaults) = image.election_defaults() {
+        for name in ELECTION_SETTINGS {
+            let in_force = (settings.dynamic_default_entries.get(name)).or(defaults.get(name));
+            if settings.dynamic_broker_entries.get(name) != in_force {
+                settings.dynamic_broker_entries.remove(name);
+            }
+            settings.static_entries.remove(name);
+            settings.static_entries.extend(
+                defaults
+                    .get(name)
+                    .map(|text| (name.to_owned(), text.clone())),
+            );
+        }
+    }
+    settings
+}

@@ -1,0 +1,243 @@
+//! Handles a shard's log stores on disks that stall or fail, while the node has other disks.
+//!
+//! A failed log store drops its partitions. From then on, the replica-to-directory map determines which are offline, as
+//! it does for a directory that had failed at startup.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::future::or;
+
+use crate::partition::{PartitionError, StorageError};
+use crate::replica_manager::{ReplicaManager, Store};
+use ringmain_base::{PartitionKey, TopicId};
+use ringmain_io::runtime::Runtime;
+use ringmain_placement::log_dirs::DirIndex;
+use ringmain_placement::log_dirs::assignment::Assignment;
+use ringmain_placement::log_dirs::failure::{name_of, or_disk_change};
+
+/// The replicas in failed directories that a shard is responsible for, with their names.
+pub(crate) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
+
+/// The inputs that the [`FailedReplicas`] were derived from.
+pub(crate) struct FailureScan {
+    /// The failure reason of each failed directory.
+    reasons: BTreeMap<DirIndex, String>,
+    rebuild_count: u64,
+    assignment: Assignment,
+}
+
+impl<R: Runtime> Store<R> {
+    /// True even before the shard has handled the failure.
+    pub fn has_failed(&self) -> bool {
+        let device = self.device.as_ref();
+        device.is_some_and(|it| it.failure().is_some())
+    }
+
+    /// Passes on the result of a startup step. With several directories, an error fails this directory instead.
+    pub(crate) fn or_fail<E: ToString>(&self, result: Result<(), E>) -> Result<(), E> {
+        match (result, self.device.as_ref()) {
+            (Err(error), Some(device)) => {
+                device.fail(&error.to_string());
+                Ok(())
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Returns the callback that a log invokes when a write or a flush has failed.
+    pub(crate) fn on_failed(&self) -> Box<dyn Fn(&str)> {
+        match self.device.clone() {
+            None => Box::new(end_process::<R>),
+            Some(device) => Box::new(move |reason| {
+                device.fail(reason);
+            }),
+        }
+    }
+}
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// Runs until it is dropped. `on_offline` is called when partitions have gone offline.
+    pub async fn watch_disks(&self, on_offline: impl Fn()) {
+        while self.0.dirs.has_map() {
+            let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
+            let changed = or_disk_change(self.0.stores_changed.notified(), devices);
+            for store in self.stores() {
+                let device = store.device.as_ref();
+                let is_stalled = device.is_some_and(|it| it.is_stalled());
+                store.logs.set_stalled(is_stalled);
+                match is_stalled {
+                    true => store.stalled.open(),
+                    false => store.stalled.close(),
+                }
+            }
+            if self.close_failed_stores() {
+                self.find_failed_replicas();
+                self.0.disk_moves_changed.notify_all();
+                on_offline();
+            }
+            changed.await;
+        }
+    }
+
+    /// Must be called when a log store has gained a replica, because its disk may have failed meanwhile.
+    pub(crate) fn recheck_failure(&self, store: &Store<R>) {
+        if store.has_failed() {
+            self.0.stores_changed.notify_all();
+        }
+    }
+
+    /// Drops the partitions of failed log stores. Returns true if there was anything to drop.
+    pub(crate) fn close_failed_stores(&self) -> bool {
+        let mut is_news = false;
+        for store in self.stores() {
+            let Some(reason) = store.device.as_ref().and_then(|it| it.failure()) else {
+                continue;
+            };
+            is_news |= !store.logs.has_failed();
+            store.failed.open();
+            for (key, folder) in store.repairs.fail(reason) {
+                if !self.0.failed.borrow().contains_key(&key) {
+                    self.0.metrics.partition_not_offline(&folder);
+                }
+                is_news = true;
+            }
+        }
+        is_news
+    }
+
+    /// Must be called after each image and each failure. While the set of failed directories is unchanged, it reads
+    /// only changed topics.
+    pub(crate) fn find_failed_replicas(&self) {
+        let (dirs, metrics) = (&self.0.dirs, &self.0.metrics);
+        let reasons: BTreeMap<DirIndex, String> = dirs
+            .iter()
+            .filter_map(|(at, dir)| Some((at, dir.offline_reason()?)))
+            .collect();
+        let last = self.0.failure_scan.take();
+        if reasons.is_empty() {
+            for (_, name) in self.0.failed.take().values() {
+                metrics.partition_not_offline(name);
+            }
+            return;
+        }
+        let (rebuild_count, homes) = (dirs.rebuild_count(), dirs.homes());
+        let assignment = Assignment {
+            image: self.image(),
+            replicas: Arc::clone(&homes.replicas),
+        };
+        let (mut failed, mut former) = (self.0.failed.take(), FailedReplicas::new());
+        let mut topics: Vec<TopicId> = Vec::new();
+        match last.filter(|it| it.reasons == reasons && it.rebuild_count == rebuild_count) {
+            Some(last) => {
+                for topic in assignment.topics_changed_since(&last.assignment) {
+                    let placed = last.assignment.replicas.of_topic(topic);
+                    former.extend(placed.filter_map(|(key, _)| failed.remove_entry(&key)));
+                    topics.push(topic);
+                }
+            }
+            None => {
+                former.append(&mut failed);
+                topics.extend(homes.replicas.topics());
+            }
+        }
+        let (image, node) = (&assignment.image, self.config().node_id);
+        for (key, index) in topics.iter().flat_map(|it| homes.replicas.of_topic(*it)) {
+            if let Some(reason) = reasons.get(&index)
+                && homes.home_of(key) == self.0.shard
+                && let Some((_, partition)) = image.partition(key)
+                && partition.replicas.contains(&node)
+            {
+                let known = former.remove(&key).map(|(_, name)| name);
+                let name = known.unwrap_or_else(|| {
+                    let name = name_of(image, key);
+                    metrics.partition_offline(&name, reason);
+                    name
+                });
+                failed.insert(key, (index, name));
+            }
+        }
+        for (_, name) in former.values() {
+            metrics.partition_not_offline(name);
+        }
+        self.0.failed.replace(failed);
+        self.0.failure_scan.replace(Some(FailureScan {
+            reasons,
+            rebuild_count,
+            assignment,
+        }));
+    }
+
+    /// Abandons `work` if the partition's disk is stalled, because other partitions share the request or the
+    /// connection.
+    pub(crate) async fn unless_stalled<T>(
+        &self,
+        key: PartitionKey,
+        work: impl Future<Output = T>,
+    ) -> Result<T, PartitionError> {
+        let stalled = async {
+            let store = self.0.dirs.has_map().then(|| self.store_with(key));
+            match store.flatten() {
+                Some(store) => store.stalled.pass().await,
+                None => std::future::pending().await,
+            }
+            Err(StorageError::Stalled.into())
+        };
+        or(stalled, async { Ok(work.await) }).await
+    }
+
+    /// Runs shutdown work. A disk that stays stalled meanwhile is marked failed without waiting for its usual timeout.
+    pub(crate) async fn failing_stalled_disks<T>(&self, work: impl Future<Output = T>) -> T {
+        let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
+        let devices: Vec<_> = devices.collect();
+        let Some(stall_time) = devices.first().map(|it| it.stall_time()) else {
+            return work.await;
+        };
+        let failing = async {
+            let mut was_stalled = vec![false; devices.len()];
+            loop {
+                R::sleep(stall_time).await;
+                for (device, was_stalled) in devices.iter().zip(&mut was_stalled) {
+                    if std::mem::replace(was_stalled, device.is_stalled()) && *was_stalled {
+                        device.fail("it did not respond, and the shutdown had to wait for it");
+                    }
+                }
+            }
+        };
+        or(work, failing).await
+    }
+
+    /// Runs `work` for each log store, including those added later, until that log store fails. Never resolves.
+    pub(crate) async fn run_on_each_store<F>(&self, work: impl Fn(Self, Rc<Store<R>>) -> F)
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let mut running: Vec<(Rc<Store<R>>, _)> = Vec::new();
+        loop {
+            let added = self.0.stores_changed.notified();
+            for store in self.stores() {
+                if !running.iter().any(|(known, _)| Rc::ptr_eq(known, store)) {
+                    let (failed, work) =
+                        (store.failed.clone(), work(self.clone(), Rc::clone(store)));
+                    let task = R::spawn(async move { or(failed.pass(), work).await });
+                    running.push((Rc::clone(store), task));
+                }
+            }
+            added.await;
+        }
+    }
+}
+
+/// Exits the process immediately after a failed write or flush. The device's contents are unknown, so nothing more may
+/// be acknowledged, and recovery at the next startup decides.
+fn end_process<R: Runtime>(reason: &str) {
+    ringmain_base::log::error!(
+        reason,
+        "a write or flush failed; the broker ends so that recovery can decide what is on the disk"
+    );
+    let message = format!(
+        "a write or flush to the data directory failed ({reason}); check the disk, then start the broker again"
+    );
+    R::exit(&message);
+}

@@ -1,0 +1,96 @@
+//! Asks the leaders of partitions, on any node, for their log starts and high watermarks.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::core::Shard;
+use crate::shard::messages::PartitionKey;
+use crate::shard::replication::messages::{
+    ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse, ReadableRange,
+};
+use ringmain_base::NodeId;
+use ringmain_io::executor;
+
+/// The timeout for all partitions of one leader.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Partitions in one request: few enough for the owner to read them without yielding.
+const PARTITIONS_PER_REQUEST: usize = ITEMS_PER_MESSAGE_MAX / 4;
+
+/// The reply is `None` unless this node leads the partition and its high watermark is reliable.
+#[derive(Clone)]
+pub(crate) struct ReadWatermarks;
+
+impl PartitionCall for ReadWatermarks {
+    const LANE: Lane = Lane::Replication;
+    type Item = PartitionKey;
+    type Reply = Option<ReadableRange>;
+
+    fn key(key: &PartitionKey) -> PartitionKey {
+        *key
+    }
+
+    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
+        let range = |key| {
+            let partition = shard.replicas().get(key).ok()?;
+            Some(ReadableRange {
+                log_start: partition.earliest_offset(),
+                high_watermark: partition.confirmed_high_watermark()?,
+            })
+        };
+        Box::pin(std::future::ready(keys.into_iter().map(range).collect()))
+    }
+
+    fn stopping() -> Self::Reply {
+        None
+    }
+}
+
+/// Queries all leaders concurrently. Partitions whose leader does not respond in time are omitted.
+pub(crate) async fn query_leaders(
+    shard: &Rc<Shard>,
+    by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
+) -> Vec<(PartitionKey, ReadableRange)> {
+    let start =
+        |(leader, keys)| executor::spawn_local(query_leader(Rc::clone(shard), leader, keys));
+    let tasks: Vec<_> = by_leader.into_iter().map(start).collect();
+    let mut ranges = Vec::new();
+    for task in tasks {
+        ranges.extend(task.await);
+    }
+    ranges
+}
+
+async fn query_leader(
+    shard: Rc<Shard>,
+    leader: NodeId,
+    keys: Vec<PartitionKey>,
+) -> Vec<(PartitionKey, ReadableRange)> {
+    let is_local = leader == shard.replicas().config().node_id;
+    let mut found = Vec::with_capacity(keys.len());
+    let ask = async {
+        for keys in keys.chunks(PARTITIONS_PER_REQUEST) {
+            let ranges = if is_local {
+                shard.fan_out(ReadWatermarks, keys.to_vec()).await.await
+            } else {
+                match shard
+                    .request_peer(leader, PeerRequest::Watermarks(keys.to_vec()))
+                    .await
+                {
+                    Some(PeerResponse::Watermarks(ranges)) => ranges,
+                    _ => return,
+                }
+            };
+            found.extend(
+                keys.iter()
+                    .zip(ranges)
+                    .filter_map(|(key, range)| Some((*key, range?))),
+            );
+            executor::yield_if_needed().await;
+        }
+    };
+    // On a timeout, keep the results received so far.
+    let _ = executor::timeout(TIMEOUT, ask).await;
+    found
+}

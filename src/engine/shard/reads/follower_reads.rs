@@ -1,0 +1,69 @@
+//! The shards' part of reading from followers (KIP-392).
+//!
+//! The ISR does not show whether a follower is cut off: the follower's own image is then stale, and an idle partition
+//! keeps it in sync. So both the leader and the follower also require recent contact with each other.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::partition::replica::ReadInfo;
+use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::core::Shard;
+use crate::shard::messages::{PartitionKey, ReadItem};
+use crate::shard::replication::contacts::{NodeContacts, SHARING_INTERVAL};
+use ringmain_base::NodeId;
+use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
+
+/// Three ping intervals of a replication connection.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+impl Shard {
+    pub(crate) fn has_leader_contact(&self, leader: NodeId) -> bool {
+        // A follower that has just moved to this core has no connection yet.
+        let of_node = |it: &NodeContacts| lock(it).is_within(leader, SILENCE_MAX, monotonic_now());
+        self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
+            || self.peers().node_leader_contacts.get().is_some_and(of_node)
+    }
+
+    pub(crate) fn record_leader_contact(&self, leader: NodeId) {
+        let peers = self.peers();
+        if !peers.leader_contacts.is_within(leader, SHARING_INTERVAL) {
+            peers.leader_contacts.record(leader);
+            if let Some(of_node) = peers.node_leader_contacts.get() {
+                lock(of_node).record(leader, monotonic_now());
+            }
+        }
+    }
+}
+
+/// Asks leaders which of these nodes a consumer should read from.
+#[derive(Clone)]
+pub(crate) struct SelectReplica(pub Vec<NodeId>);
+
+impl PartitionCall for SelectReplica {
+    const LANE: Lane = Lane::Client;
+    type Item = ReadItem;
+    type Reply = Option<(NodeId, ReadInfo)>;
+
+    fn key(item: &ReadItem) -> PartitionKey {
+        item.key
+    }
+
+    fn start(mut self, shard: &Rc<Shard>, items: Vec<ReadItem>) -> Replies<Self::Reply> {
+        self.0
+            .retain(|node| shard.has_follower_contact(*node, SILENCE_MAX));
+        let select = |item: &ReadItem| {
+            shard.replicas().get(item.key).ok()?.preferred_read_replica(
+                item.offset,
+                item.leader_epoch,
+                &self.0,
+            )
+        };
+        Box::pin(std::future::ready(items.iter().map(select).collect()))
+    }
+
+    fn stopping() -> Self::Reply {
+        None
+    }
+}

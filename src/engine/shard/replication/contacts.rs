@@ -1,0 +1,116 @@
+//! Tracks this node's recent contact with its peers, and which of its leaders are therefore [cut
+//! off](crate::partition::cut_off).
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use crate::partition::{Partition, cut_off};
+use crate::shard::core::Shard;
+use crate::shard::messages::{PartitionKey, ShardDisk};
+use ringmain_base::NodeId;
+use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
+use ringmain_cluster::reports::QuorumContact;
+
+/// How often a core adds a peer to the node's contacts.
+pub(crate) const SHARING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The peer contacts of all cores, because a connection need not be on the core that owns its partitions.
+pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
+
+/// Written by the quorum thread. It holds a timestamp and not a status, so it also expires while that thread or the
+/// whole process is paused.
+#[derive(Default)]
+pub struct SharedQuorumContact {
+    at_ms: AtomicU64,
+    is_down: AtomicBool,
+}
+
+impl SharedQuorumContact {
+    pub fn set(&self, contact: QuorumContact) {
+        let at_ms = u64::try_from(contact.at.as_millis()).unwrap_or(u64::MAX);
+        self.at_ms.store(at_ms, Ordering::Relaxed);
+        self.is_down.store(contact.is_down, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> QuorumContact {
+        QuorumContact {
+            at: Duration::from_millis(self.at_ms.load(Ordering::Relaxed)),
+            is_down: self.is_down.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// [`cut_off::Contacts`] with the clock.
+pub(crate) struct Contacts(RefCell<cut_off::Contacts>);
+
+impl Contacts {
+    pub fn new(session_timeout: Duration) -> Self {
+        Self(RefCell::new(cut_off::Contacts::new(session_timeout)))
+    }
+
+    pub fn record(&self, node: NodeId) {
+        self.0.borrow_mut().record(node, monotonic_now());
+    }
+
+    pub fn is_within(&self, node: NodeId, age: Duration) -> bool {
+        self.0.borrow().is_within(node, age, monotonic_now())
+    }
+}
+
+impl Shard {
+    pub(crate) fn record_follower_contact(&self, node: NodeId) {
+        let own = &self.peers().follower_contacts;
+        if !own.is_within(node, SHARING_INTERVAL) {
+            own.record(node);
+            self.node_contacts().record(node, monotonic_now());
+        }
+    }
+
+    /// Takes no lock if this core itself has had contact with the follower.
+    pub(crate) fn has_follower_contact(&self, node: NodeId, age: Duration) -> bool {
+        self.peers().follower_contacts.is_within(node, age)
+            || self.node_contacts().is_within(node, age, monotonic_now())
+    }
+
+    fn node_contacts(&self) -> MutexGuard<'_, cut_off::Contacts> {
+        let peers = self.peers();
+        // The fallback for a shard that runs without a node.
+        let own = || Arc::new(Mutex::new(peers.follower_contacts.0.borrow().clone()));
+        lock(peers.node_contacts.get_or_init(own))
+    }
+
+    /// Always false on a standalone node.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.lapsed_quorum_contact().is_some()
+    }
+
+    /// Whether this node leads the partition, on whichever core, and is cut off.
+    pub fn is_cut_off(&self, key: PartitionKey) -> bool {
+        self.lapsed_quorum_contact().is_some_and(|quorum| {
+            let replica = (key, self.replicas().config().node_id);
+            self.node_contacts()
+                .is_cut_off(quorum, &self.image(), replica, monotonic_now())
+        })
+    }
+
+    /// Updates a replica's cut-off state. The next maintenance round then loads or unloads its coordinator.
+    pub(crate) fn update_cut_off(&self, key: PartitionKey, partition: &Partition<ShardDisk>) {
+        if partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key)) {
+            self.peers().has_cut_off_changed.set(true);
+        }
+    }
+
+    /// Whether `node` has stopped fetching from this node.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        self.node_contacts().is_silent(node, monotonic_now())
+    }
+
+    fn lapsed_quorum_contact(&self) -> Option<QuorumContact> {
+        let quorum = self.peers().quorum_contact.get()?.get();
+        let followers = self.peers().follower_contacts.0.borrow();
+        Some(quorum).filter(|it| followers.has_lost_quorum(*it, monotonic_now()))
+    }
+}
