@@ -11,17 +11,11 @@ use serde::{Deserialize, Serialize};
 
 /// The protocol versions of controller and inter-broker connections.
 ///
-/// - Version 2 adds the request for high watermarks.
-/// - In version 3, a controller listener identifies its node, quorum messages carry their sender's history, and a
-///   returning follower compares its log with the leader's. Heartbeats name the replicas that are on a full or
-///   forgotten disk. A core names its pool. Dedicated controllers register, and receive the brokers' defaults. A
-///   cluster link commits and lists offsets at their coordinator. Leaders store the state of share groups, and append
-///   dead letters.
-/// - In version 4, a follower whose disk fills requests an upload.
+/// - Version 4 is the highest that release 0.3.0 speaks.
 /// - In version 5, a controller also sends on connections that a broker has opened.
 /// - In version 6, a replica requests the records of a missing segment from its peers, and a coordinator asks a leader
 ///   where its log ended.
-pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 6 };
+pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 4, max: 6 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can be downgraded. Level 2 adds
 /// cluster links, tiered storage and share groups. Level 3 adds delegation tokens and client metrics subscriptions.
 pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 3 };

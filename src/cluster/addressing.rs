@@ -14,7 +14,7 @@ pub struct Destination {
     pub node: Option<NodeId>,
 }
 
-/// A node's identity. From peer protocol version 3, its controller listener sends this on each connection.
+/// A node's identity, which its controller listener sends on each connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
     pub node: NodeId,

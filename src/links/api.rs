@@ -33,7 +33,7 @@ pub enum Request {
     Alter {
         name: String,
         changes: Box<Changes>,
-        /// These two are not in `changes`, where a node of 0.2.0 would ignore them and report success.
+        /// Nodes read these two here, not in `changes`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         copies_acls: Option<bool>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -406,15 +406,7 @@ pub fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, Client
     let request = Request::Unmirrored {
         name: name.to_owned(),
     };
-    match ask(cluster.home(), &request) {
-        // A node of 0.2.0 does not know the request, and has only the notes of its last survey.
-        Err(ClientError::Refused { code, .. }) if code == ResponseError::InvalidRequest.code() => {
-            let (links, _) = status(cluster, Some(name))?;
-            let notes = links.into_iter().flat_map(|it| it.not_copied);
-            Ok(notes.filter(|it| it.kind == "topic").collect())
-        }
-        response => response,
-    }
+    ask(cluster.home(), &request)
 }
 
 /// Queries all nodes, and merges their statuses. The flag is true if all nodes responded.

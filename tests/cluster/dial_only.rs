@@ -139,8 +139,8 @@ fn a_broker_starts_and_refuses_unauthenticated_peers() {
         cluster[1].address(INTERNAL_PORT),
     );
     // The replication protocol, and the console's connection.
-    for magic in [b"\xF2RMP", b"\xF3RMC"] {
-        let response = response_to(internal, magic, 1);
+    for (magic, version) in [(b"\xF2RMP", 4), (b"\xF3RMC", 1)] {
+        let response = response_to(internal, magic, version);
         assert!(
             response.contains("User:ANONYMOUS lacks ClusterAction"),
             "{response}"
@@ -153,7 +153,7 @@ fn a_broker_starts_and_refuses_unauthenticated_peers() {
     // No ACL opens the controller listener: in Kafka, a broker has none.
     allow_anonymous(&cluster[2], ALL, Resource::Cluster, "kafka-cluster");
     open_topic(&cluster, "later");
-    for version in 1..=5 {
+    for version in 4..=5 {
         let response = response_to(controller, b"RMQUORUM", version);
         assert!(
             response.contains("only on connections that it opens"),

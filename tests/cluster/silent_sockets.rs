@@ -166,7 +166,7 @@ fn a_quorum_forms_beside_sockets_that_stall_after_the_preamble() {
     cluster[1].spawn();
     let controller = cluster[1].address(CONTROLLER_PORT);
     wait_until("the listener", || TcpStream::connect(controller).is_ok());
-    let silent = stall(controller, 2, 600, b"RMQUORUM\0\x01\0\x01");
+    let silent = stall(controller, 2, 600, b"RMQUORUM\0\x04\0\x04");
     cluster[2].start();
     cluster[1].wait_ready();
     assert!(count_open(&silent) >= 200);

@@ -14,7 +14,7 @@ fn offer(stream: &mut TcpStream, magic: &[u8], min: u8, max: u8) -> std::io::Res
     stream.write_all(&[magic, &[0, min, 0, max]].concat())?;
     let mut theirs = vec![0; magic.len() + 4];
     stream.read_exact(&mut theirs)?;
-    assert_eq!(theirs, [magic, &[0, 1, 0, 6]].concat());
+    assert_eq!(theirs, [magic, &[0, 4, 0, 6]].concat());
     Ok(())
 }
 
@@ -36,7 +36,7 @@ fn peers_need_a_common_version() {
         let mut stream = TcpStream::connect(cluster[2].address(port)).unwrap();
         offer(&mut stream, magic, 7, 9).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap(), 0);
-        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1 to 6"]);
+        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 4 to 6"]);
     }
 
     let listener = TcpListener::bind(&advertised).unwrap();

@@ -27,7 +27,7 @@ pub enum BrokerMessage {
     Register(Box<RegistrationRequest>),
     Heartbeat(Heartbeat),
     IsrChanges(Vec<IsrChange>),
-    /// From a dedicated controller, and only to a node of peer protocol 3.
+    /// From a dedicated controller.
     RegisterController(Box<RegistrationRequest>),
     /// To a dedicated controller, before each registration request and heartbeat of a broker.
     Defaults(BrokerDefaults),

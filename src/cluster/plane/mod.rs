@@ -499,11 +499,6 @@ impl<F: MetadataFiles> ControlPlane<F> {
             .collect()
     }
 
-    /// Whether this is a dedicated controller, and the leader would not understand its registration.
-    fn is_role_unknown_to_leader(&self) -> bool {
-        !self.settings.cluster.has_broker_role && self.quorum.has_leader_before_protocol_3()
-    }
-
     fn handle_outcome(&mut self, outcome: Outcome) -> Result<(), String> {
         if let Some(controller) = &mut self.controller
             && let Some(events) = controller.in_flight.take()
@@ -528,7 +523,6 @@ impl<F: MetadataFiles> ControlPlane<F> {
     /// Like the other `poll_` functions, returns true if it did something that another component must see.
     fn poll_broker(&mut self) -> Result<bool, String> {
         let wants_shutdown = self.shutdown.is_some() && self.hands_over();
-        let is_role_unknown = self.is_role_unknown_to_leader();
         let Some(LocalBroker {
             lifecycle,
             publisher,
@@ -539,7 +533,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         lifecycle.follow(self.quorum.image())?;
         self.commands.answer(publisher.published());
         // Sends no heartbeat, or the node would be given partitions that it never learns about.
-        if self.quorum.is_disk_full() || is_role_unknown {
+        if self.quorum.is_disk_full() {
             return Ok(false);
         }
         let message = self.quorum.leader_node().and_then(|leader| {
@@ -554,7 +548,6 @@ impl<F: MetadataFiles> ControlPlane<F> {
         let leader = self.quorum.leader_node();
         if self.settings.cluster.has_broker_role
             && leader.is_some_and(|it| self.image().dedicated_controller(it).is_some())
-            && !self.quorum.has_leader_before_protocol_3()
         {
             self.send_to_controller(BrokerMessage::Defaults(BrokerDefaults {
                 elections: self.election_defaults(),

@@ -48,9 +48,6 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 {
                     return None;
                 }
-                Some(_) if self.is_role_unknown_to_leader() => {
-                    "the active controller runs a release without dedicated controllers; upgrade all nodes"
-                }
                 Some(_) if !is_broker => "waiting for the active controller to register this one",
                 Some(_) if is_registered => "this broker is fenced",
                 Some(_) => "waiting for the controller to register this broker",

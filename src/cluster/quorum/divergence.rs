@@ -11,7 +11,7 @@ use ringmain_base::log::error;
 use serde::{Deserialize, Serialize};
 
 use super::history::History;
-use super::messages::{Body, Message, Refusal, Sender};
+use super::messages::{Body, Message};
 use super::state::{RaftId, proposal_id};
 use super::{MEMBERS_MAX, Quorum, QuorumError};
 use crate::addressing::Destination;
@@ -19,7 +19,6 @@ use crate::image::MetadataImage;
 use crate::store::MetadataFiles;
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
-use ringmain_observability::rate_limit::RateLimit;
 
 /// A conflict further back is found by the node that is ahead, which has its whole history to compare with.
 const TERMS_PER_MESSAGE: usize = 3;
@@ -43,7 +42,6 @@ pub(super) struct Position {
 pub(super) struct Reports {
     /// The last report of each peer.
     by_peer: BTreeMap<RaftId, Report>,
-    warnings: RateLimit<1, 30>,
 }
 
 struct Report {
@@ -74,7 +72,7 @@ impl<F: MetadataFiles> Quorum<F> {
             return Ok(true);
         }
         let Some(position) = &message.position else {
-            return Ok(self.admits_earlier_release(from, body));
+            return Ok(false);
         };
         let Some((applied, _)) = position.history.end() else {
             return Ok(true);
@@ -193,34 +191,6 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|node| membership.voter_of(*node).is_some())
             .collect_compact();
         !self.has_quorum() && 2 * opponents.len() > membership.voters.len()
-    }
-
-    /// A recovered quorum rejects a node that reports no history: it could be a former voter, and its snapshots would
-    /// drop the record of the recovery.
-    fn admits_earlier_release(&mut self, from: &Sender, body: &Body) -> bool {
-        if self.state().recovery.count == 0 {
-            return true;
-        }
-        if self.reports.warnings.admit_at(self.now).is_some() {
-            error!(node = %from.node, "a node of an earlier release cannot join a recovered quorum, and may form one of its own; stop and upgrade it");
-        }
-        if let Body::Join { to: asked, .. } = *body {
-            let reason = format!(
-                "the quorum was recovered with a later release than node {} runs; upgrade that node",
-                from.node
-            );
-            let reply = Body::JoinReply {
-                to: from.id,
-                asked,
-                refusal: Some(Refusal {
-                    reason,
-                    is_final: true,
-                }),
-                leader: None,
-            };
-            self.send_to(Destination::of(from.node, from.address.clone()), reply);
-        }
-        false
     }
 
     fn is_recent_report(&self, report: &Report) -> bool {

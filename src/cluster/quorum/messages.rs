@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::divergence::Position;
 use super::log::snapshot_of;
 use super::requests::{Call, QuorumResponse};
-use super::state::{COUNTER_MAX, Proposal, RaftId, State, trailing};
+use super::state::{COUNTER_MAX, Proposal, RaftId, State};
 use ringmain_base::NodeId;
 use ringmain_base::versions::VersionRange;
 use ringmain_config::Endpoint;
@@ -17,8 +17,7 @@ use ringmain_config::Endpoint;
 pub struct Message {
     pub(super) from: Sender,
     pub(super) body: Body,
-    /// `None` from a node of peer protocol version 1 or 2. Nothing may follow it in a frame.
-    #[serde(deserialize_with = "trailing")]
+    /// Every node sends `Some`. The option's tag is part of the encoding.
     pub(super) position: Option<Position>,
 }
 

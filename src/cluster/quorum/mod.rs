@@ -167,8 +167,6 @@ pub struct Quorum<F: MetadataFiles> {
     early_election: Option<early_election::EarlyElection>,
     /// The last entries from the leader could not be stored.
     is_disk_full: bool,
-    /// The leader, if its last message was of peer protocol 1 or 2.
-    outdated_leader: Option<RaftId>,
     /// The leader and term that were logged last, and when.
     announced: (RaftId, u64, Duration),
     peers: BTreeMap<RaftId, peers::Peer>,
@@ -219,7 +217,6 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             election_ticks: TICKS_PER_ELECTION,
             early_election: None,
             is_disk_full: false,
-            outdated_leader: None,
             announced: (0, 0, now),
             peers: BTreeMap::new(),
             dial_only_brokers: BTreeSet::new(),
@@ -310,12 +307,7 @@ impl<F: MetadataFiles> Quorum<F> {
         if !self.check_history(&message)? {
             return Ok(());
         }
-        let Message {
-            from,
-            body,
-            position,
-        } = message;
-        let sender = from.id;
+        let Message { from, body, .. } = message;
         match body {
             Body::Join { voters, to, levels } => self.handle_join(&from, &voters, to, levels)?,
             Body::JoinReply {
@@ -341,9 +333,6 @@ impl<F: MetadataFiles> Quorum<F> {
             Body::Refuse { proposal, reason } => {
                 self.proposals.settle(proposal, Outcome::Refused(reason))
             }
-        }
-        if sender == self.raft.raft.leader_id {
-            self.outdated_leader = position.is_none().then_some(sender);
         }
         Ok(())
     }
@@ -483,10 +472,6 @@ impl<F: MetadataFiles> Quorum<F> {
 
     pub fn leader_node(&self) -> Option<NodeId> {
         self.node_of(self.leader()?)
-    }
-
-    pub fn has_leader_before_protocol_3(&self) -> bool {
-        self.outdated_leader == Some(self.raft.raft.leader_id)
     }
 
     /// Whether the image cannot advance because the disk is full.

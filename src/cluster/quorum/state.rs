@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::history::History;
 use crate::entries::{MetadataEntry, decode_entries, encode_entries};
 use crate::image::MetadataImage;
+use crate::reports::trailing;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{NodeId, TopicId};
 
@@ -89,17 +90,9 @@ struct StoredState {
     cluster_id: String,
     version: i64,
     entries: String,
+    /// Stored snapshots may end before this field.
     #[serde(deserialize_with = "trailing")]
     origin: Option<(History, Recovery)>,
-}
-
-/// For a last field that earlier releases neither write nor read: postcard ignores bytes after a value.
-pub(super) fn trailing<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
-where
-    D: serde::Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer).unwrap_or(None))
 }
 
 /// The id of the entry's proposal, whether or not the proposal takes effect.

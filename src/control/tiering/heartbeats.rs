@@ -45,7 +45,7 @@ enum Problem {
     Adopted(String),
     #[error(
         "no other broker writes to the directory that this node has created as its object store, so it uploads nothing; \
-         mount the directory that all nodes share, and upgrade brokers of release 0.2.0"
+         mount the directory that all nodes share"
     )]
     Unshared,
     #[error(

@@ -31,8 +31,7 @@ pub(super) struct Connection {
     pub stream: Stream,
     pub address: SocketAddr,
     pub version: u16,
-    /// The peer's node id, if its release sends one.
-    pub node: Option<NodeId>,
+    pub node: NodeId,
 }
 
 impl Dialer {
@@ -43,7 +42,7 @@ impl Dialer {
     /// Resolves with a new connection once the name no longer resolves to `current`, and the node responds at its new
     /// address.
     ///
-    /// The process at the old address may hang with its socket open, or be the wrong node and too old to send its id.
+    /// The process at the old address may hang with its socket open.
     pub async fn follow_name(&self, current: SocketAddr) -> Connection {
         if self.to.address.host.parse::<IpAddr>().is_ok() {
             return pending().await;
@@ -88,15 +87,13 @@ impl Dialer {
         let (stream, version, greeting) = timeout(HANDSHAKE_TIMEOUT, opened)
             .await
             .map_err(io::Error::from)??;
-        if let Some(greeting) = &greeting {
-            let checked = self.to.check(&self.own.borrow(), greeting);
-            checked.map_err(FrameError::WrongNode)?;
-        }
+        let checked = self.to.check(&self.own.borrow(), &greeting);
+        checked.map_err(FrameError::WrongNode)?;
         Ok(Connection {
             stream,
             address,
             version,
-            node: greeting.map(|it| it.node),
+            node: greeting.node,
         })
     }
 }

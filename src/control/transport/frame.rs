@@ -3,7 +3,7 @@
 //! ```text
 //!   preamble, once in each direction:   "RMQUORUM" | lowest and highest protocol version: u16 each
 //!   log-in, on a secured listener:      see `net::peer_login`
-//!   greeting, from version 3:           a log-in message of kind `G` from the side that was dialed (postcard)
+//!   greeting:                           a log-in message of kind `G` from the side that was dialed (postcard)
 //!   frames, from the side that dialed:  length: u32 | CRC-32C of the body: u32 | body (postcard)
 //!   or, from version 5:                 0: u32 | a frame with the dialer's greeting; then frames from the other side
 //! ```

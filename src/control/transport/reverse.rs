@@ -157,7 +157,7 @@ async fn run_receiver<M: DeserializeOwned>(
             Ok(connection) => {
                 let (current, node) = (connection.address, connection.node);
                 let is_wrong_node = async {
-                    let other = expected.wait_for(|it| it.is_some() && *it != node);
+                    let other = expected.wait_for(|it| it.is_some_and(|it| it != node));
                     other.await.is_ok()
                 };
                 tokio::select! {

@@ -2,35 +2,29 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::frame::{self, FrameError};
 use super::reverse;
 use ringmain_cluster::addressing::Greeting;
-use ringmain_config::security::SecurityProtocol;
 use ringmain_engine::net::duplex::{self, Duplex};
-use ringmain_engine::net::peer_login::{self, PeerLoginError};
+use ringmain_engine::net::peer_login;
 use ringmain_security::acl::Caller;
 use ringmain_security::node::NodeSecurity;
 
 const GREETING: u8 = b'G';
-const GREETING_VERSION: u16 = 3;
-/// Longer than the default `connection.failed.authentication.delay.ms`.
-const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
 
-/// Runs the handshake as the side that dialed `host`. Also returns the protocol version, and the peer's node id if its
-/// release sends one. The caller must apply a timeout.
+/// Runs the handshake as the side that dialed `host`. Also returns the protocol version and the peer's greeting. The
+/// caller must apply a timeout.
 pub(super) async fn open(
     socket: TcpStream,
     host: &str,
     security: &NodeSecurity,
-) -> Result<(Stream, u16, Option<Greeting>), FrameError> {
+) -> Result<(Stream, u16, Greeting), FrameError> {
     let listener = security.controller();
     let dialed = duplex::dial(socket, host, security, listener).await;
     let mut stream = dialed.map_err(tls_failure)?;
@@ -49,21 +43,8 @@ pub(super) async fn open(
         }
     };
     peer_login::log_in(&mut stream, listener.protocol(), sasl).await?;
-    if version >= GREETING_VERSION {
-        let greeting = peer_login::receive(&mut stream, GREETING).await?;
-        return Ok((stream, version, Some(postcard::from_bytes(&greeting)?)));
-    }
-    // In versions without a greeting, a PLAINTEXT listener sends nothing if it accepts the log-in.
-    if listener.protocol() == SecurityProtocol::Plaintext && security.authorizer().is_some() {
-        let verdict = peer_login::receive(&mut stream, peer_login::REFUSED);
-        if let Ok(verdict) = timeout(REFUSAL_WAIT, verdict).await {
-            return Err(verdict
-                .err()
-                .unwrap_or(PeerLoginError::OtherProtocol)
-                .into());
-        }
-    }
-    Ok((stream, version, None))
+    let greeting = peer_login::receive(&mut stream, GREETING).await?;
+    Ok((stream, version, postcard::from_bytes(&greeting)?))
 }
 
 /// The kind of peer that opened the connection.
@@ -110,10 +91,8 @@ pub(super) async fn admit(
         Caller { principal, address },
     )
     .await?;
-    if version >= GREETING_VERSION {
-        let greeting = postcard::to_stdvec(own)?;
-        peer_login::send(&mut stream, GREETING, &greeting).await?;
-    }
+    let greeting = postcard::to_stdvec(own)?;
+    peer_login::send(&mut stream, GREETING, &greeting).await?;
     Ok((stream, Dialer::Node { version }))
 }
 

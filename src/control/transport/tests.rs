@@ -10,7 +10,7 @@ use ringmain_base::NodeId;
 use ringmain_cluster::addressing::Greeting;
 use ringmain_security::node::NodeSecurity;
 
-const PREAMBLE: &[u8] = b"RMQUORUM\0\x01\0\x01";
+const PREAMBLE: &[u8] = b"RMQUORUM\0\x04\0\x04";
 
 fn greeting(node: i32) -> watch::Receiver<Greeting> {
     let greeting = Greeting {
@@ -34,6 +34,7 @@ async fn bad_input_is_named() {
         (b"GET / HTTP/1.1\r\n".to_vec(), "does not speak"),
         (vec![0; 16], "does not speak"),
         (vec![0, 0, 0, 36, 0, 18, 0, 3], "Kafka client"),
+        (b"RMQUORUM\0\x01\0\x03".to_vec(), "version 1 to 3"),
         (b"RMQUORUM\0\x09\0\x09".to_vec(), "version 9"),
         (framed(&[255; 8]), "exceeds the limit"),
         (framed(&[0, 0, 0, 1, 0, 0, 0, 0, 0]), "wrong checksum"),

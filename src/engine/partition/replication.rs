@@ -43,35 +43,17 @@ pub struct Position {
     pub need: Need,
 }
 
-/// What a follower requests from its leader. Protocol versions 1 and 2 have a `bool` here, which is encoded like the
-/// first two variants.
+/// What a follower requests from its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Need {
     Batches,
     /// The last response had a bad batch for `end`, so the leader should verify its log.
     IntactBatches,
-    /// From [`SUMMARY_VERSION`] on.
+    /// A [`LogSummary`].
     Summary,
-    /// Batches, plus an upload of the follower's records, because its disk is filling up. From [`UPLOAD_VERSION`] on.
+    /// Batches, plus an upload of the follower's records, because its disk is filling up.
     Upload,
 }
-
-impl Need {
-    /// Downgrades the need for `version`, because a leader closes the connection on a variant that its protocol version
-    /// lacks.
-    pub fn in_version(self, version: u16) -> Self {
-        match self {
-            Self::Upload if version < UPLOAD_VERSION => Self::Batches,
-            need => need,
-        }
-    }
-}
-
-/// The first peer protocol version with [`Need::Upload`].
-const UPLOAD_VERSION: u16 = 4;
-
-/// The first peer protocol version with [`Need::Summary`] and [`FetchOutcome::Summary`].
-pub(crate) const SUMMARY_VERSION: u16 = 3;
 
 /// What a follower needs to know about its leader's log before it copies from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,8 +103,7 @@ pub enum FetchOutcome {
     /// The response to [`Need::Summary`].
     Summary(LogSummary),
     /// Like `Reset`, but earlier records are in the object store: the follower must start at the end of an object, at
-    /// `local_start` or later. Tiered storage needs a metadata level that only nodes with peer protocol version 3
-    /// support.
+    /// `local_start` or later.
     Tiered {
         local_start: Offset,
         dropped_below: Offset,
@@ -177,26 +158,4 @@ pub struct MarkerSerial {
     /// Needed because a coordinator with a single replica keeps its epoch across a restart.
     pub broker_epoch: BrokerEpoch,
     pub number: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_upload_is_requested_only_from_a_leader_that_supports_it() {
-        let versions = [1, 3, ringmain_base::versions::PEER_PROTOCOL.max];
-        let needs = versions.map(|it| Need::Upload.in_version(it));
-        assert_eq!(needs, [Need::Batches, Need::Batches, Need::Upload]);
-    }
-
-    #[test]
-    fn older_protocol_versions_read_a_need_as_their_flag() {
-        for (need, has_refused) in [(Need::Batches, false), (Need::IntactBatches, true)] {
-            assert_eq!(
-                postcard::to_stdvec(&need).unwrap(),
-                postcard::to_stdvec(&has_refused).unwrap()
-            );
-        }
-    }
 }

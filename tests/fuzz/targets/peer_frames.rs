@@ -10,7 +10,7 @@ use ringmain_control::{fuzzing as node_fuzzing};
 
 ringmain_fuzz::target!(check, seeds);
 
-const PREAMBLE: &[u8] = b"RMQUORUM\0\x01\0\x01";
+const PREAMBLE: &[u8] = b"RMQUORUM\0\x04\0\x04";
 /// The first tag after those of `CODECS`.
 const CONTROLLER: u8 = CODECS.len() as u8;
 /// A message's length and CRC.

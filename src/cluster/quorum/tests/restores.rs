@@ -305,26 +305,6 @@ fn a_recovery_survives_a_crash_at_every_step() {
     }
 }
 
-#[test]
-fn messages_are_exchanged_with_releases_that_send_no_position() {
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Released(Sender, Body);
-
-    let mut network = Network::new(1);
-    for node in 1..=3 {
-        network.add(settings(node.into(), node, 3), empty_files(1));
-    }
-    network.is_busy = true;
-    for _ in 0..200 {
-        network.run(1);
-        for (_, bytes) in &mut network.in_flight {
-            *bytes = state::encode(&postcard::from_bytes::<Released>(bytes).unwrap());
-        }
-    }
-    assert!(!network.won.is_empty());
-    network.settle();
-}
-
 /// Its snapshot has a history and a recovery.
 #[test]
 fn the_recovered_fixture_is_read() {

@@ -129,15 +129,6 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// Skips the log comparison, for a leader whose protocol version has no summaries.
-    pub(crate) fn skip_summary(&self) {
-        self.with_following(|following| {
-            if std::mem::take(&mut following.compares) {
-                following.need = Need::Batches;
-            }
-        });
-    }
-
     /// Applies the leader's response. Appended batches are not yet flushed when this resolves. Must not be cancelled.
     pub async fn apply_fetched(
         &self,

@@ -23,7 +23,7 @@ use crate::partition::fetch_plan::{
     Applied, FetchPlan, FetchSettings, Next, PIPELINED_BYTES_MIN, Update,
 };
 use crate::partition::replica::follower::FetchError;
-use crate::partition::replication::{FetchOutcome, SUMMARY_VERSION};
+use crate::partition::replication::FetchOutcome;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use ringmain_base::id_map::IdMap;
@@ -144,16 +144,12 @@ impl Fetcher {
             response_bytes_max: self.config.replica_fetch_response_bytes_max,
         };
         let restarted = handshake::restarted(&self.shard, self.leader);
-        let (transport, version) = self
+        let (transport, _) = self
             .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
             .await?;
         let (this, sending) = (Rc::clone(self), transport.clone());
         let sending = executor::spawn_local(async move {
-            let Err(_) = or(
-                or(this.send(&sending, version), this.throttle.run()),
-                restarted,
-            )
-            .await;
+            let Err(_) = or(or(this.send(&sending), this.throttle.run()), restarted).await;
             sending.shutdown();
         });
         let ended = self.receive(&transport).await;
@@ -176,7 +172,7 @@ impl Fetcher {
         .await
     }
 
-    async fn send(&self, transport: &Transport, version: u16) -> Result<Infallible, PeerError> {
+    async fn send(&self, transport: &Transport) -> Result<Infallible, PeerError> {
         let mut ping_at = Instant::now() + PING_INTERVAL;
         loop {
             let wake_at = self
@@ -190,7 +186,7 @@ impl Fetcher {
                 .unwrap_or_default();
             let updates: Vec<PositionUpdate> = keys
                 .into_iter()
-                .filter_map(|key| self.update_of(key, version))
+                .filter_map(|key| self.update_of(key))
                 .collect();
             if !updates.is_empty() {
                 peer::send(transport, &updates).await?;
@@ -211,7 +207,7 @@ impl Fetcher {
     }
 
     /// Returns the partition's update that has not yet been sent to the leader.
-    fn update_of(&self, key: PartitionKey, version: u16) -> Option<PositionUpdate> {
+    fn update_of(&self, key: PartitionKey) -> Option<PositionUpdate> {
         let mut all = self.followed.borrow_mut();
         let Some(partition) = self
             .shard
@@ -226,11 +222,7 @@ impl Fetcher {
         };
         let followed = all.get_mut(&key)?;
         partition.watch(&followed.waker);
-        if version < SUMMARY_VERSION {
-            partition.skip_summary();
-        }
-        let mut position = partition.position()?;
-        position.need = position.need.in_version(version);
+        let position = partition.position()?;
         let passes_throttle = || self.throttle.admits(key, &position, &followed.waker);
         let is_fetch = followed.plan.poll(position, passes_throttle)? == Update::Fetch;
         Some(PositionUpdate {

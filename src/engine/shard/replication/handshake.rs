@@ -22,8 +22,6 @@ use ringmain_security::acl::Caller;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const HELLO_BYTES_MAX: usize = 4096;
-/// From this peer protocol version, the name of the sending core's pool follows a hello in its frame.
-const POOL_VERSION: u16 = 3;
 
 /// Returns the connection and its protocol version.
 pub(super) async fn connect(
@@ -47,9 +45,7 @@ pub(super) async fn connect(
     let (endpoint, hello) = (&registration.inter_broker, &hello);
     let attempt = |address| async move {
         let (transport, version) = peer::connect(endpoint, address, shard.security()).await?;
-        let pool = own_pool(shard)
-            .filter(|_| version >= POOL_VERSION)
-            .unwrap_or_default();
+        let pool = own_pool(shard).unwrap_or_default();
         let head = peer::encode(hello, pool.len() as u64)?;
         transport
             .write_all_gathered(&[&head[..], pool.as_bytes()])

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::replication::{
@@ -22,7 +22,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The limit on positions or markers; the rest go into the next message.
 pub(crate) const ITEMS_PER_MESSAGE_MAX: usize = 4096;
 
-/// The first frame of a connection. Its response is `Result<(), String>`.
+/// The first frame of a connection, which ends with the name of the sending core's pool. Its response is
+/// `Result<(), String>`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Hello {
     pub cluster_id: String,
@@ -79,13 +80,16 @@ pub enum PeerRequest {
 }
 
 impl PeerRequest {
-    /// Returns the first protocol version that has this request.
+    /// Returns the lowest supported protocol version that has this request.
     pub fn version(&self) -> u16 {
         match self {
-            Self::Markers(_) | Self::Verify(_) => 1,
-            Self::Watermarks(_) => 2,
-            Self::LinkedOffsets(_) | Self::ListLinked(..) => 3,
-            Self::ShareState(..) | Self::DeadLetters(..) => 3,
+            Self::Markers(_)
+            | Self::Verify(_)
+            | Self::Watermarks(_)
+            | Self::LinkedOffsets(_)
+            | Self::ListLinked(..)
+            | Self::ShareState(..)
+            | Self::DeadLetters(..) => 4,
             Self::Gap(_) | Self::LeaderStarts(_) => 6,
         }
     }
@@ -133,40 +137,9 @@ pub struct Verify {
     pub producer: ProducerSession,
     pub partitions: Vec<(String, PartitionIndex)>,
     pub verify_only: bool,
-    /// The partitions' topic ids, as their leader knows them. Release 0.2.0 and earlier neither send nor read them.
-    #[serde(deserialize_with = "empty_if_absent")]
+    /// The partitions' topic ids, as their leader knows them.
     pub topic_ids: Vec<TopicId>,
-}
-
-fn empty_if_absent<'de, D: Deserializer<'de>>(rest: D) -> Result<Vec<TopicId>, D::Error> {
-    Ok(Vec::deserialize(rest).unwrap_or_default())
 }
 
 /// One verdict for each partition of the request, or one error for all.
 pub(crate) type Verdicts = Result<Vec<Result<(), TransactionError>>, TransactionError>;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ringmain_base::ProducerId;
-
-    #[test]
-    fn verifications_pass_to_and_from_releases_without_topic_ids() {
-        let released = (
-            LeaderEpoch(3),
-            "id".to_owned(),
-            ProducerSession::first(ProducerId(7)),
-            vec![("t".to_owned(), 1_i32)],
-            true,
-        );
-        let bytes = postcard::to_stdvec(&released).unwrap();
-        let mut request: Verify = postcard::from_bytes(&bytes).unwrap();
-        assert!(request.topic_ids.is_empty());
-
-        request.topic_ids.push(TopicId::random());
-        let bytes = postcard::to_stdvec(&request).unwrap();
-        assert_eq!(postcard::from_bytes(&bytes), Ok(released));
-        let read: Verify = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(read.topic_ids, request.topic_ids);
-    }
-}
