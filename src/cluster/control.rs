@@ -19,7 +19,9 @@ use super::controller::security::SecurityRefusals;
 use super::controller::stop_permit::PermitRequest;
 use super::controller::tiers::TierRequest;
 use super::controller::{
-    Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, FeatureUpdate, Reply,
+    ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, DeleteTopicResult,
+    FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth, PartitionGrowthResult,
+    ProducerIdBlock, TopicSelector,
 };
 use super::quorum::{QuorumDescription, QuorumRequest};
 use ringmain_base::NodeId;
@@ -33,10 +35,13 @@ mod batch;
 
 pub use batch::{Batch, Request};
 
-/// The capacity of the command queue. When it is full, [`ControlHandle::submit`] waits.
+/// The capacity of the command queue. When it is full, the methods of [`ControlHandle`] wait.
 pub(super) const QUEUED_COMMANDS_MAX: usize = 1024;
 
-type ControlResult<T = Reply> = Result<T, ControllerError>;
+type ControlResult<T> = Result<T, ControllerError>;
+
+/// Has capacity for its single response.
+pub(crate) type ReplyTo<T> = flume::Sender<ControlResult<T>>;
 
 /// The receiving end, for the control plane.
 pub struct ControlReceiver(flume::Receiver<Request>);
@@ -48,6 +53,9 @@ impl ControlReceiver {
 }
 
 /// Sends commands to the control plane, from any executor or thread.
+///
+/// Unless a method says otherwise, it resolves when the command's records are durable and all shards have applied them.
+/// Once accepted, a command is executed even if the future is dropped.
 #[derive(Debug, Clone)]
 pub struct ControlHandle(flume::Sender<Request>);
 
@@ -57,13 +65,76 @@ pub fn control_channel() -> (ControlHandle, ControlReceiver) {
 }
 
 impl ControlHandle {
-    /// Resolves when the command's records are durable and all shards have applied them. Once accepted, a command is
-    /// executed even if the future is dropped.
-    pub async fn submit(&self, command: Command) -> ControlResult {
-        self.call(|reply| Request::Command(command, reply)).await
+    /// Returns one result for each distinct name, in the request's order.
+    pub async fn create_topics(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+    ) -> ControlResult<Vec<NewTopicResult>> {
+        self.call(|reply| Request::CreateTopics {
+            topics,
+            validate_only,
+            reply,
+        })
+        .await
     }
 
-    /// Resolves as [`ControlHandle::submit`] does.
+    /// Returns one result for each distinct topic, in the request's order.
+    pub async fn delete_topics(
+        &self,
+        topics: Vec<TopicSelector>,
+    ) -> ControlResult<Vec<DeleteTopicResult>> {
+        self.call(|reply| Request::DeleteTopics(topics, reply))
+            .await
+    }
+
+    /// Returns one result for each distinct name, in the request's order.
+    pub async fn create_partitions(
+        &self,
+        topics: Vec<PartitionGrowth>,
+        validate_only: bool,
+    ) -> ControlResult<Vec<PartitionGrowthResult>> {
+        self.call(|reply| Request::CreatePartitions {
+            topics,
+            validate_only,
+            reply,
+        })
+        .await
+    }
+
+    /// Returns one result for each distinct resource, in the request's order.
+    pub async fn alter_configs(
+        &self,
+        changes: Vec<ConfigChange>,
+        validate_only: bool,
+    ) -> ControlResult<Vec<ConfigResult>> {
+        self.call(|reply| Request::AlterConfigs {
+            changes,
+            validate_only,
+            reply,
+        })
+        .await
+    }
+
+    /// Changes the levels of all the features named, or of none.
+    pub async fn update_features(
+        &self,
+        updates: BTreeMap<String, FeatureUpdate>,
+        validate_only: bool,
+    ) -> ControlResult<()> {
+        self.call(|reply| Request::UpdateFeatures {
+            updates,
+            validate_only,
+            reply,
+        })
+        .await
+    }
+
+    /// Permanently reserves the next block of producer ids for the caller.
+    pub async fn allocate_producer_ids(&self) -> ControlResult<ProducerIdBlock> {
+        self.call(Request::AllocateProducerIds).await
+    }
+
     pub async fn alter_named_configs(
         &self,
         kind: Named,
@@ -79,8 +150,8 @@ impl ControlHandle {
         .await
     }
 
-    /// Changes ACLs, credentials or quotas. Resolves as [`ControlHandle::submit`] does. A change that is already in
-    /// effect succeeds, so a batch that is decided again after an unknown outcome gives the same response.
+    /// Changes ACLs, credentials or quotas. A change that is already in effect succeeds, so a batch that is decided
+    /// again after an unknown outcome gives the same response.
     pub async fn alter_security(
         &self,
         changes: Vec<SecurityChange>,
@@ -105,18 +176,17 @@ impl ControlHandle {
     }
 
     /// Stores the users that have no credential yet. This takes effect only once per cluster, and a call with an empty
-    /// list does not count. Resolves as [`ControlHandle::submit`] does.
+    /// list does not count.
     pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> ControlResult<()> {
         self.call(|reply| Request::StoreInitialUsers(users, reply))
             .await
     }
 
-    /// Resolves as [`ControlHandle::submit`] does.
     pub async fn change_tokens(&self, command: TokenCommand) -> ControlResult<TokenResult> {
         self.call(|reply| Request::Tokens(command, reply)).await
     }
 
-    /// `None` selects all partitions. Resolves as [`ControlHandle::submit`] does.
+    /// `None` selects all partitions.
     pub async fn elect_leaders(
         &self,
         kind: ElectionType,
@@ -130,7 +200,7 @@ impl ControlHandle {
         .await
     }
 
-    /// Must be called before these replicas are opened empty. Resolves as [`ControlHandle::submit`] does.
+    /// Must be called before these replicas are opened empty.
     pub async fn give_up_sole_replicas(&self, keys: Vec<PartitionKey>) -> ControlResult<()> {
         self.call(|reply| Request::GiveUpSoleReplicas(keys, reply))
             .await
@@ -141,12 +211,10 @@ impl ControlHandle {
         self.call(|reply| Request::Reassign(request, reply)).await
     }
 
-    /// Resolves as [`ControlHandle::submit`] does.
     pub async fn change_tiers(&self, request: TierRequest) -> ControlResult<()> {
         self.call(|reply| Request::Tiers(request, reply)).await
     }
 
-    /// Resolves as [`ControlHandle::submit`] does.
     pub async fn change_link(
         &self,
         name: String,
@@ -165,15 +233,11 @@ impl ControlHandle {
             .await
     }
 
-    /// Resolves as [`ControlHandle::submit`] does.
     pub async fn take_stop_permit(&self, request: PermitRequest) -> ControlResult<()> {
         self.call(|reply| Request::StopPermit(request, reply)).await
     }
 
-    async fn call<T>(
-        &self,
-        request: impl FnOnce(flume::Sender<ControlResult<T>>) -> Request,
-    ) -> ControlResult<T> {
+    async fn call<T>(&self, request: impl FnOnce(ReplyTo<T>) -> Request) -> ControlResult<T> {
         let (reply, answer) = flume::bounded(1);
         self.0
             .send_async(request(reply))
@@ -188,44 +252,8 @@ impl ControlHandle {
     pub async fn call_quorum(&self, request: QuorumRequest) -> ControlResult<QuorumDescription> {
         self.call(|reply| Request::Quorum(request, reply)).await
     }
-
-    /// One result for each distinct resource.
-    pub async fn alter_configs(
-        &self,
-        changes: Vec<ConfigChange>,
-        validate_only: bool,
-    ) -> Result<Vec<ConfigResult>, ControllerError> {
-        let command = Command::AlterConfigs {
-            changes,
-            validate_only,
-        };
-        match self.submit(command).await? {
-            Reply::ConfigsAltered(results) => Ok(results),
-            other => Err(mismatch(&other)),
-        }
-    }
-
-    /// Changes the levels of all the features named, or of none.
-    pub async fn update_features(
-        &self,
-        updates: BTreeMap<String, FeatureUpdate>,
-        validate_only: bool,
-    ) -> Result<(), ControllerError> {
-        let command = Command::UpdateFeatures {
-            updates,
-            validate_only,
-        };
-        match self.submit(command).await? {
-            Reply::FeaturesUpdated => Ok(()),
-            other => Err(mismatch(&other)),
-        }
-    }
 }
 
 pub(super) fn stopping() -> ControllerError {
     ControllerErrorKind::NotController.with("The controller is stopping.")
-}
-
-pub(super) fn mismatch(reply: &Reply) -> ControllerError {
-    ControllerErrorKind::UnknownServerError.with(format!("The controller answered {reply:?}."))
 }

@@ -27,8 +27,8 @@ pub mod plane;
 
 pub use control::{ControlHandle, control_channel};
 pub use controller::{
-    Command, ConfigResource, ControllerContext, ControllerError, ControllerErrorKind, Defaults,
-    FeatureChange, FeatureUpdate, Reply,
+    ConfigResource, ControllerContext, ControllerError, ControllerErrorKind, Defaults,
+    FeatureChange, FeatureUpdate,
 };
 pub use image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 pub use records::MetadataRecord;

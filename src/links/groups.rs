@@ -18,7 +18,6 @@ use ringmain_base::{Offset, TimestampMs};
 use ringmain_client::groups::GroupListing;
 use ringmain_client::source::{Committed, SourceOffset};
 use ringmain_client::{ClientError, TopicInfo};
-use ringmain_cluster::Command;
 use ringmain_cluster::links::{Link, Stop};
 use ringmain_engine::broker::admin::topics::offsets_topic;
 use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
@@ -460,10 +459,8 @@ fn create_offsets_topic(host: &Host) {
     if image.topic(OFFSETS_TOPIC).is_none()
         && let Some(config) = host.state.config()
     {
-        let _ = block_on(
-            host.control
-                .submit(Command::create_topics(vec![offsets_topic(&config, &image)])),
-        );
+        let topics = vec![offsets_topic(&config, &image)];
+        let _ = block_on(host.control.create_topics(topics, false));
     }
 }
 

@@ -6,7 +6,7 @@ use ringmain_base::log::warn;
 use ringmain_io::tasks::spawn;
 
 use ringmain_cluster::controller::NewTopic;
-use ringmain_cluster::{Command, ControlHandle, ControllerErrorKind, Reply};
+use ringmain_cluster::{ControlHandle, ControllerErrorKind};
 use ringmain_config::BrokerConfig;
 use ringmain_config::initial_topics::{InitialTopic, KEY};
 
@@ -40,11 +40,8 @@ async fn attempt(topics: Vec<NewTopic>, control: &ControlHandle, number: u64) ->
     let mut waiting = Vec::new();
     for topic in topics {
         let name = topic.name.escape_debug().to_string();
-        let command = Command::create_topics(vec![topic.clone()]);
-        let refusal = control.submit(command).await.map(|reply| match reply {
-            Reply::TopicsCreated(mut results) => results.pop()?.result.err(),
-            _ => None,
-        });
+        let results = control.create_topics(vec![topic.clone()], false).await;
+        let refusal = results.map(|mut it| it.pop()?.result.err());
         let error = match refusal {
             Ok(None) => continue,
             Ok(Some(error)) if error.kind == TopicAlreadyExists => continue,

@@ -6,10 +6,10 @@ use super::broker::Broker;
 use super::plan::{Cleanup, Topic};
 use super::world::World;
 use ringmain_base::{NodeId, PartitionKey, TopicId};
+use ringmain_cluster::MetadataImage;
 use ringmain_cluster::control::Request;
 use ringmain_cluster::controller::{NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector};
 use ringmain_cluster::plane::Event;
-use ringmain_cluster::{Command, MetadataImage};
 use ringmain_config::tier::ENABLE;
 
 /// The other topics never change, so that clients always have one.
@@ -58,7 +58,7 @@ impl World {
             id: TopicId::ZERO,
         }];
         self.on_broker(via_node, 0, |it| {
-            it.submit(Command::DeleteTopics { topics })
+            it.submit(Request::DeleteTopics(topics, flume::bounded(1).0))
         });
     }
 
@@ -72,11 +72,12 @@ impl World {
             count: topic.partitions.len() as i32 + 1,
             assignments: None,
         };
-        let command = Command::CreatePartitions {
+        let request = Request::CreatePartitions {
             topics: vec![growth],
             validate_only: false,
+            reply: flume::bounded(1).0,
         };
-        self.on_broker(via_node, 0, |it| it.submit(command));
+        self.on_broker(via_node, 0, |it| it.submit(request));
     }
 }
 
@@ -102,14 +103,14 @@ impl Broker {
             ),
             ..NewTopic::with_defaults(&topic.name)
         });
-        let command = Command::create_topics(topics.collect());
-        self.submit(command);
+        self.submit(Request::CreateTopics {
+            topics: topics.collect(),
+            validate_only: false,
+            reply: flume::bounded(1).0,
+        });
     }
 
-    fn submit(self: &Rc<Self>, command: Command) {
-        self.handle(Event::Request(Request::Command(
-            command,
-            flume::bounded(1).0,
-        )));
+    fn submit(self: &Rc<Self>, request: Request) {
+        self.handle(Event::Request(request));
     }
 }

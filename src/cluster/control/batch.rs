@@ -1,8 +1,8 @@
 //! Requests that are decided one after the other and share one append.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::ControlResult;
+use super::{ControlResult, ReplyTo};
 use crate::controller::delegation_tokens::{self, TokenCommand, TokenResult};
 use crate::controller::draft::Drafts;
 use crate::controller::elect_leaders::{self, ElectionResults, ElectionType};
@@ -13,8 +13,10 @@ use crate::controller::security::{self, SecurityRefusals};
 use crate::controller::stop_permit::{self, PermitRequest};
 use crate::controller::tiers::{self, TierRequest};
 use crate::controller::{
-    Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide,
-    producer_ids, unregister,
+    ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind, Decision,
+    DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
+    PartitionGrowthResult, ProducerIdBlock, TopicSelector, configs, features, partitions,
+    producer_ids, topics, unregister,
 };
 use crate::entries::{MetadataEntry, encode_entries};
 use crate::events::Events;
@@ -33,38 +35,56 @@ use ringmain_storage::log_manager::PartitionKey;
 const GROUP_COMMANDS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
-/// Each channel has capacity for its single response.
+/// A request to this node's control plane. With `validate_only`, it gets the same response but changes nothing.
 pub enum Request {
-    Command(Command, flume::Sender<ControlResult>),
-    Link(String, LinkCommand, flume::Sender<ControlResult<LinkReply>>),
-    Reassign(Reassignments, flume::Sender<ControlResult<ReassignErrors>>),
-    Unregister(NodeId, flume::Sender<ControlResult<()>>),
-    UnregisterController(NodeId, flume::Sender<ControlResult<()>>),
-    GiveUpSoleReplicas(Vec<PartitionKey>, flume::Sender<ControlResult<()>>),
-    StopPermit(PermitRequest, flume::Sender<ControlResult<()>>),
+    CreateTopics {
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+        reply: ReplyTo<Vec<NewTopicResult>>,
+    },
+    DeleteTopics(Vec<TopicSelector>, ReplyTo<Vec<DeleteTopicResult>>),
+    CreatePartitions {
+        topics: Vec<PartitionGrowth>,
+        validate_only: bool,
+        reply: ReplyTo<Vec<PartitionGrowthResult>>,
+    },
+    AlterConfigs {
+        changes: Vec<ConfigChange>,
+        validate_only: bool,
+        reply: ReplyTo<Vec<ConfigResult>>,
+    },
+    UpdateFeatures {
+        updates: BTreeMap<String, FeatureUpdate>,
+        validate_only: bool,
+        reply: ReplyTo<()>,
+    },
+    AllocateProducerIds(ReplyTo<ProducerIdBlock>),
+    Link(String, LinkCommand, ReplyTo<LinkReply>),
+    Reassign(Reassignments, ReplyTo<ReassignErrors>),
+    Unregister(NodeId, ReplyTo<()>),
+    UnregisterController(NodeId, ReplyTo<()>),
+    GiveUpSoleReplicas(Vec<PartitionKey>, ReplyTo<()>),
+    StopPermit(PermitRequest, ReplyTo<()>),
     /// The control plane passes it to the quorum's leader.
-    Quorum(
-        QuorumRequest,
-        flume::Sender<ControlResult<QuorumDescription>>,
-    ),
+    Quorum(QuorumRequest, ReplyTo<QuorumDescription>),
     AlterNamedConfigs {
         kind: Named,
         edits: NamedEdits,
         validate_only: bool,
-        reply: flume::Sender<ControlResult<NamedRefusals>>,
+        reply: ReplyTo<NamedRefusals>,
     },
     AlterSecurity {
         changes: Vec<SecurityChange>,
         validate_only: bool,
-        reply: flume::Sender<ControlResult<SecurityRefusals>>,
+        reply: ReplyTo<SecurityRefusals>,
     },
-    Tiers(TierRequest, flume::Sender<ControlResult<()>>),
-    Tokens(TokenCommand, flume::Sender<ControlResult<TokenResult>>),
-    StoreInitialUsers(Vec<UserCredential>, flume::Sender<ControlResult<()>>),
+    Tiers(TierRequest, ReplyTo<()>),
+    Tokens(TokenCommand, ReplyTo<TokenResult>),
+    StoreInitialUsers(Vec<UserCredential>, ReplyTo<()>),
     ElectLeaders {
         kind: ElectionType,
         partitions: Option<BTreeSet<PartitionKey>>,
-        reply: flume::Sender<ControlResult<ElectionResults>>,
+        reply: ReplyTo<ElectionResults>,
     },
 }
 
@@ -72,7 +92,12 @@ impl Request {
     pub fn refuse(&self, error: ControllerError) {
         match self {
             Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
-            Self::Command(_, reply) => drop(reply.try_send(Err(error))),
+            Self::CreateTopics { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::DeleteTopics(_, reply) => drop(reply.try_send(Err(error))),
+            Self::CreatePartitions { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::AlterConfigs { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::UpdateFeatures { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::AllocateProducerIds(reply) => drop(reply.try_send(Err(error))),
             Self::Link(_, _, reply) => drop(reply.try_send(Err(error))),
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
             Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
@@ -92,10 +117,7 @@ impl Request {
 /// Sends a request's response or, if the append failed, the append's error.
 type Respond = Box<dyn FnOnce(Option<&ControllerError>) + Send>;
 
-fn respond<T: Send + 'static>(
-    reply: &flume::Sender<ControlResult<T>>,
-    answer: ControlResult<T>,
-) -> Respond {
+fn respond<T: Send + 'static>(reply: &ReplyTo<T>, answer: ControlResult<T>) -> Respond {
     let reply = reply.clone();
     Box::new(move |error| {
         // The caller may have stopped waiting.
@@ -154,8 +176,46 @@ impl Batch {
                 reply,
                 Err(ControllerErrorKind::InvalidRequest.with("This metadata store has no quorum.")),
             ),
-            Request::Command(command, reply) => {
-                respond(reply, self.decide_command(command, context))
+            Request::CreateTopics {
+                topics,
+                validate_only,
+                reply,
+            } => {
+                let decision = topics::create_topics(&self.image, topics.clone(), context);
+                respond(reply, self.add_decision(decision, *validate_only))
+            }
+            Request::DeleteTopics(topics, reply) => {
+                let decision = topics::delete_topics(&self.image, topics);
+                respond(reply, self.add_decision(decision, false))
+            }
+            Request::CreatePartitions {
+                topics,
+                validate_only,
+                reply,
+            } => {
+                let decision =
+                    partitions::create_partitions(&self.image, topics.clone(), context.defaults);
+                respond(reply, self.add_decision(decision, *validate_only))
+            }
+            Request::AlterConfigs {
+                changes,
+                validate_only,
+                reply,
+            } => {
+                let decision = configs::alter_configs(&self.image, changes.clone(), context);
+                respond(reply, self.add_decision(decision, *validate_only))
+            }
+            Request::UpdateFeatures {
+                updates,
+                validate_only,
+                reply,
+            } => {
+                let decision = features::update(&self.image, updates.clone(), context.features);
+                let answer = decision.and_then(|it| self.add_decision(it, *validate_only));
+                respond(reply, answer)
+            }
+            Request::AllocateProducerIds(reply) => {
+                respond(reply, self.allocate_producer_ids(context))
             }
             Request::AlterNamedConfigs {
                 kind,
@@ -241,21 +301,26 @@ impl Batch {
         self.responders.push(answer);
     }
 
-    fn decide_command(
+    fn allocate_producer_ids(
         &mut self,
-        command: &Command,
         context: &mut ControllerContext,
-    ) -> ControlResult {
-        if self.must_skip_producer_ids && matches!(command, Command::AllocateProducerIds) {
+    ) -> ControlResult<ProducerIdBlock> {
+        if self.must_skip_producer_ids {
             let skip = producer_ids::skip(&self.image, context);
             self.add(vec![MetadataEntry::Record(skip)])?;
             self.must_skip_producer_ids = false;
         }
-        let Decision { records, reply } = decide(&self.image, command.clone(), context)?;
-        let level = tiers::level_for(&records);
-        let records = records.into_iter().map(MetadataEntry::Record);
-        self.add(level.into_iter().chain(records).collect())?;
-        Ok(reply)
+        let decision = producer_ids::allocate(&self.image, context)?;
+        self.add_decision(decision, false)
+    }
+
+    fn add_decision<T>(&mut self, decision: Decision<T>, validate_only: bool) -> ControlResult<T> {
+        if !validate_only {
+            let level = tiers::level_for(&decision.records);
+            let records = decision.records.into_iter().map(MetadataEntry::Record);
+            self.add(level.into_iter().chain(records).collect())?;
+        }
+        Ok(decision.reply)
     }
 
     fn add_drafts(&mut self, drafts: Drafts) -> ControlResult<()> {

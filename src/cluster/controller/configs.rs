@@ -13,7 +13,7 @@ use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
 use super::links::following::is_local_setting;
-use super::{ControllerContext, Decision, Reply, duplicates, schemas};
+use super::{ControllerContext, Decision, duplicates, schemas};
 
 /// The resource whose configs are changed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,11 +61,11 @@ pub struct ConfigResult {
     pub result: Result<(), ControllerError>,
 }
 
-pub(super) fn alter_configs(
+pub(crate) fn alter_configs(
     image: &MetadataImage,
     changes: Vec<ConfigChange>,
     context: &ControllerContext,
-) -> Decision {
+) -> Decision<Vec<ConfigResult>> {
     let repeated: BTreeSet<ConfigResource> =
         duplicates(changes.iter().map(|change| &change.resource))
             .into_iter()
@@ -90,7 +90,7 @@ pub(super) fn alter_configs(
     }
     Decision {
         records,
-        reply: Reply::ConfigsAltered(results),
+        reply: results,
     }
 }
 

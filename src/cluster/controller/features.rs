@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::super::image::MetadataImage;
 use super::super::records::MetadataRecord;
+use super::Decision;
 use super::error::{ControllerError, ControllerErrorKind};
-use super::{Decision, Reply};
 use ringmain_protocol::versions::{FeatureRange, SHARE_VERSION};
 
 /// Which way a level may change.
@@ -37,11 +37,11 @@ pub(super) fn first_levels(
     })
 }
 
-pub(super) fn update(
+pub(crate) fn update(
     image: &MetadataImage,
     updates: BTreeMap<String, FeatureUpdate>,
     features: &[FeatureRange],
-) -> Result<Decision, ControllerError> {
+) -> Result<Decision<()>, ControllerError> {
     let mut records = Vec::new();
     for (name, update) in updates {
         let level = update.level;
@@ -54,10 +54,7 @@ pub(super) fn update(
             records.push(MetadataRecord::FeatureLevelSet { name, level });
         }
     }
-    Ok(Decision {
-        records,
-        reply: Reply::FeaturesUpdated,
-    })
+    Ok(Decision { records, reply: () })
 }
 
 fn check(

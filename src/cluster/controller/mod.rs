@@ -9,35 +9,32 @@
 //! those of Kafka's `ReplicationControlManager`, `ConfigurationControlManager` and `ControllerApis`. An invalid topic
 //! in a request fails only that topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{ProducerId, TopicId};
 use ringmain_protocol::versions::FeatureRange;
 
-use super::image::{
-    BrokerImage, DEFAULT_REPLICATION_FACTOR, MetadataImage, NUM_PARTITIONS, Overrides,
-};
+use super::image::{DEFAULT_REPLICATION_FACTOR, MetadataImage, NUM_PARTITIONS, Overrides};
 use super::records::MetadataRecord;
 
 mod assign;
 mod best_log;
-mod configs;
 mod error;
-mod features;
 pub mod named_configs;
 mod node_files;
-mod partitions;
-mod topics;
 
 pub(crate) mod active;
+pub(crate) mod configs;
 pub mod delegation_tokens;
 pub(crate) mod draft;
 pub mod elect_leaders;
 mod failover;
+pub(crate) mod features;
 pub mod internal_topics;
 mod isr;
 pub mod links;
+pub(crate) mod partitions;
 pub mod producer_ids;
 pub mod reassign;
 pub mod recovery;
@@ -47,6 +44,7 @@ pub(crate) mod security;
 pub(crate) mod sessions;
 pub mod stop_permit;
 pub mod tiers;
+pub(crate) mod topics;
 pub(crate) mod unregister;
 
 pub use assign::check_replicas;
@@ -67,62 +65,6 @@ pub const PRODUCER_ID_BLOCK_COUNT: i64 = 1000;
 /// (`MAX_PARTITIONS_PER_BATCH`).
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// A request to the controller.
-#[derive(Debug, Clone)]
-pub enum Command {
-    /// Registers a broker. It is sent at every start, and recorded only if something has changed. Features without a
-    /// level get their highest one.
-    RegisterBroker(BrokerImage),
-    CreateTopics {
-        topics: Vec<NewTopic>,
-        /// Returns the results without changing anything.
-        validate_only: bool,
-    },
-    DeleteTopics {
-        topics: Vec<TopicSelector>,
-    },
-    CreatePartitions {
-        topics: Vec<PartitionGrowth>,
-        validate_only: bool,
-    },
-    AlterConfigs {
-        changes: Vec<ConfigChange>,
-        validate_only: bool,
-    },
-    /// Applies all updates or none. The key is the feature's name.
-    UpdateFeatures {
-        updates: BTreeMap<String, FeatureUpdate>,
-        validate_only: bool,
-    },
-    /// Permanently reserves the next [`PRODUCER_ID_BLOCK_COUNT`] producer ids for the caller.
-    AllocateProducerIds,
-}
-
-impl Command {
-    pub fn create_topics(topics: Vec<NewTopic>) -> Self {
-        Self::CreateTopics {
-            topics,
-            validate_only: false,
-        }
-    }
-}
-
-/// The reply to the corresponding command.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reply {
-    BrokerRegistered,
-    /// One result for each distinct name, in the request's order.
-    TopicsCreated(Vec<NewTopicResult>),
-    /// One result for each distinct topic, in the request's order.
-    TopicsDeleted(Vec<DeleteTopicResult>),
-    /// One result for each distinct name, in the request's order.
-    PartitionsCreated(Vec<PartitionGrowthResult>),
-    /// One result for each distinct resource, in the request's order.
-    ConfigsAltered(Vec<ConfigResult>),
-    FeaturesUpdated,
-    ProducerIds(ProducerIdBlock),
-}
-
 /// `count` consecutive producer ids, starting at `first`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
@@ -132,10 +74,10 @@ pub struct ProducerIdBlock {
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decision {
+pub(crate) struct Decision<T> {
     /// Must be made durable atomically before the reply is sent.
     pub records: Vec<MetadataRecord>,
-    pub reply: Reply,
+    pub reply: T,
 }
 
 /// The values for -1 ("the broker's default") in requests, and the limits on requests.
@@ -201,60 +143,6 @@ impl ControllerContext {
             validate_topic_configs: Box::new(|_| Ok(())),
             validate_broker_configs: Box::new(|_| Ok(())),
         }
-    }
-}
-
-/// Decides a command. An error rejects the whole command, and nothing is recorded.
-pub fn decide(
-    image: &MetadataImage,
-    command: Command,
-    context: &mut ControllerContext,
-) -> Result<Decision, ControllerError> {
-    match command {
-        Command::RegisterBroker(broker) => Ok(register_broker(image, broker, context.features)),
-        Command::CreateTopics {
-            topics,
-            validate_only,
-        } => Ok(topics::create_topics(image, topics, context).unless(validate_only)),
-        Command::DeleteTopics { topics } => Ok(topics::delete_topics(image, &topics)),
-        Command::CreatePartitions {
-            topics,
-            validate_only,
-        } => Ok(
-            partitions::create_partitions(image, topics, context.defaults).unless(validate_only),
-        ),
-        Command::AlterConfigs {
-            changes,
-            validate_only,
-        } => Ok(configs::alter_configs(image, changes, context).unless(validate_only)),
-        Command::UpdateFeatures {
-            updates,
-            validate_only,
-        } => Ok(features::update(image, updates, context.features)?.unless(validate_only)),
-        Command::AllocateProducerIds => producer_ids::allocate(image, context),
-    }
-}
-
-impl Decision {
-    fn unless(mut self, validate_only: bool) -> Self {
-        if validate_only {
-            self.records.clear();
-        }
-        self
-    }
-}
-
-fn register_broker(
-    image: &MetadataImage,
-    broker: BrokerImage,
-    features: &[FeatureRange],
-) -> Decision {
-    let is_known = image.broker(broker.id) == Some(&broker);
-    let registered = (!is_known).then_some(MetadataRecord::BrokerRegistered(broker));
-    let levels = features::first_levels(image, features);
-    Decision {
-        records: registered.into_iter().chain(levels).collect(),
-        reply: Reply::BrokerRegistered,
     }
 }
 

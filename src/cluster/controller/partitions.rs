@@ -11,7 +11,7 @@ use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_manually};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::topics::cluster_full;
-use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas};
+use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, duplicates, schemas};
 
 pub(super) const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
 pub(super) const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
@@ -33,11 +33,11 @@ pub struct PartitionGrowthResult {
     pub result: Result<(), ControllerError>,
 }
 
-pub(super) fn create_partitions(
+pub(crate) fn create_partitions(
     image: &MetadataImage,
     topics: Vec<PartitionGrowth>,
     defaults: Defaults,
-) -> Decision {
+) -> Decision<Vec<PartitionGrowthResult>> {
     let repeated: BTreeSet<String> = duplicates(topics.iter().map(|topic| topic.name.as_str()))
         .into_iter()
         .map(str::to_owned)
@@ -68,7 +68,7 @@ pub(super) fn create_partitions(
     }
     Decision {
         records,
-        reply: Reply::PartitionsCreated(results),
+        reply: results,
     }
 }
 

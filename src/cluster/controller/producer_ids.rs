@@ -11,7 +11,7 @@
 
 use super::{
     ControllerContext, ControllerError, ControllerErrorKind, Decision, PRODUCER_ID_BLOCK_COUNT,
-    ProducerIdBlock, Reply,
+    ProducerIdBlock,
 };
 use crate::image::MetadataImage;
 use crate::records::MetadataRecord;
@@ -38,10 +38,10 @@ pub fn is_abandoned(image: &MetadataImage, id: ProducerId) -> bool {
     image.next_producer_id().0.saturating_sub(id.0) >= JUMP_MIN
 }
 
-pub(super) fn allocate(
+pub(crate) fn allocate(
     image: &MetadataImage,
     context: &mut ControllerContext,
-) -> Result<Decision, ControllerError> {
+) -> Result<Decision<ProducerIdBlock>, ControllerError> {
     let first = next_unique(image, context);
     let next = first
         .0
@@ -56,10 +56,10 @@ pub(super) fn allocate(
         records: vec![MetadataRecord::ProducerIdsAllocated {
             next_producer_id: ProducerId(next),
         }],
-        reply: Reply::ProducerIds(ProducerIdBlock {
+        reply: ProducerIdBlock {
             first,
             count: PRODUCER_ID_BLOCK_COUNT,
-        }),
+        },
     })
 }
 

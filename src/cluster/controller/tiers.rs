@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ControllerContext, ControllerError, ControllerErrorKind, NewTopic, Reply, topics};
+use super::{ControllerContext, ControllerError, ControllerErrorKind, NewTopic, topics};
 use crate::entries::MetadataEntry;
 use crate::image::MetadataImage;
 use crate::image::tiers::{TIER_LEVEL, TierChange, TierState};
@@ -180,9 +180,7 @@ fn restore(
         ));
     }
     let decision = topics::create_topics(image, vec![restored.topic.clone()], context);
-    if let Reply::TopicsCreated(results) = decision.reply {
-        results.into_iter().try_for_each(|it| it.result.map(drop))?;
-    }
+    (decision.reply.into_iter()).try_for_each(|it| it.result.map(drop))?;
     let mut entries = Vec::from_iter(level_for(&decision.records));
     for mut record in decision.records {
         let MetadataRecord::TopicCreated { id, partitions, .. } = &mut record else {

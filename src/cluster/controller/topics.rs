@@ -13,7 +13,7 @@ use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_manually};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{
-    ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas,
+    ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, duplicates, schemas,
 };
 
 /// A topic in a CreateTopics request.
@@ -104,11 +104,11 @@ pub fn validate_topic_name(name: &str) -> Result<(), ControllerError> {
     Err(ControllerErrorKind::InvalidTopic.with(format!("Topic name is invalid: {reason}")))
 }
 
-pub(super) fn create_topics(
+pub(crate) fn create_topics(
     image: &MetadataImage,
     topics: Vec<NewTopic>,
     context: &mut ControllerContext,
-) -> Decision {
+) -> Decision<Vec<NewTopicResult>> {
     let repeated: BTreeSet<String> = duplicates(topics.iter().map(|topic| topic.name.as_str()))
         .into_iter()
         .map(str::to_owned)
@@ -143,7 +143,7 @@ pub(super) fn create_topics(
     }
     Decision {
         records,
-        reply: Reply::TopicsCreated(results),
+        reply: results,
     }
 }
 
@@ -326,7 +326,10 @@ fn partitions_requested(topics: &[NewTopic], defaults: Defaults) -> usize {
     })
 }
 
-pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> Decision {
+pub(crate) fn delete_topics(
+    image: &MetadataImage,
+    topics: &[TopicSelector],
+) -> Decision<Vec<DeleteTopicResult>> {
     let names = topics.iter().filter_map(|topic| topic.name.as_deref());
     let repeated_names = duplicates(names);
     let ids = || {
@@ -398,6 +401,6 @@ pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> 
     }
     Decision {
         records,
-        reply: Reply::TopicsDeleted(results),
+        reply: results,
     }
 }

@@ -15,7 +15,7 @@ use ringmain_base::memory::Reservation;
 use ringmain_base::sync::lock;
 use ringmain_client::Client;
 use ringmain_cluster::controller::schemas;
-use ringmain_cluster::{Command, ControlHandle, ControllerError, ControllerErrorKind, Reply};
+use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind};
 use ringmain_config::memory::HttpBudgets;
 use ringmain_config::{BrokerConfig, TopicConfig};
 use ringmain_engine::net::console_link::User;
@@ -102,11 +102,9 @@ impl Host for NodeHost {
 
     fn create_topic(&self) -> Result<(), String> {
         let topic = schemas::new_topic(&self.state.image(), 0);
-        let created = self.control.submit(Command::create_topics(vec![topic]));
-        let error = match self.call_controller(CREATION_TIME_MAX, created)? {
-            Reply::TopicsCreated(mut results) => results.pop().and_then(|it| it.result.err()),
-            _ => None,
-        };
+        let created = self.control.create_topics(vec![topic], false);
+        let mut results = self.call_controller(CREATION_TIME_MAX, created)?;
+        let error = results.pop().and_then(|it| it.result.err());
         match error.filter(|it| it.kind != ControllerErrorKind::TopicAlreadyExists) {
             Some(error) => Err(format!("cannot create `{TOPIC}`: {error}")),
             None => Ok(()),

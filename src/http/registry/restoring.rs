@@ -14,9 +14,7 @@ use ringmain_client::source::{FetchLimits, SourceFetch};
 use ringmain_client::topics::{EARLIEST, LATEST};
 use ringmain_client::{ClientError, Cluster};
 use ringmain_cluster::controller::schemas::{self, UNCOUNTED_IDS};
-use ringmain_cluster::{
-    Command, ControlHandle, ControllerError, ControllerErrorKind, MetadataImage, Reply,
-};
+use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_registry::TOPIC;
 use ringmain_registry::archive::{MergeError, Target};
@@ -105,9 +103,8 @@ pub(super) async fn count_used_ids(
     image: &MetadataImage,
     count: i64,
 ) -> Result<(), ControllerError> {
-    let create = Command::create_topics(vec![schemas::new_topic(image, count)]);
-    if let Reply::TopicsCreated(mut results) = control.submit(create).await?
-        && let Some(Err(error)) = results.pop().map(|it| it.result)
+    let created = control.create_topics(vec![schemas::new_topic(image, count)], false);
+    if let Some(Err(error)) = created.await?.pop().map(|it| it.result)
         && error.kind != ControllerErrorKind::TopicAlreadyExists
     {
         return Err(error);

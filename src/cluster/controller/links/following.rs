@@ -6,7 +6,7 @@ use super::LinkDraft;
 use crate::controller::assign::Placer;
 use crate::controller::topics::{cluster_full, create_topics};
 use crate::controller::{
-    ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply, schemas, security,
+    ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, schemas, security,
 };
 use crate::entries::MetadataEntry;
 use crate::image::{MetadataImage, Overrides, TopicImage};
@@ -161,10 +161,7 @@ impl LinkDraft<'_> {
         let decision = create_topics(image, asked.collect(), context);
         self.before
             .extend(MetadataEntry::from_records(&decision.records));
-        let Reply::TopicsCreated(results) = decision.reply else {
-            return;
-        };
-        for (result, (topic, count, phase)) in results.into_iter().zip(new) {
+        for (result, (topic, count, phase)) in decision.reply.into_iter().zip(new) {
             match result.result {
                 Ok(created) => {
                     let mut mirror = Mirror::new(name, topic.id, source.now);

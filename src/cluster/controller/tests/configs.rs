@@ -1,4 +1,5 @@
 use super::*;
+use crate::controller::configs::alter_configs;
 
 fn replace(overrides: Overrides) -> ConfigEdit {
     ConfigEdit::from_fn(move |_| Ok(overrides.clone()))
@@ -8,17 +9,9 @@ fn alter(
     resource: ConfigResource,
     edit: ConfigEdit,
 ) -> (Vec<MetadataRecord>, Result<(), ControllerError>) {
-    let command = Command::AlterConfigs {
-        changes: vec![ConfigChange { resource, edit }],
-        validate_only: false,
-    };
-    match decided(&image(), command) {
-        Decision {
-            records,
-            reply: Reply::ConfigsAltered(mut results),
-        } => (records, results.remove(0).result),
-        other => panic!("{other:?}"),
-    }
+    let decision = alter_configs(&image(), vec![ConfigChange { resource, edit }], &context());
+    let (records, mut results) = checked(&image(), decision);
+    (records, results.remove(0).result)
 }
 
 fn one(key: &str, value: &str) -> Overrides {
@@ -41,11 +34,8 @@ fn configs_are_edited_from_what_they_are_at_that_moment() {
         resource: ConfigResource::Topic("plain".into()),
         edit,
     };
-    let command = Command::AlterConfigs {
-        changes: vec![change],
-        validate_only: false,
-    };
-    let after = after.with(&decided(&after, command).records).unwrap();
+    let decision = alter_configs(&after, vec![change], &context());
+    let after = after.with(&decision.records).unwrap();
     let keys: Vec<_> = after
         .topic("plain")
         .unwrap()

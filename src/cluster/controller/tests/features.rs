@@ -1,4 +1,5 @@
 use super::*;
+use crate::controller::features::first_levels;
 
 /// `new.version` came with the present version of the broker.
 const FEATURES: &[FeatureRange] = &[
@@ -29,13 +30,10 @@ fn context_with_features() -> ControllerContext {
 #[test]
 fn a_start_gives_features_their_first_level_and_leaves_decided_ones_alone() {
     let image = image().with(&[level("old.version", 0)]).unwrap();
-    let known = Command::RegisterBroker(image.broker(NodeId(1)).unwrap().clone());
-    let mut context = context_with_features();
-    let decision = decide(&image, known.clone(), &mut context).unwrap();
-    assert_eq!(decision.records, [level("new.version", 2)]);
-    let image = image.with(&decision.records).unwrap();
-    let decision = decide(&image, known, &mut context).unwrap();
-    assert_eq!(decision.records, []);
+    let records = Vec::from_iter(first_levels(&image, FEATURES));
+    assert_eq!(records, [level("new.version", 2)]);
+    let image = image.with(&records).unwrap();
+    assert_eq!(Vec::from_iter(first_levels(&image, FEATURES)), []);
 }
 
 #[test]
@@ -59,12 +57,14 @@ fn levels_change_within_their_range_and_in_the_requested_direction() {
     for (name, level, change, expected) in rows {
         let row = format!("{name} {level} {change:?}");
         let update = FeatureUpdate { level, change };
-        let command = |validate_only| Command::UpdateFeatures {
-            updates: [(name.to_owned(), update)].into(),
-            validate_only,
-        };
-        let decided = decide(&image, command(false), &mut context_with_features());
-        let validated = decide(&image, command(true), &mut context_with_features());
+        let [decided, validated] = [false, true].map(|validate_only| {
+            let request = |reply| Request::UpdateFeatures {
+                updates: [(name.to_owned(), update)].into(),
+                validate_only,
+                reply,
+            };
+            decide_request(&image, context_with_features(), request)
+        });
         match (decided, expected) {
             (Ok(decision), Ok(records)) => {
                 assert_eq!(decision.records, records, "{row}");
@@ -86,14 +86,15 @@ fn one_bad_update_refuses_all() {
         level,
         change: FeatureChange::Upgrade,
     };
-    let command = Command::UpdateFeatures {
+    let request = |reply| Request::UpdateFeatures {
         updates: [
             ("new.version".to_owned(), update(1)),
             ("old.version".to_owned(), update(2)),
         ]
         .into(),
         validate_only: false,
+        reply,
     };
-    let error = decide(&image(), command, &mut context_with_features()).unwrap_err();
+    let error = decide_request(&image(), context_with_features(), request).unwrap_err();
     assert!(error.message.contains("old.version"), "{error}");
 }

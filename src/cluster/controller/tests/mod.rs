@@ -1,7 +1,10 @@
-use super::super::image::PartitionImage;
+use std::collections::BTreeMap;
+
+use super::super::image::{BrokerImage, PartitionImage};
 use super::ControllerErrorKind as Kind;
 use super::*;
-use crate::entries::{decode_entries, encode_entries};
+use crate::control::{Batch, Request};
+use crate::entries::{MetadataEntry, decode_entries, encode_entries};
 use ringmain_base::NodeId;
 use uuid::Uuid;
 
@@ -93,42 +96,45 @@ fn image_of_four() -> MetadataImage {
         .unwrap()
 }
 
-/// Decides the command, and asserts that its records apply to the image.
-fn decided(image: &MetadataImage, command: Command) -> Decision {
-    let decision = decide(image, command, &mut context()).unwrap();
+/// Asserts that the decision's records apply to the image.
+fn checked<T>(image: &MetadataImage, decision: Decision<T>) -> (Vec<MetadataRecord>, T) {
     image.with(&decision.records).unwrap();
-    decision
+    (decision.records, decision.reply)
+}
+
+/// Decides the request in a batch of its own.
+fn decide_request<T>(
+    image: &MetadataImage,
+    mut context: ControllerContext,
+    request: impl FnOnce(flume::Sender<Result<T, ControllerError>>) -> Request,
+) -> Result<Decision<T>, ControllerError> {
+    let (reply, answer) = flume::bounded(1);
+    let mut batch = Batch::new(image);
+    batch.decide(&request(reply), &mut context);
+    let records = batch.entries.iter().map(|entry| match entry {
+        MetadataEntry::Record(record) => record.clone(),
+        other => panic!("{other:?}"),
+    });
+    let records = records.collect();
+    batch.answer();
+    let reply = answer.try_recv().unwrap()?;
+    Ok(Decision { records, reply })
 }
 
 fn create(
     image: &MetadataImage,
     topics: Vec<NewTopic>,
 ) -> (Vec<MetadataRecord>, Vec<NewTopicResult>) {
-    let command = Command::create_topics(topics);
-    match decided(image, command) {
-        Decision {
-            records,
-            reply: Reply::TopicsCreated(results),
-        } => (records, results),
-        other => panic!("{other:?}"),
-    }
+    let decision = super::topics::create_topics(image, topics, &mut context());
+    checked(image, decision)
 }
 
 fn grow(
     image: &MetadataImage,
     topics: Vec<PartitionGrowth>,
 ) -> (Vec<MetadataRecord>, Vec<PartitionGrowthResult>) {
-    let command = Command::CreatePartitions {
-        topics,
-        validate_only: false,
-    };
-    match decided(image, command) {
-        Decision {
-            records,
-            reply: Reply::PartitionsCreated(results),
-        } => (records, results),
-        other => panic!("{other:?}"),
-    }
+    let decision = super::partitions::create_partitions(image, topics, context().defaults);
+    checked(image, decision)
 }
 
 fn assert_refused<T: std::fmt::Debug>(
@@ -196,25 +202,25 @@ fn validate_only_gives_the_same_reply_and_records_nothing() {
         NewTopic::with_defaults("new"),
         NewTopic::with_defaults("plain"),
     ];
-    let command = |validate_only| Command::CreateTopics {
-        topics: topics.clone(),
-        validate_only,
-    };
-    let (real, trial) = (
-        decided(&image(), command(false)),
-        decided(&image(), command(true)),
-    );
+    let [real, trial] = [false, true].map(|validate_only| {
+        let request = |reply| Request::CreateTopics {
+            topics: topics.clone(),
+            validate_only,
+            reply,
+        };
+        decide_request(&image(), context(), request).unwrap()
+    });
     assert_eq!(real.reply, trial.reply);
     assert_eq!((real.records.len(), trial.records.len()), (1, 0));
 
-    let command = |validate_only| Command::CreatePartitions {
-        topics: vec![growth("plain", 2, None), growth("plains", 2, None)],
-        validate_only,
-    };
-    let (real, trial) = (
-        decided(&image(), command(false)),
-        decided(&image(), command(true)),
-    );
+    let [real, trial] = [false, true].map(|validate_only| {
+        let request = |reply| Request::CreatePartitions {
+            topics: vec![growth("plain", 2, None), growth("plains", 2, None)],
+            validate_only,
+            reply,
+        };
+        decide_request(&image(), context(), request).unwrap()
+    });
     assert_eq!(real.reply, trial.reply);
     assert_eq!((real.records.len(), trial.records.len()), (1, 0));
 }
@@ -240,38 +246,23 @@ fn producer_id_blocks_follow_each_other_and_end() {
     let mut image = image();
     let start = (1 << 48) + (context().new_topic_id)().0.as_u128() as i64;
     for first in [start, start + 1000, start + 2000] {
-        let decision = decided(&image, Command::AllocateProducerIds);
+        let decision = decide_request(&image, context(), Request::AllocateProducerIds).unwrap();
         let block = ProducerIdBlock {
             first: ProducerId(first),
             count: 1000,
         };
-        assert_eq!(decision.reply, Reply::ProducerIds(block));
+        assert_eq!(decision.reply, block);
         image = image.with(&decision.records).unwrap();
     }
     let last = MetadataRecord::ProducerIdsAllocated {
         next_producer_id: ProducerId(i64::MAX - 999),
     };
     let image = image.with(&[last]).unwrap();
-    let result = decide(&image, Command::AllocateProducerIds, &mut context());
+    let result = decide_request(&image, context(), Request::AllocateProducerIds);
     assert_refused(
         &"last",
         &result,
         Kind::UnknownServerError,
         "Exhausted all producerIds",
     );
-}
-
-#[test]
-fn a_broker_is_recorded_when_something_is_new() {
-    for (record, recorded) in [
-        (broker(1, false), 0),
-        (broker(1, true), 1),
-        (broker(2, false), 1),
-    ] {
-        let MetadataRecord::BrokerRegistered(announced) = record else {
-            unreachable!()
-        };
-        let decision = decided(&image(), Command::RegisterBroker(announced.clone()));
-        assert_eq!(decision.records.len(), recorded, "{announced:?}");
-    }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::controller::topics::delete_topics;
 
 fn assigned(assignments: &[(i32, &[i32])]) -> NewTopic {
     NewTopic {
@@ -333,20 +334,14 @@ fn a_fenced_replica_starts_outside_the_isr() {
 }
 
 fn delete(topics: &[(Option<&str>, u128)]) -> (Vec<MetadataRecord>, Vec<DeleteTopicResult>) {
-    let topics = topics
+    let topics: Vec<_> = topics
         .iter()
         .map(|(name, number)| TopicSelector {
             name: name.map(str::to_owned),
             id: id(*number),
         })
         .collect();
-    match decided(&image(), Command::DeleteTopics { topics }) {
-        Decision {
-            records,
-            reply: Reply::TopicsDeleted(results),
-        } => (records, results),
-        other => panic!("{other:?}"),
-    }
+    checked(&image(), delete_topics(&image(), &topics))
 }
 
 #[test]

@@ -1,10 +1,10 @@
 use super::*;
-use crate::controller::NewTopic;
+use crate::controller::{NewTopic, NewTopicResult};
 use crate::store::BATCH_BYTES_MAX;
-use crate::{BrokerImage, Command, Defaults, MetadataRecord, Reply};
+use crate::{BrokerImage, Defaults, MetadataRecord};
 use ringmain_base::TopicId;
 
-type Pending = flume::Receiver<Result<Reply, ControllerError>>;
+type Pending = flume::Receiver<Result<Vec<NewTopicResult>, ControllerError>>;
 
 fn image() -> MetadataImage {
     let broker = BrokerImage {
@@ -20,12 +20,12 @@ fn image() -> MetadataImage {
 }
 
 fn create(commands: &mut Commands, topic: NewTopic, validate_only: bool) -> Pending {
-    let command = Command::CreateTopics {
+    let (reply, answer) = flume::bounded(1);
+    commands.push(Request::CreateTopics {
         topics: vec![topic],
         validate_only,
-    };
-    let (reply, answer) = flume::bounded(1);
-    commands.push(Request::Command(command, reply));
+        reply,
+    });
     answer
 }
 
@@ -47,8 +47,8 @@ fn commit(commands: &mut Commands) -> usize {
 
 fn error_of(answer: &Pending) -> Option<ControllerErrorKind> {
     match answer.try_recv().unwrap() {
-        Ok(Reply::TopicsCreated(results)) => results[0].result.as_ref().err().map(|it| it.kind),
-        other => Some(other.unwrap_err().kind),
+        Ok(results) => results[0].result.as_ref().err().map(|it| it.kind),
+        Err(error) => Some(error.kind),
     }
 }
 

@@ -29,7 +29,7 @@ impl Network {
             nodes.all(|node| node.is_ready && node.plane.status().not_ready.is_none())
         });
         for (id, port) in (1..).zip(ports) {
-            self.call(id, Command::AllocateProducerIds).unwrap();
+            self.call(id, Request::AllocateProducerIds).unwrap();
             let registration = self.image(id).registration(NodeId(id)).unwrap();
             assert_eq!(registration.controller, Some(address(port)));
         }
@@ -53,7 +53,7 @@ fn voters_register_at_their_new_addresses_and_stop_dialing_the_old_ones() {
                 network.restart_at(id, ports, lists_ids);
             }
             network.assert_serves_at(ports);
-            network.call(4, Command::AllocateProducerIds).unwrap();
+            network.call(4, Request::AllocateProducerIds).unwrap();
             network.pass_ms(200);
             network.undelivered = 0;
             network.pass_ms(1000);

@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::controller::{NewTopic, TopicSelector};
-use crate::{Command, Reply};
+use crate::control::ReplyTo;
+use crate::controller::{DeleteTopicResult, NewTopic, NewTopicResult, TopicSelector};
 use network::{Network, address};
 use ringmain_base::TopicId;
 
@@ -12,21 +12,28 @@ mod network;
 mod scale;
 mod voters;
 
-fn create(name: &str) -> Command {
-    Command::create_topics(vec![NewTopic::with_defaults(name)])
-}
-
-fn delete(name: &str) -> Command {
-    Command::DeleteTopics {
-        topics: vec![TopicSelector {
-            name: Some(name.into()),
-            id: TopicId::ZERO,
-        }],
+fn create_topics(topics: Vec<NewTopic>) -> impl FnOnce(ReplyTo<Vec<NewTopicResult>>) -> Request {
+    |reply| Request::CreateTopics {
+        topics,
+        validate_only: false,
+        reply,
     }
 }
 
-fn is_created(answer: Result<Reply, ControllerError>) -> bool {
-    matches!(answer.unwrap(), Reply::TopicsCreated(results) if results[0].result.is_ok())
+fn create(name: &str) -> impl FnOnce(ReplyTo<Vec<NewTopicResult>>) -> Request {
+    create_topics(vec![NewTopic::with_defaults(name)])
+}
+
+fn delete(name: &str) -> impl FnOnce(ReplyTo<Vec<DeleteTopicResult>>) -> Request {
+    let topic = TopicSelector {
+        name: Some(name.into()),
+        id: TopicId::ZERO,
+    };
+    |reply| Request::DeleteTopics(vec![topic], reply)
+}
+
+fn is_created(answer: Result<Vec<NewTopicResult>, ControllerError>) -> bool {
+    answer.unwrap()[0].result.is_ok()
 }
 
 fn leaders(image: &MetadataImage) -> BTreeSet<i32> {
@@ -95,7 +102,7 @@ fn commands_that_race_on_all_nodes_take_effect_once() {
     let created = [1, 2, 3].map(|id| network.submit(id, create("t")));
     let mut blocks = Vec::new();
     for _ in 0..600 {
-        blocks.extend([1, 2, 3].map(|id| network.submit(id, Command::AllocateProducerIds)));
+        blocks.extend([1, 2, 3].map(|id| network.submit(id, Request::AllocateProducerIds)));
         network.pass_ms(10);
     }
     network.pass_ms(1000);
@@ -107,7 +114,7 @@ fn commands_that_race_on_all_nodes_take_effect_once() {
         1
     );
     let first_ids = blocks.iter().map(|it| match it.try_recv() {
-        Ok(Ok(Reply::ProducerIds(block))) => block.first,
+        Ok(Ok(block)) => block.first,
         other => panic!("{other:?}"),
     });
     assert_eq!(first_ids.collect::<BTreeSet<_>>().len(), blocks.len());

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::super::*;
+use crate::Defaults;
+use crate::control::ReplyTo;
 use crate::quorum::QuorumSettings;
 use crate::store::SnapshotPolicy;
 use crate::store::sim::SimFiles;
-use crate::{Command, Defaults, Reply};
 use ringmain_base::TopicId;
 use ringmain_config::cluster::ControllerListener;
 use ringmain_config::{BrokerConfig, BrokerSettings};
 
 const STEP: Duration = Duration::from_millis(10);
 
-pub type Pending = flume::Receiver<Result<Reply, ControllerError>>;
+pub type Pending<T> = flume::Receiver<Result<T, ControllerError>>;
 
 pub struct Node {
     pub plane: ControlPlane<SimFiles>,
@@ -316,15 +317,23 @@ impl Network {
         self.within_ms(2500, |it| it.nodes.values().all(|node| node.is_ready));
     }
 
-    pub fn submit(&mut self, id: i32, command: Command) -> Pending {
+    pub fn submit<T>(
+        &mut self,
+        id: i32,
+        request: impl FnOnce(ReplyTo<T>) -> Request,
+    ) -> Pending<T> {
         let (reply, answer) = flume::bounded(1);
-        self.handle(id, Event::Request(Request::Command(command, reply)));
+        self.handle(id, Event::Request(request(reply)));
         answer
     }
 
     #[track_caller]
-    pub fn call(&mut self, id: i32, command: Command) -> Result<Reply, ControllerError> {
-        let answer = self.submit(id, command);
+    pub fn call<T>(
+        &mut self,
+        id: i32,
+        request: impl FnOnce(ReplyTo<T>) -> Request,
+    ) -> Result<T, ControllerError> {
+        let answer = self.submit(id, request);
         self.within_ms(5100, |_| !answer.is_empty());
         answer.recv().unwrap()
     }

@@ -75,8 +75,7 @@ impl Network {
         };
         let topics = Vec::from_iter((0..count / PARTITIONS_PER_TOPIC).map(topic));
         for topics in topics.chunks(PARTITIONS_PER_REQUEST_MAX / PARTITIONS_PER_TOPIC) {
-            self.call(1, Command::create_topics(topics.to_vec()))
-                .unwrap();
+            self.call(1, create_topics(topics.to_vec())).unwrap();
         }
         assert_eq!(self.image(1).partition_count(), count);
     }

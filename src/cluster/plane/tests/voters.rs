@@ -90,7 +90,7 @@ fn all_first_voters_are_replaced_while_the_lists_stay_old() {
     );
     network.start(6);
     network.within_ms(6000, |it| it.nodes.values().all(|node| node.is_ready));
-    network.call(5, Command::AllocateProducerIds).unwrap();
+    network.call(5, Request::AllocateProducerIds).unwrap();
 }
 
 #[test]
@@ -134,9 +134,7 @@ fn changes_that_would_lose_the_quorum_are_refused() {
             replication_factor: 2,
             ..NewTopic::with_defaults(name)
         };
-        assert!(is_created(
-            network.call(1, Command::create_topics(vec![topic]))
-        ));
+        assert!(is_created(network.call(1, create_topics(vec![topic]))));
     }
     network.assert_refused(4, true, "entries behind");
 }
@@ -177,7 +175,7 @@ fn a_change_outlasts_the_death_of_the_controller_at_any_step() {
             );
             assert_eq!(voters.contains(&NodeId(node)), is_voter);
             assert!(voters.contains(&leader));
-            network.call(5, Command::AllocateProducerIds).unwrap();
+            network.call(5, Request::AllocateProducerIds).unwrap();
         }
     }
 }

@@ -27,9 +27,7 @@ use ringmain_base::NodeId;
 use ringmain_cluster::controller::named_configs::{Named, NamedEdits};
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use ringmain_cluster::image::ELECTION_SETTINGS;
-use ringmain_cluster::{
-    Command, ConfigResource, ControllerError, ControllerErrorKind, MetadataImage, Reply,
-};
+use ringmain_cluster::{ConfigResource, ControllerError, ControllerErrorKind, MetadataImage};
 use ringmain_config::alter::{self, Altered, BrokerScope, Change};
 use ringmain_config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
@@ -533,15 +531,9 @@ async fn alter_all(
         named_refusals.insert(kind, refusals.await);
     }
     let reply = if changes.is_empty() {
-        Ok(Reply::ConfigsAltered(Vec::new()))
+        Ok(Vec::new())
     } else {
-        broker
-            .control
-            .submit(Command::AlterConfigs {
-                changes,
-                validate_only,
-            })
-            .await
+        broker.control.alter_configs(changes, validate_only).await
     };
     let as_refusal = |error: &ControllerError| (controller_code(error), error.message.clone());
     alterations
@@ -555,13 +547,12 @@ async fn alter_all(
                     Err(error) => Some(as_refusal(error)),
                 },
                 (Ok(_), Err(error)) => Some(as_refusal(error)),
-                (Ok(Edit::TopicOrBroker(change)), Ok(Reply::ConfigsAltered(results))) => {
+                (Ok(Edit::TopicOrBroker(change)), Ok(results)) => {
                     let result = results
                         .iter()
                         .find(|result| result.resource == change.resource);
                     result.and_then(|result| result.result.as_ref().err().map(as_refusal))
                 }
-                (Ok(_), Ok(_)) => Some((ResponseError::UnknownServerError, "no answer".to_owned())),
             };
             (one.kind, one.name, refused)
         })

@@ -24,9 +24,7 @@ use ringmain_cluster::controller::{
 use ringmain_cluster::image::{
     DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, NUM_PARTITIONS, Overrides,
 };
-use ringmain_cluster::{
-    Command, ControllerError, ControllerErrorKind, MetadataImage, Reply, TopicImage,
-};
+use ringmain_cluster::{ControllerError, ControllerErrorKind, MetadataImage, TopicImage};
 use ringmain_config::describe::{DescribedSetting, describe_topic};
 use ringmain_config::{BrokerConfig, Entries, schema_registry};
 use ringmain_io::executor;
@@ -55,10 +53,8 @@ impl Broker {
             TRANSACTIONS_TOPIC => self.transactions_topic(),
             _ => auto_created_topic(&self.config(), name),
         }];
-        let command = Command::create_topics(topics);
-        let created = match self.control.submit(command).await {
-            Ok(Reply::TopicsCreated(results)) => results.into_iter().next().map(|one| one.result),
-            Ok(_) => None,
+        let created = match self.control.create_topics(topics, false).await {
+            Ok(results) => results.into_iter().next().map(|one| one.result),
             Err(error) => Some(Err(error)),
         };
         match created {
@@ -142,12 +138,10 @@ pub async fn create_topics(
         .iter()
         .map(|topic| topic.name.clone())
         .collect();
-    let command = Command::CreateTopics {
-        topics: request.topics.into_iter().map(new_topic).collect(),
-        validate_only: request.validate_only,
-    };
-    let mut topics = match broker.control.submit(command).await {
-        Ok(Reply::TopicsCreated(results)) => {
+    let topics = request.topics.into_iter().map(new_topic).collect();
+    let created = broker.control.create_topics(topics, request.validate_only);
+    let mut topics = match created.await {
+        Ok(results) => {
             // Describing the settings of thousands of topics takes a while.
             let _permit = broker.describing.acquire(1).await;
             let mut topics = Vec::with_capacity(results.len());
@@ -161,7 +155,6 @@ pub async fn create_topics(
             }
             topics
         }
-        Ok(_) => Vec::new(),
         Err(error) => names
             .into_iter()
             .map(|name| created_topic(broker, name, Err(error.clone())))
@@ -297,15 +290,8 @@ pub async fn delete_topics(
             .collect()
     };
     let results: Vec<DeleteTopicResult> = if broker.may_delete_topics() {
-        match broker
-            .control
-            .submit(Command::DeleteTopics {
-                topics: selectors.clone(),
-            })
-            .await
-        {
-            Ok(Reply::TopicsDeleted(results)) => results,
-            Ok(_) => Vec::new(),
+        match broker.control.delete_topics(selectors.clone()).await {
+            Ok(results) => results,
             Err(error) => refuse_all(error, selectors),
         }
     } else {
@@ -361,10 +347,7 @@ pub async fn create_partitions(
                 .collect()
         }),
     });
-    let command = Command::CreatePartitions {
-        topics: growths.collect(),
-        validate_only: request.validate_only,
-    };
+    let grown = (broker.control).create_partitions(growths.collect(), request.validate_only);
     let respond = |name: TopicName, result: Result<(), ControllerError>| {
         let response = CreatePartitionsTopicResult::default().with_name(name);
         match result {
@@ -374,12 +357,11 @@ pub async fn create_partitions(
                 .with_error_message(Some(text(&error.message))),
         }
     };
-    let results = match broker.control.submit(command).await {
-        Ok(Reply::PartitionsCreated(results)) => results
+    let results = match grown.await {
+        Ok(results) => results
             .into_iter()
             .map(|one| respond(TopicName(text(&one.name)), one.result))
             .collect(),
-        Ok(_) => Vec::new(),
         Err(error) => names
             .into_iter()
             .map(|name| respond(name, Err(error.clone())))

@@ -20,7 +20,6 @@ use crate::shard::offsets::Inspect;
 use ringmain_base::{Offset, ProducerEpoch, ProducerId, ProducerSession};
 use ringmain_cluster::controller::producer_ids::is_abandoned;
 use ringmain_cluster::controller::{ProducerIdBlock, validate_topic_name};
-use ringmain_cluster::{Command, Reply};
 
 /// The remainder of this shard's block.
 #[derive(Debug, Default)]
@@ -84,9 +83,8 @@ pub(crate) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError
         }
         // Two requests may each allocate a block. The rest of the first block is then lost, which is harmless because
         // ids are plentiful.
-        match broker.control.submit(Command::AllocateProducerIds).await {
-            Ok(Reply::ProducerIds(block)) => broker.producer_ids.refill(block),
-            Ok(_) => return Err(ResponseError::UnknownServerError),
+        match broker.control.allocate_producer_ids().await {
+            Ok(block) => broker.producer_ids.refill(block),
             // Producers retry this code.
             Err(error) if controller_code(&error) == ResponseError::NotController => {
                 return Err(ResponseError::CoordinatorLoadInProgress);

@@ -16,7 +16,6 @@ use crate::partition::share::window::Archiving;
 use crate::partition::state::Isolation;
 use ringmain_base::{NodeId, Offset, PartitionKey};
 use ringmain_cluster::controller::NewTopic;
-use ringmain_cluster::{Command, Reply};
 use ringmain_config::TopicConfig;
 use ringmain_config::share::DeadLetterConfig;
 use ringmain_io::runtime::Runtime;
@@ -260,10 +259,10 @@ async fn create_topic<C: ShareHost>(shard: &C, name: &str) -> Option<String> {
         configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
         ..NewTopic::with_defaults(name)
     };
-    let command = Command::create_topics(vec![topic]);
-    let failure = match shard.shares().control.get()?.submit(command).await {
-        Ok(Reply::TopicsCreated(results)) => results.into_iter().find_map(|it| it.result.err()),
-        answer => answer.err(),
+    let control = shard.shares().control.get()?;
+    let failure = match control.create_topics(vec![topic], false).await {
+        Ok(results) => results.into_iter().find_map(|it| it.result.err()),
+        Err(error) => Some(error),
     };
     failure.map(|it| it.message)
 }

@@ -13,9 +13,7 @@ use ringmain_base::{Offset, ProducerId, TimestampMs};
 use ringmain_cluster::controller::named_configs::Named;
 use ringmain_cluster::controller::schemas::used_ids;
 use ringmain_cluster::controller::tiers::{RestoredTopic, TierRequest};
-use ringmain_cluster::controller::{
-    Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
-};
+use ringmain_cluster::controller::{ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX};
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
 use ringmain_config::{Entries, TopicDefaults};
@@ -381,16 +379,8 @@ impl<S: Store> Restore<'_, S> {
             let request = TierRequest::Restore(Box::new(restored));
             return self.control.change_tiers(request).await;
         }
-        let check = Command::CreateTopics {
-            topics: vec![restored.topic],
-            validate_only: true,
-        };
-        match self.control.submit(check).await? {
-            Reply::TopicsCreated(results) => {
-                results.into_iter().try_for_each(|it| it.result.map(drop))
-            }
-            _ => Ok(()),
-        }
+        let results = self.control.create_topics(vec![restored.topic], true);
+        (results.await?.into_iter()).try_for_each(|it| it.result.map(drop))
     }
 
     /// Returns the state of the records that an earlier run restored and that are still retained. The former cluster's
