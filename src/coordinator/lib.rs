@@ -7,8 +7,6 @@
 //!                        `-- appended to the partition of __consumer_offsets, then: replay
 //! ```
 //!
-//! The broker gets the decision within `machine::input::Effects`, beside share records and rebalances.
-//!
 //! Reading order: [`messages`] (events and decisions), [`records`] (what is stored, in Kafka's own formats),
 //! [`machine`] (all groups of one partition), [`group`] (the classic protocol), [`consumer`] (the consumer protocol,
 //! KIP-848), `share` (share groups), [`embedded`] (the consumer data inside classic requests), [`offsets`] (committed

@@ -25,15 +25,16 @@ use super::group::views::CONSUMER;
 use super::group::{ClassicGroup, EventContext};
 use super::memory::{Charge, MemoryBudget};
 use super::messages::{
-    Caller, Event, GroupKind, JoinRequest, ListedGroup, Reply, Request, SyncRequest, Timer,
+    Caller, Decision, Event, GroupKind, JoinRequest, ListedGroup, Reply, Request, SyncRequest,
+    Timer,
 };
 use super::offsets::Offsets;
 use super::records::{GroupMetadata, Record};
 use super::share::group::ShareGroup;
 use super::{GroupError, Text};
-use input::{Effects, Origin, Subscriber};
+use input::{Origin, Subscriber};
+use ringmain_base::TimestampMs;
 use ringmain_base::limits::{GROUP_RECORD_BYTES_MAX, GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
-use ringmain_base::{TimestampMs, TopicId};
 use transactions::Transactions;
 
 pub use progress::GroupProgress;
@@ -191,17 +192,8 @@ impl GroupCoordinator {
         self.groups.len()
     }
 
-    /// Applies a record of the log. An offset is attributed to the topic that currently has its topic name.
+    /// Applies a record that was just decided or is being loaded.
     pub fn replay(&mut self, record: &Record) {
-        let topic_id = match record {
-            Record::Offset { topic, .. } => self.current_topic_id(topic),
-            Record::Group { .. } | Record::Consumer { .. } => None,
-        };
-        self.replay_with(record, topic_id);
-    }
-
-    /// Applies a record that was just decided or is being loaded. `topic_id` is the topic id of an offset record.
-    fn replay_with(&mut self, record: &Record, topic_id: Option<TopicId>) {
         let (id, time) = match record {
             Record::Offset { group, value, .. } => {
                 (group, value.as_ref().map(|value| value.committed_at))
@@ -209,7 +201,9 @@ impl GroupCoordinator {
             Record::Group { group, value } => {
                 (group, value.as_ref().map(|value| value.state_since))
             }
-            Record::Consumer { group, .. } => (group, Some(TimestampMs::NONE)),
+            Record::Consumer { group, .. } | Record::Share { group, .. } => {
+                (group, Some(TimestampMs::NONE))
+            }
         };
         let known = self.groups.get(id);
         let stays_indexed = match (record, known) {
@@ -233,6 +227,7 @@ impl GroupCoordinator {
         self.on_group(id, |group| match record {
             Record::Offset {
                 topic,
+                topic_id,
                 partition,
                 value,
                 transaction,
@@ -242,7 +237,7 @@ impl GroupCoordinator {
                     let key = (topic, *partition);
                     group
                         .offsets
-                        .replay(key, topic_id, offset, *transaction, age);
+                        .replay(key, *topic_id, offset, *transaction, age);
                 }
                 None => group.offsets.remove(topic, *partition),
             },
@@ -253,6 +248,10 @@ impl GroupCoordinator {
                 }
             }
             Record::Consumer { record, .. } => group.replay_consumer(record),
+            Record::Share { record, .. } => {
+                group.share.get_or_insert_default().replay(record.clone());
+                group.share.take_if(|it| !it.exists());
+            }
         });
         if let Record::Offset { topic, .. } = record
             && !stays_indexed
@@ -281,27 +280,25 @@ impl GroupCoordinator {
         age: Duration,
         event: Event,
         origin: Origin,
-    ) -> Effects {
+    ) -> Decision {
         self.age = age;
-        let mut out = Effects::default();
+        let mut out = Decision::default();
         match event {
             Event::Request { from, request } => {
                 if let Err(error) =
                     check_group_id(&request).and_then(|()| self.check_group_type(&request))
                 {
-                    out.decision.replies.push((from, request.refuse(error)));
+                    out.replies.push((from, request.refuse(error)));
                 } else {
                     self.handle_request(now, from, request, origin, &mut out);
                 }
             }
             Event::Timeout(timer) => self.timeout(now, &timer, &mut out),
             Event::Loaded => self.loaded(now, &mut out),
-            Event::TopicsDeleted(topics) => {
-                out.decision = self.forget_offsets(self.topics(), &topics)
-            }
+            Event::TopicsDeleted(topics) => out = self.forget_offsets(self.topics(), &topics),
             Event::ExpireOffsets => {
-                self.forget_deleted_share_topics(&mut out);
                 self.expire(now, &mut out);
+                self.forget_deleted_share_topics(&mut out);
             }
         }
         out
@@ -312,7 +309,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        out: &mut Effects,
+        out: &mut Decision,
         act: impl FnOnce(&mut ClassicGroup, &mut EventContext<'_>) -> T,
     ) -> Option<T> {
         let (settings, age) = (Rc::clone(&self.settings), self.age);
@@ -322,7 +319,7 @@ impl GroupCoordinator {
                 settings: &settings,
                 group: id.clone(),
                 is_stored: group.stored.is_some(),
-                decision: &mut out.decision,
+                decision: out,
             };
             let before = (group.classic.state(), group.classic.state_since());
             let outcome = act(&mut group.classic, &mut context);
@@ -340,7 +337,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        out: &mut Effects,
+        out: &mut Decision,
         act: impl FnOnce(&mut ConsumerGroup, &mut EventContext<'_>, &dyn Topics) -> T,
     ) -> Option<T> {
         let settings = self.settings_of(id);
@@ -351,7 +348,7 @@ impl GroupCoordinator {
                 settings: &settings,
                 group: id.clone(),
                 is_stored: true,
-                decision: &mut out.decision,
+                decision: out,
             };
             let consumer = group.consumer.as_mut()?;
             let outcome = act(consumer, &mut context, &*topics);
@@ -369,7 +366,7 @@ impl GroupCoordinator {
         from: Caller,
         request: Request,
         origin: Origin,
-        out: &mut Effects,
+        out: &mut Decision,
     ) {
         let reply = match request {
             Request::Join(request) => return self.join(now, from, &request, out),
@@ -451,16 +448,16 @@ impl GroupCoordinator {
             }
             Request::DeleteGroup { group } => Reply::DeleteGroup(self.delete(now, &group, out)),
         };
-        out.decision.replies.push((from, reply));
+        out.replies.push((from, reply));
     }
 
     // --- members -----------------------------------------------------------------------------
 
-    fn join(&mut self, now: TimestampMs, from: Caller, request: &JoinRequest, out: &mut Effects) {
+    fn join(&mut self, now: TimestampMs, from: Caller, request: &JoinRequest, out: &mut Decision) {
         let id = &request.group;
         if let Err(error) = self.check_join(request) {
             let refusal = Request::Join(request.clone()).refuse(error);
-            out.decision.replies.push((from, refusal));
+            out.replies.push((from, refusal));
             return;
         }
         if self.has_consumers(id) {
@@ -470,7 +467,7 @@ impl GroupCoordinator {
                     group.handle_join(context, topics, request, interval)
                 };
             if let Some(outcome) = self.with_consumer_group(now, id, out, act) {
-                out.decision.replies.push((from, Reply::Join(outcome)));
+                out.replies.push((from, Reply::Join(outcome)));
             }
             return;
         }
@@ -531,7 +528,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn sync(&mut self, now: TimestampMs, from: Caller, request: SyncRequest, out: &mut Effects) {
+    fn sync(&mut self, now: TimestampMs, from: Caller, request: SyncRequest, out: &mut Decision) {
         let id = request.membership.group.clone();
         if self.has_consumers(&id) {
             let interval = self.assignment_interval(&id);
@@ -539,7 +536,7 @@ impl GroupCoordinator {
                 group.handle_sync(context, topics, &request, interval)
             });
             let outcome = outcome.unwrap_or(Err(GroupError::UnknownMember));
-            out.decision.replies.push((from, Reply::Sync(outcome)));
+            out.replies.push((from, Reply::Sync(outcome)));
             return;
         }
         let refusal = match self.groups.get(&id) {
@@ -558,10 +555,10 @@ impl GroupCoordinator {
                 return;
             }
         };
-        out.decision.replies.push((from, Reply::Sync(Err(refusal))));
+        out.replies.push((from, Reply::Sync(Err(refusal))));
     }
 
-    fn timeout(&mut self, now: TimestampMs, timer: &Timer, out: &mut Effects) {
+    fn timeout(&mut self, now: TimestampMs, timer: &Timer, out: &mut Decision) {
         let (Timer::Session { group, .. }
         | Timer::Join { group }
         | Timer::Sync { group }
@@ -588,7 +585,7 @@ impl GroupCoordinator {
         });
     }
 
-    fn loaded(&mut self, now: TimestampMs, out: &mut Effects) {
+    fn loaded(&mut self, now: TimestampMs, out: &mut Decision) {
         self.start_share_sessions(out);
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.on_group(&id, |group| {
@@ -663,12 +660,19 @@ impl GroupCoordinator {
                 all.map(move |(value, transaction)| Record::Offset {
                     group: id.clone(),
                     topic: topic.clone(),
+                    topic_id: group.offsets.topic_id(topic, partition),
                     partition,
                     value: Some(value.clone()),
                     transaction,
                 })
             });
-        Some((id.clone(), stored.chain(consumer).chain(offsets).collect()))
+        let share = group.share.iter().flat_map(|it| it.records());
+        let share = share.map(|record| Record::Share {
+            group: id.clone(),
+            record,
+        });
+        let records = stored.chain(consumer).chain(offsets).chain(share);
+        Some((id.clone(), records.collect()))
     }
 }
 

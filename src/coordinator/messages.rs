@@ -4,6 +4,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::consumer::Partitions;
+use super::notices::Rebalance;
 use super::records::{CommittedOffset, Record};
 use super::{GroupError, Text};
 use ringmain_base::{PartitionIndex, ProducerSession, ShardId};
@@ -353,11 +354,14 @@ impl GroupKind {
 /// The result of an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decision {
-    /// To be appended and replayed, in this order, before the next event.
+    /// To be appended and replayed, in this order, before the next event. The machine may have applied some already;
+    /// replaying those again gives the same state.
     pub records: Vec<Record>,
     /// To be sent when all records so far are committed.
     pub replies: Vec<(Caller, Reply)>,
     pub timers: Vec<TimerChange>,
+    /// For the event log.
+    pub rebalances: Vec<Rebalance>,
 }
 
 /// Identifies a timer. Setting a running timer replaces it.

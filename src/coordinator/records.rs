@@ -6,7 +6,8 @@
 //!   i16 1, group, topic, i32 partition             i16 4, offset, leader epoch, metadata, time; tag 0: topic id
 //!   i16 2, group                                   i16 3, protocol type, generation, members, …
 //! ```
-//! The records of consumer groups are in [`consumer::records`](super::consumer::records).
+//! The records of consumer groups are in [`consumer::records`](super::consumer::records), and those of share groups in
+//! [`share::records`](super::share::records).
 //!
 //! Every key and value begins with its version; big-endian. Older versions are read, too: a data
 //! directory may come from Kafka. Offsets that are part of a transaction are in batches of its producer.
@@ -21,8 +22,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::Text;
 use super::consumer::ConsumerRecord;
 use super::machine::input::Origin;
+use super::share::records::ShareRecord;
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use ringmain_protocol::wire::{Reader, WireError, Writer};
+
+/// Key and value.
+pub type Encoded = (Bytes, Option<Bytes>);
 
 /// One record: a key's new value, or a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +35,8 @@ pub enum Record {
     Offset {
         group: Text,
         topic: Text,
+        /// The topic that the offset was committed for. Tombstones and records of earlier releases have none.
+        topic_id: Option<TopicId>,
         partition: PartitionIndex,
         value: Option<CommittedOffset>,
         /// The producer whose transaction includes the record, which takes effect when that is committed.
@@ -42,6 +49,10 @@ pub enum Record {
     Consumer {
         group: Text,
         record: ConsumerRecord,
+    },
+    Share {
+        group: Text,
+        record: ShareRecord,
     },
 }
 
@@ -131,22 +142,19 @@ impl Record {
     pub fn transaction(&self) -> Option<ProducerSession> {
         match self {
             Self::Offset { transaction, .. } => *transaction,
-            Self::Group { .. } | Self::Consumer { .. } => None,
+            Self::Group { .. } | Self::Consumer { .. } | Self::Share { .. } => None,
         }
     }
 
-    /// Key and value of the record.
-    pub fn encode(&self) -> (Bytes, Option<Bytes>) {
-        self.encode_with(None)
-    }
-
-    /// [`Self::encode`], with the id of an offset's topic.
-    pub(crate) fn encode_with(&self, topic_id: Option<TopicId>) -> (Bytes, Option<Bytes>) {
+    /// Encodes the record without assignment epochs, which [`GroupCoordinator::encode`](crate::GroupCoordinator::encode)
+    /// adds.
+    pub(crate) fn encode(&self) -> Encoded {
         let mut key = BytesMut::with_capacity(64);
         match self {
             Self::Offset {
                 group,
                 topic,
+                topic_id,
                 partition,
                 value,
                 transaction: _,
@@ -155,7 +163,7 @@ impl Record {
                 key.put_string(group, false);
                 key.put_string(topic, false);
                 key.put_i32(*partition);
-                let value = value.as_ref().map(|it| encode_offset(it, topic_id));
+                let value = value.as_ref().map(|it| encode_offset(it, *topic_id));
                 (key.freeze(), value)
             }
             Self::Group { group, value } => {
@@ -166,7 +174,8 @@ impl Record {
                     value.as_ref().map(|value| encode_group(value)),
                 )
             }
-            Self::Consumer { group, record } => record.encode(group),
+            Self::Consumer { group, record } => record.encode(group, &|_, _| None),
+            Self::Share { group, record } => record.encode(group),
         }
     }
 
@@ -180,28 +189,18 @@ impl Record {
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,
     ) -> Result<Option<Self>, RecordError> {
-        let decoded = Self::decode_with_topic_id(key, value, transaction)?;
-        Ok(decoded.map(|(record, _)| record))
-    }
-
-    /// [`Self::decode`], and the id of an offset's topic. Earlier releases stored none.
-    pub fn decode_with_topic_id(
-        key: &[u8],
-        value: Option<&[u8]>,
-        transaction: Option<ProducerSession>,
-    ) -> Result<Option<(Self, Option<TopicId>)>, RecordError> {
         let mut reader = Reader::new(key);
         let record = match reader.read_i16()? {
             0..=OFFSET_KEY_VERSION => {
                 let (value, topic_id) = value.map(decode_offset).transpose()?.unzip();
-                let record = Self::Offset {
+                Self::Offset {
                     group: reader.read_string(false)?.into(),
                     topic: reader.read_string(false)?.into(),
+                    topic_id: topic_id.flatten(),
                     partition: reader.read_i32()?,
                     value,
                     transaction,
-                };
-                return Ok(Some((record, topic_id.flatten())));
+                }
             }
             GROUP_KEY_VERSION => Self::Group {
                 group: reader.read_string(false)?.into(),
@@ -211,9 +210,13 @@ impl Record {
                 group: reader.read_string(false)?.into(),
                 record: ConsumerRecord::decode(kind, &mut reader, value)?,
             },
+            kind if ShareRecord::KEYS.contains(&kind) => Self::Share {
+                group: reader.read_string(false)?.into(),
+                record: ShareRecord::decode(kind, &mut reader, value)?,
+            },
             _ => return Ok(None),
         };
-        Ok(Some((record, None)))
+        Ok(Some(record))
     }
 }
 

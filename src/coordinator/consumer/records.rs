@@ -20,7 +20,7 @@ use super::partitions::Partitions;
 use super::reconcile::{Current, Phase};
 use crate::Text;
 use crate::messages::Protocol;
-use crate::records::RecordError;
+use crate::records::{Encoded, RecordError};
 use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
@@ -115,17 +115,8 @@ impl ConsumerRecord {
         }
     }
 
-    /// Key and value of the record.
-    pub fn encode(&self, group: &str) -> (Bytes, Option<Bytes>) {
-        self.encode_with(group, &|_, _| None)
-    }
-
-    /// [`Self::encode`] with the assignment epochs, for which [`Current`] has no field.
-    pub(crate) fn encode_with(
-        &self,
-        group: &str,
-        epoch_of: EpochLookup<'_>,
-    ) -> (Bytes, Option<Bytes>) {
+    /// `epoch_of` gives the assignment epochs that are stored with a [`Current`].
+    pub(crate) fn encode(&self, group: &str, epoch_of: EpochLookup<'_>) -> Encoded {
         let (kind, part, value) = match self {
             Self::Epoch(value) => (EPOCH_KEY, None, value.as_ref().map(encode_epoch)),
             Self::Subscription(member, value) => (

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::input::{Effects, Origin};
+use super::input::Origin;
 use super::{Group, GroupCoordinator};
 use crate::consumer::ConsumerGroup;
 use crate::group::{ClassicGroup, State};
-use crate::messages::{CommitRequest, Membership, OffsetToCommit, TopicPartitions};
+use crate::messages::{CommitRequest, Decision, Membership, OffsetToCommit, TopicPartitions};
 use crate::offsets::{OFFSET_OVERHEAD_BYTES, UnusedSince};
 use crate::records::{CommittedOffset, LinkedKey, Record, stored_epoch};
 use crate::{GroupError, Text};
@@ -22,7 +22,7 @@ impl GroupCoordinator {
         now: TimestampMs,
         request: &CommitRequest,
         origin: &Origin,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let id = &request.membership.group;
         let transaction = request.transaction.map(|it| it.producer);
@@ -66,11 +66,8 @@ impl GroupCoordinator {
             // The cluster link's source has deleted the offset.
             if is_linked && offset.offset < 0 {
                 if last.is_some_and(|(it, _)| it.is_linked()) {
-                    out.decision.records.push(offset_tombstone(
-                        id,
-                        &offset.topic,
-                        offset.partition,
-                    ));
+                    out.records
+                        .push(offset_tombstone(id, &offset.topic, offset.partition));
                 }
                 return Ok(());
             }
@@ -92,9 +89,10 @@ impl GroupCoordinator {
             let expires_at = request
                 .retention_ms
                 .map(|retention_ms| TimestampMs(committed_at.0.saturating_add(retention_ms)));
-            out.decision.records.push(Record::Offset {
+            out.records.push(Record::Offset {
                 group: id.clone(),
                 topic: offset.topic.clone(),
+                topic_id: self.current_topic_id(&offset.topic),
                 partition: offset.partition,
                 value: Some(CommittedOffset {
                     offset: Offset(offset.offset),
@@ -157,7 +155,7 @@ impl GroupCoordinator {
         &self,
         id: &Text,
         topics: &[TopicPartitions],
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::UnknownGroup)?;
         let classic = &group.classic;
@@ -174,16 +172,12 @@ impl GroupCoordinator {
                 }
                 results.push(Ok(()));
                 if group.offsets.knows(topic, *partition) {
-                    out.decision
-                        .records
-                        .push(offset_tombstone(id, topic, *partition));
+                    out.records.push(offset_tombstone(id, topic, *partition));
                     deleted += 1;
                 }
             }
         }
-        out.decision
-            .records
-            .extend(group.record_to_keep(id, deleted));
+        out.records.extend(group.record_to_keep(id, deleted));
         Ok(results)
     }
 
@@ -191,7 +185,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Result<(), GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::UnknownGroup)?;
         let has_consumers = group.consumer.as_ref().is_some_and(|it| !it.is_empty());
@@ -199,17 +193,15 @@ impl GroupCoordinator {
             return Err(GroupError::NotEmpty);
         }
         for (topic, partition, ..) in group.offsets.iter() {
-            out.decision
-                .records
-                .push(offset_tombstone(id, topic, partition));
+            out.records.push(offset_tombstone(id, topic, partition));
         }
-        out.decision.records.extend(group.group_tombstones(id));
+        out.records.extend(group.group_tombstones(id));
         self.context(now, id, out, ClassicGroup::forget_expected);
         Ok(())
     }
 
     /// Deletes offsets that were unused for `offsets.retention.minutes`, and groups without offsets.
-    pub(super) fn expire(&self, now: TimestampMs, out: &mut Effects) {
+    pub(super) fn expire(&self, now: TimestampMs, out: &mut Decision) {
         for (id, group) in &self.groups {
             let classic = &group.classic;
             let consumer = group.consumer.as_ref();
@@ -243,14 +235,12 @@ impl GroupCoordinator {
             expired.dedup();
             let is_all = expired.len() == offsets.iter().count();
             for (topic, partition) in expired {
-                out.decision
-                    .records
-                    .push(offset_tombstone(id, &topic, partition));
+                out.records.push(offset_tombstone(id, &topic, partition));
             }
             let has_no_members =
                 consumer.is_none_or(ConsumerGroup::is_empty) && classic.has_no_members();
             if is_all && has_no_members {
-                out.decision.records.extend(group.group_tombstones(id));
+                out.records.extend(group.group_tombstones(id));
             }
         }
     }
@@ -260,6 +250,7 @@ pub(super) fn offset_tombstone(group: &Text, topic: &Text, partition: i32) -> Re
     Record::Offset {
         group: group.clone(),
         topic: topic.clone(),
+        topic_id: None,
         partition,
         value: None,
         transaction: None,

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use super::input::{Effects, Subscriber};
+use super::input::Subscriber;
 use super::{Group, GroupCoordinator};
+use crate::Decision;
 use crate::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
 use crate::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
 use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
@@ -27,7 +28,7 @@ impl GroupCoordinator {
         now: TimestampMs,
         request: &ConsumerHeartbeat,
         Subscriber { matches, rights }: Subscriber,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         self.check_heartbeat(request)?;
         let id = &request.membership.group;
@@ -129,14 +130,14 @@ impl GroupCoordinator {
         consumer.is_some_and(|consumer| !consumer.is_empty())
     }
 
-    pub(super) fn store_consumer(&mut self, id: &Text, out: &mut Effects, record: ConsumerRecord) {
+    pub(super) fn store_consumer(&mut self, id: &Text, out: &mut Decision, record: ConsumerRecord) {
         let group = id.clone();
         self.store(out, Record::Consumer { group, record });
     }
 
     /// Adds a record to the decision and applies it at once, so that the rest of the event sees it.
-    pub(super) fn store(&mut self, out: &mut Effects, record: Record) {
+    pub(super) fn store(&mut self, out: &mut Decision, record: Record) {
         self.replay(&record);
-        out.decision.records.push(record);
+        out.records.push(record);
     }
 }

@@ -1,10 +1,7 @@
-//! What goes into [`GroupCoordinator::decide`](super::GroupCoordinator::decide), and what comes out.
+//! What the runtime passes to [`GroupCoordinator::decide`](super::GroupCoordinator::decide) with an event.
 
 use crate::consumer::TopicRights;
 use crate::consumer::records::Matches;
-use crate::messages::Decision;
-use crate::notices::Rebalance;
-use crate::share::records::Encoded;
 
 /// The sender of a request, and what the runtime has looked up for it.
 #[derive(Default)]
@@ -24,12 +21,4 @@ pub struct Subscriber {
     pub matches: Option<Matches>,
     /// `None` allows all topics.
     pub rights: Option<TopicRights>,
-}
-
-#[derive(Default)]
-pub struct Effects {
-    pub decision: Decision,
-    /// Already replayed. They are appended after the decision's records.
-    pub share_records: Vec<Encoded>,
-    pub rebalances: Vec<Rebalance>,
 }

@@ -9,8 +9,8 @@
 
 use std::rc::Rc;
 
-use super::input::Effects;
 use super::{Group, GroupCoordinator};
+use crate::Decision;
 use crate::consumer::classic::member_of_classic;
 use crate::consumer::reconcile::Current;
 use crate::consumer::records::GroupEpoch;
@@ -28,7 +28,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         newcomer: &Membership,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Result<(), GroupError> {
         let id = &newcomer.group;
         let classic = self.groups.get(id).map(|group| &group.classic);
@@ -116,7 +116,7 @@ impl GroupCoordinator {
     }
 
     /// Converts an empty consumer group to a classic group, keeping its offsets.
-    pub(super) fn become_classic(&mut self, id: &Text, out: &mut Effects) {
+    pub(super) fn become_classic(&mut self, id: &Text, out: &mut Decision) {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());
         for record in consumer.map(ConsumerGroup::tombstones).unwrap_or_default() {
@@ -125,7 +125,7 @@ impl GroupCoordinator {
     }
 
     /// Downgrades a consumer group whose members all use the classic protocol.
-    pub(super) fn downgrade_if_due(&mut self, now: TimestampMs, id: &Text, out: &mut Effects) {
+    pub(super) fn downgrade_if_due(&mut self, now: TimestampMs, id: &Text, out: &mut Decision) {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());
         let consumer = consumer.filter(|_| self.settings.consumer.downgrades);

@@ -36,6 +36,7 @@ impl GroupCoordinator {
                 out.records.push(Record::Offset {
                     group: id.clone(),
                     topic: topic.clone(),
+                    topic_id: self.current_topic_id(topic),
                     partition: takeover.partition,
                     value: Some(CommittedOffset {
                         offset: takeover.log_end,

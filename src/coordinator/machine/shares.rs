@@ -1,19 +1,18 @@
-//! The share groups among a partition's groups. [`super::Record`] and [`super::Request`] are closed, so their requests
-//! are methods, and their records are replayed at once and returned in [`Effects::share_records`].
+//! The share groups among a partition's groups. Their requests are methods, which add records to a [`Decision`] and
+//! apply them at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::input::Effects;
 use super::{Group, GroupCoordinator};
 use crate::consumer::Topic;
-use crate::messages::{Request, Timer, TimerChange};
+use crate::messages::{Decision, Request, Timer, TimerChange};
 use crate::share::group::{ENTRY_BYTES, ShareGroup};
 use crate::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome, Position};
 use crate::share::records::ShareRecord;
 use crate::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
-use crate::{GroupError, Text};
+use crate::{GroupError, Record, Text};
 use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
 use ringmain_base::{Offset, PartitionKey, TimestampMs, TopicId};
 
@@ -40,24 +39,15 @@ impl GroupCoordinator {
         (self.groups.iter()).filter_map(|(id, group)| Some((id, group.share.as_deref()?)))
     }
 
-    pub(super) fn replay_share(&mut self, id: &Text, record: ShareRecord) {
-        let new = || Group::new(&self.budget, TimestampMs::NONE);
-        self.groups.entry(id.clone()).or_insert_with(new);
-        self.on_group(id, |group| {
-            group.share.get_or_insert_default().replay(record);
-            group.share.take_if(|it| !it.exists());
-        });
-    }
-
     fn store_share(
         &mut self,
         id: &Text,
-        out: &mut Effects,
+        out: &mut Decision,
         records: impl IntoIterator<Item = ShareRecord>,
     ) {
         for record in records {
-            out.share_records.push(record.encode(id));
-            self.replay_share(id, record);
+            let group = id.clone();
+            self.store(out, Record::Share { group, record });
         }
     }
 
@@ -78,7 +68,7 @@ impl GroupCoordinator {
         &mut self,
         id: &Text,
         request: &Heartbeat,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Outcome<Beat> {
         let texts = request
             .topics
@@ -117,8 +107,7 @@ impl GroupCoordinator {
         };
         self.store_share(id, out, records);
         let timeout_ms = (beat.epoch != LEAVES).then_some(request.session_timeout_ms);
-        out.decision
-            .timers
+        out.timers
             .push(session_timer(id, &request.member, timeout_ms));
         Ok(beat)
     }
@@ -128,7 +117,7 @@ impl GroupCoordinator {
         id: &Text,
         key: PartitionKey,
         request: StateRequest,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> StateResponse {
         if request.write.is_none()
             && let Ok(group) = self.share_group(id)
@@ -170,7 +159,7 @@ impl GroupCoordinator {
         &mut self,
         id: &Text,
         starts: &[(PartitionKey, Offset)],
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Outcome<()> {
         let group = self.share_group(id).ok();
         group.map_or_else(|| self.check_new_share_group(id), ShareGroup::check_empty)?;
@@ -209,7 +198,7 @@ impl GroupCoordinator {
         &mut self,
         id: &Text,
         topics: &BTreeSet<TopicId>,
-        out: &mut Effects,
+        out: &mut Decision,
     ) -> Outcome<BTreeSet<TopicId>> {
         let group = self.share_group(id)?;
         group.check_empty()?;
@@ -220,7 +209,7 @@ impl GroupCoordinator {
         Ok(deleted)
     }
 
-    pub(super) fn delete_share_group(&mut self, id: &Text, out: &mut Effects) -> Outcome<()> {
+    pub(super) fn delete_share_group(&mut self, id: &Text, out: &mut Decision) -> Outcome<()> {
         let group = self.share_group(id)?;
         group.check_empty()?;
         let records = group.forget(|_| true);
@@ -247,7 +236,7 @@ impl GroupCoordinator {
             .map_or(Ok(()), |_| Err(error))
     }
 
-    pub(super) fn expire_share_member(&mut self, id: &Text, member: &Text, out: &mut Effects) {
+    pub(super) fn expire_share_member(&mut self, id: &Text, member: &Text, out: &mut Decision) {
         if let Ok(group) = self.share_group(id)
             && group.members().contains_key(member)
         {
@@ -256,17 +245,17 @@ impl GroupCoordinator {
         }
     }
 
-    pub(super) fn start_share_sessions(&self, out: &mut Effects) {
+    pub(super) fn start_share_sessions(&self, out: &mut Decision) {
         for (id, group) in self.share_groups() {
             let members = group.members().iter();
-            (out.decision.timers).extend(
+            out.timers.extend(
                 members.map(|(member, it)| session_timer(id, member, Some(it.session_timeout_ms))),
             );
         }
     }
 
     /// State is keyed by topic id, so until this runs, a deleted topic's state is harmless and only takes memory.
-    pub(super) fn forget_deleted_share_topics(&mut self, out: &mut Effects) {
+    pub(super) fn forget_deleted_share_topics(&mut self, out: &mut Decision) {
         let is_gone = |key: PartitionKey| self.topics.name_of(key.topic_id).is_none();
         let gone = self
             .share_groups()

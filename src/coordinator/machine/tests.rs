@@ -5,14 +5,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::*;
-use crate::Decision;
 use crate::messages::{
     Assigned, CommitRequest, JoinRefusal, Joined, JoinedMember, LeavingMember, Membership,
     OffsetToCommit, Protocol, TimerChange, TopicPartitions,
 };
 use crate::records::{CommittedOffset, MemberMetadata};
 use ringmain_base::limits::GROUP_RECORD_BYTES_MAX;
-use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId};
+use ringmain_base::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId, TopicId,
+};
 use ringmain_protocol::marker::TransactionResult;
 use ringmain_protocol::wire::Writer;
 
@@ -79,10 +80,11 @@ impl Scene {
 
     fn handle(&mut self, event: Event) -> Decision {
         let origin = std::mem::take(&mut self.next_origin);
-        let decision = self
+        let mut decision = self
             .machine
-            .decide(self.now, self.machine.age, event, origin)
-            .decision;
+            .decide(self.now, self.machine.age, event, origin);
+        // These tests do not check the event log.
+        decision.rebalances.clear();
         for record in &decision.records {
             self.machine.replay(record);
             let (key, value) = record.encode();

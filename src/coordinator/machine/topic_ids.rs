@@ -73,20 +73,21 @@ impl GroupCoordinator {
         out
     }
 
-    /// Rewrites the last record of each partition that lacks its topic's id, which the replay adds. The offsets of
-    /// deleted topics must have been deleted first.
+    /// Rewrites the last record of each partition that lacks its topic's id, with that id. The offsets of deleted
+    /// topics must have been deleted first.
     pub fn add_topic_ids(&mut self, age: Duration) -> Decision {
         self.age = age;
         let mut out = Decision::default();
         for (id, group) in &self.groups {
             for (topic, partition, topic_id) in group.offsets.topic_ids() {
                 if topic_id.is_none()
-                    && self.current_topic_id(topic).is_some()
+                    && let Some(current) = self.current_topic_id(topic)
                     && let Some((offset, transaction)) = group.offsets.newest(topic, partition)
                 {
                     out.records.push(Record::Offset {
                         group: id.clone(),
                         topic: topic.clone(),
+                        topic_id: Some(current),
                         partition,
                         value: Some(offset.clone()),
                         transaction,

@@ -6,10 +6,11 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn offset(expires_at: Option<TimestampMs>) -> Record {
+fn offset(expires_at: Option<TimestampMs>, topic_id: Option<TopicId>) -> Record {
     Record::Offset {
         group: "g".into(),
         topic: "tt".into(),
+        topic_id,
         partition: 3,
         value: Some(CommittedOffset {
             offset: Offset(5),
@@ -34,8 +35,7 @@ fn a_topic_id_is_tag_0_behind_the_fields_that_earlier_releases_read() {
         ),
     ];
     for (expires_at, fields) in rows {
-        let record = offset(expires_at);
-        let (_, value) = record.encode_with(Some(id));
+        let (_, value) = offset(expires_at, Some(id)).encode();
         assert_eq!(
             hex(&value.unwrap()),
             format!("{fields}{tags}").replace(' ', "")
@@ -45,20 +45,20 @@ fn a_topic_id_is_tag_0_behind_the_fields_that_earlier_releases_read() {
             (Some(TopicId::ZERO), None),
             (None, None),
         ] {
-            let (key, value) = record.encode_with(written);
-            let decoded = Record::decode_with_topic_id(&key, value.as_deref(), None);
-            assert_eq!(decoded, Ok(Some((record.clone(), read))));
+            let (key, value) = offset(expires_at, written).encode();
+            let decoded = Record::decode(&key, value.as_deref(), None);
+            assert_eq!(decoded, Ok(Some(offset(expires_at, read))));
         }
     }
 }
 
 #[test]
 fn records_have_the_bytes_of_kafkas_schemas() {
-    let (key, value) = offset(None).encode();
+    let (key, value) = offset(None, None).encode();
     assert_eq!(hex(&key), "00010001670002747400000003");
     let expected = "0004 0000000000000005 00000002 026d 0000000000000007 00";
     assert_eq!(hex(&value.unwrap()), expected.replace(' ', ""));
-    let (_, value) = offset(Some(TimestampMs(9))).encode();
+    let (_, value) = offset(Some(TimestampMs(9)), None).encode();
     let expected = "0001 0000000000000005 00016d 0000000000000007 0000000000000009";
     assert_eq!(hex(&value.unwrap()), expected.replace(' ', ""));
 
@@ -129,7 +129,7 @@ fn what_kafka_wrote_is_read_and_written_alike() {
 /// Data directories may come from Kafka, old ones too.
 #[test]
 fn older_and_newer_versions_are_read() {
-    let key = offset(None).encode().0;
+    let key = offset(None, None).encode().0;
     let rows = [
         ("0000 0000000000000005 00016d 0000000000000007", -1, None),
         (
@@ -158,6 +158,7 @@ fn older_and_newer_versions_are_read() {
         let expected = Record::Offset {
             group: "g".into(),
             topic: "tt".into(),
+            topic_id: None,
             partition: 3,
             value: Some(CommittedOffset {
                 offset: Offset(5),
@@ -259,6 +260,7 @@ fn record() -> impl Strategy<Value = Record> {
         |(group, topic, partition, value)| Record::Offset {
             group,
             topic,
+            topic_id: None,
             partition,
             value,
             transaction: None,

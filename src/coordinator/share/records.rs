@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::StoredPartition;
 use crate::Text;
-use crate::records::RecordError;
+use crate::records::{Encoded, RecordError};
 use ringmain_base::{PartitionIndex, PartitionKey, TopicId};
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
@@ -22,9 +22,6 @@ const GROUP_KEY: i16 = 20_000;
 const MEMBER_KEY: i16 = 20_001;
 const PARTITION_KEY: i16 = 20_002;
 const VALUE_VERSION: i16 = 0;
-
-/// Key and value.
-pub type Encoded = (Bytes, Option<Bytes>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShareRecord {
@@ -48,7 +45,10 @@ pub struct Member {
 }
 
 impl ShareRecord {
-    pub fn encode(&self, group: &str) -> Encoded {
+    /// The key types of these records.
+    pub(crate) const KEYS: [i16; 3] = [GROUP_KEY, MEMBER_KEY, PARTITION_KEY];
+
+    pub(crate) fn encode(&self, group: &str) -> Encoded {
         let key_of = |kind| {
             let mut key = BytesMut::new();
             key.put_i16(kind);
@@ -71,15 +71,13 @@ impl ShareRecord {
         }
     }
 
-    /// Returns the group id and the record, or `None` for a record of another type.
-    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Text, Self)>, RecordError> {
-        let mut key = Reader::new(key);
-        let kind = key.read_i16()?;
-        if !(GROUP_KEY..=PARTITION_KEY).contains(&kind) {
-            return Ok(None);
-        }
-        let group = key.read_string(false)?.into();
-        let record = match kind {
+    /// Decodes a record whose key type is in [`Self::KEYS`], starting after the group id in the key.
+    pub(crate) fn decode(
+        kind: i16,
+        key: &mut Reader<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<Self, RecordError> {
+        Ok(match kind {
             GROUP_KEY => Self::Group(decode_value(value)?),
             MEMBER_KEY => Self::Member(key.read_string(false)?.into(), decode_value(value)?),
             _ => {
@@ -89,8 +87,7 @@ impl ShareRecord {
                 };
                 Self::Partition(partition, decode_value(value)?)
             }
-        };
-        Ok(Some((group, record)))
+        })
     }
 }
 

@@ -9,11 +9,11 @@ use super::state::{
     Cause, Fence, Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun, StoredState,
 };
 use crate::consumer::{Topic, Topics};
-use crate::machine::input::{Effects, Origin};
+use crate::machine::input::Origin;
 use crate::messages::{CommitRequest, Membership};
 use crate::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
-    MemoryBudget, Reply, Request, Text, Timer,
+    MemoryBudget, Record, Reply, Request, Text, Timer,
 };
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey, ShardId, TimestampMs, TopicId};
 
@@ -63,8 +63,8 @@ struct Fixture {
     machine: GroupCoordinator,
     budget: Rc<MemoryBudget>,
     group: Text,
-    /// Its share records are the log.
-    out: Effects,
+    /// Its records are the log.
+    out: Decision,
 }
 
 impl Fixture {
@@ -93,7 +93,7 @@ impl Fixture {
             machine,
             budget,
             group: "g".into(),
-            out: Effects::default(),
+            out: Decision::default(),
         }
     }
 
@@ -160,11 +160,14 @@ impl Fixture {
     }
 
     fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
-        let effects = self
+        let decision = self
             .machine
             .decide(now, std::time::Duration::ZERO, event, Origin::Client);
-        self.out.share_records.extend(effects.share_records);
-        effects.decision
+        for record in &decision.records {
+            self.machine.replay(record);
+            self.out.records.push(record.clone());
+        }
+        decision
     }
 
     fn ask(&mut self, request: Request) -> Reply {
@@ -181,8 +184,9 @@ impl Fixture {
     /// Replays the log into a new machine, which must reach the same state.
     fn fail_over(&mut self) -> Decision {
         let mut next = Self::new();
-        for (key, value) in &self.out.share_records {
-            next.machine.load(key, value.as_deref(), None).unwrap();
+        for record in &self.out.records {
+            let (key, value) = self.machine.encode(record);
+            next.machine.load(&key, value.as_deref(), None).unwrap();
         }
         let known = |it: &Self| -> Vec<_> {
             it.machine
@@ -433,13 +437,12 @@ fn the_stored_form_does_not_change() {
         ),
     ];
     for (record, key, value) in rows {
+        let group = "g".into();
+        let record = Record::Share { group, record };
         assert_eq!(
-            record.encode("g"),
+            record.encode(),
             (key.to_vec().into(), Some(value.to_vec().into()))
         );
-        assert_eq!(
-            ShareRecord::decode(key, Some(value)),
-            Ok(Some(("g".into(), record)))
-        );
+        assert_eq!(Record::decode(key, Some(value), None), Ok(Some(record)));
     }
 }

@@ -294,9 +294,7 @@ fn beat_and_obey(machine: &mut GroupCoordinator, client: &mut Client) {
         from: caller(1),
         request: Request::ConsumerHeartbeat(Box::new(request)),
     };
-    let decision = machine
-        .decide(TimestampMs(1), machine.age, event, Origin::Client)
-        .decision;
+    let decision = machine.decide(TimestampMs(1), machine.age, event, Origin::Client);
     decision
         .records
         .iter()

@@ -37,6 +37,7 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
             session(id, Some(10_000)),
             group_timer(syncing, Some(20_000)),
         ],
+        ..Decision::default()
     };
     assert_eq!(decision, expected);
 
@@ -74,6 +75,7 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
             })),
         )],
         timers: vec![group_timer(syncing, None), session(id, Some(10_000))],
+        ..Decision::default()
     };
     assert_eq!(decision, expected);
 
@@ -82,6 +84,7 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
         records: Vec::new(),
         replies: vec![(beating, Reply::Heartbeat(Ok(())))],
         timers: vec![session(id, Some(10_000))],
+        ..Decision::default()
     };
     assert_eq!(decision, expected);
 }
@@ -126,6 +129,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
         records: vec![empty_group(&GROUP.into(), scene.now)],
         replies: vec![(first, Reply::Join(Err(refusal)))],
         timers: vec![session(&id, Some(10_000))],
+        ..Decision::default()
     };
     assert_eq!(decision, expected);
     scene.ask(known_ids(&id, 8));

@@ -72,6 +72,7 @@ fn an_offset_is_returned_with_all_its_committed_fields() {
         records: vec![Record::Offset {
             group: GROUP.into(),
             topic: "t".into(),
+            topic_id: None,
             partition: 1,
             value: Some(value.clone()),
             transaction: None,
@@ -81,6 +82,7 @@ fn an_offset_is_returned_with_all_its_committed_fields() {
             Reply::CommitOffsets(Ok(vec![Ok(()), Err(GroupError::MetadataTooLarge)])),
         )],
         timers: Vec::new(),
+        ..Decision::default()
     };
     assert_eq!(decision, expected);
     let expected = |topic: &str, partitions: Vec<_>| FetchedTopic {

@@ -68,8 +68,7 @@ impl Host {
     fn handle(&mut self, event: Event) -> Option<Reply> {
         let mut decision = self
             .machine
-            .decide(self.now, self.machine.age, event, Origin::Client)
-            .decision;
+            .decide(self.now, self.machine.age, event, Origin::Client);
         self.append(&decision.records);
         decision.replies.pop().map(|(_, reply)| reply)
     }
@@ -166,6 +165,14 @@ fn machine(topic_id: i64) -> GroupCoordinator {
     machine
 }
 
+fn with_topic_id(record: &Record, id: Option<TopicId>) -> Record {
+    let mut record = record.clone();
+    if let Record::Offset { topic_id, .. } = &mut record {
+        *topic_id = id;
+    }
+    record
+}
+
 fn commit_request(partition: i32, offset: i64) -> CommitRequest {
     let offsets = vec![to_commit("t", partition, offset, "")];
     CommitRequest::plain(membership(-1, ""), offsets)
@@ -206,10 +213,12 @@ fn stale_offsets_count_for_no_lag_before_they_are_forgotten() {
 #[test]
 fn offsets_of_an_earlier_release_stay_valid_and_get_their_topics_id() {
     let mut host = Host::with_each_kind();
-    host.rewrite(|_, record| record.encode());
+    host.rewrite(|_, record| with_topic_id(record, None).encode());
+    let id = Some(TopicId(Uuid::from_u128(5)));
     let before = all_records(&host.machine);
+    let expected: Vec<_> = before.iter().map(|it| with_topic_id(it, id)).collect();
     host.fail_over(5);
-    assert_eq!(all_records(&host.machine), before);
+    assert_eq!(all_records(&host.machine), expected);
     assert_eq!(
         host.machine.add_topic_ids(host.machine.age),
         Decision::default()

@@ -49,22 +49,24 @@ fn consumed(
     value: Option<&[u8]>,
     image: &MetadataImage,
 ) -> Option<(PartitionKey, Offset)> {
-    if let Some((_, ShareRecord::Partition(key, stored))) = ShareRecord::decode(key, value).ok()? {
-        return Some((key, stored?.snapshot?.end()));
+    match Record::decode(key, value, None).ok()?? {
+        Record::Share {
+            record: ShareRecord::Partition(key, stored),
+            ..
+        } => Some((key, stored?.snapshot?.end())),
+        Record::Offset {
+            topic,
+            topic_id,
+            partition,
+            value,
+            ..
+        } => {
+            let key = PartitionKey {
+                topic_id: topic_id.or_else(|| Some(image.topic(&topic)?.id))?,
+                partition,
+            };
+            Some((key, value?.offset))
+        }
+        _ => None,
     }
-    let (record, topic_id) = Record::decode_with_topic_id(key, value, None).ok()??;
-    let Record::Offset {
-        topic,
-        partition,
-        value,
-        ..
-    } = record
-    else {
-        return None;
-    };
-    let key = PartitionKey {
-        topic_id: topic_id.or_else(|| Some(image.topic(&topic)?.id))?,
-        partition,
-    };
-    Some((key, value?.offset))
 }

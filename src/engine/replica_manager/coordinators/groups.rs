@@ -14,11 +14,10 @@ use ringmain_base::{ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::{GroupsConfig, group_overrides};
 use ringmain_coordinator::consumer::Assignor;
-use ringmain_coordinator::machine::input::{Effects, Origin};
+use ringmain_coordinator::machine::input::Origin;
 use ringmain_coordinator::machine::{GroupConfigs, Takeover};
 use ringmain_coordinator::messages::{ListedGroup, Membership};
-use ringmain_coordinator::records::LinkedKey;
-use ringmain_coordinator::share::records::Encoded;
+use ringmain_coordinator::records::{Encoded, LinkedKey};
 use ringmain_coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Record, Reply, Request, Text, Timer,
@@ -124,14 +123,14 @@ impl Kind for Groups {
         age: Duration,
         event: Event,
     ) -> Decided<Self> {
-        logged(machine.decide(now, age, event, Origin::Client))
+        decided(machine.decide(now, age, event, Origin::Client))
     }
 
     fn replay(machine: &mut GroupCoordinator, record: &Record) {
         machine.replay(record);
     }
 
-    fn encode_replayed(machine: &GroupCoordinator, record: &Record) -> Encoded {
+    fn encode(machine: &GroupCoordinator, record: &Record) -> Encoded {
         machine.encode(record)
     }
 
@@ -143,14 +142,6 @@ impl Kind for Groups {
     ) -> Result<(), String> {
         let loaded = machine.load(key, value, transaction);
         loaded.map_err(|error| error.to_string())
-    }
-
-    fn encoded_of(machine: &GroupCoordinator, id: &Text) -> Vec<Encoded> {
-        let records = machine
-            .share_group(id)
-            .into_iter()
-            .flat_map(|it| it.records());
-        records.map(|it| it.encode(id)).collect()
     }
 
     fn transaction(record: &Record) -> Option<ProducerSession> {
@@ -354,7 +345,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
                     self.forget_deleted_topics(&hosted);
                     let event = Event::Request { from, request };
                     self.decide(&hosted, |it, now, age| {
-                        logged(it.decide(now, age, event, origin))
+                        decided(it.decide(now, age, event, origin))
                     });
                 }
                 return;
@@ -436,21 +427,13 @@ impl<R: Runtime> Coordinators<Groups, R> {
     }
 }
 
-/// Logs the rebalances, and returns the other effects.
-pub(super) fn logged(effects: Effects) -> Decided<Groups> {
-    (effects.rebalances.into_iter()).for_each(events::log_rebalance);
-    Decided {
-        encoded: effects.share_records,
-        ..decided(effects.decision)
-    }
-}
-
-pub(crate) fn decided(decision: Decision) -> Decided<Groups> {
+/// Logs the rebalances, and returns the rest of the decision.
+pub(super) fn decided(decision: Decision) -> Decided<Groups> {
+    (decision.rebalances.into_iter()).for_each(events::log_rebalance);
     let timers = decision.timers.into_iter();
     let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
     Decided {
         records: decision.records,
-        encoded: Vec::new(),
         outputs: decision.replies,
         timers: timers.collect(),
     }

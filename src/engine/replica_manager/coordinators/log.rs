@@ -187,9 +187,6 @@ fn push_snapshot_batch<K: Kind>(
         for record in &records {
             bytes += outbox.push(&machine, record, now);
         }
-        for encoded in K::encoded_of(&machine, &id) {
-            bytes += outbox.push_encoded(encoded, None, now);
-        }
         *last = Some(id);
     }
     false

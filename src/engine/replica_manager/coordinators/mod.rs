@@ -47,7 +47,7 @@ use ringmain_base::timers::Timers;
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::Text;
-use ringmain_coordinator::share::records::Encoded;
+use ringmain_coordinator::records::Encoded;
 use ringmain_io::disk::local_task;
 use ringmain_io::local::{Notify, OneshotReceiver};
 use ringmain_io::runtime::{RealRuntime, Runtime, Task};
@@ -80,20 +80,15 @@ pub trait Kind: Sized + 'static {
         event: Self::Event,
     ) -> Decided<Self>;
     fn replay(machine: &mut Self::Machine, record: &Self::Record);
-    /// Encodes a replayed record for the log. The machine may add data that the record has no field for.
-    fn encode_replayed(machine: &Self::Machine, record: &Self::Record) -> Encoded;
-    /// Replays the output of [`Kind::encode_replayed`]. `transaction` is the producer of the batch, if it is
-    /// transactional.
+    /// Encodes a replayed record for the log. A group coordinator adds its members' assignment epochs.
+    fn encode(machine: &Self::Machine, record: &Self::Record) -> Encoded;
+    /// Replays the output of [`Kind::encode`]. `transaction` is the producer of the batch, if it is transactional.
     fn load(
         machine: &mut Self::Machine,
         key: &[u8],
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,
     ) -> Result<(), String>;
-    /// Returns the records of `id` that [`Kind::records_after`] omits: see [`Decided::encoded`].
-    fn encoded_of(_: &Self::Machine, _id: &Text) -> Vec<Encoded> {
-        Vec::new()
-    }
     /// Returns the producer whose transaction includes the record.
     fn transaction(_: &Self::Record) -> Option<ProducerSession> {
         None
@@ -134,8 +129,6 @@ pub trait Kind: Sized + 'static {
 /// The result of an event.
 pub struct Decided<K: Kind> {
     pub records: Vec<K::Record>,
-    /// Records that [`Kind::Record`] cannot express. They are already replayed, and are appended after the others.
-    pub encoded: Vec<Encoded>,
     pub outputs: Vec<K::Output>,
     /// Delays from now; `None` cancels the timer.
     pub timers: Vec<(K::Timer, Option<Duration>)>,
@@ -477,9 +470,6 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         for record in &decided.records {
             K::replay(&mut machine, record);
             outbox.push(&machine, record, now);
-        }
-        for encoded in decided.encoded {
-            outbox.push_encoded(encoded, None, now);
         }
         let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();
         let mut ready = Vec::new();

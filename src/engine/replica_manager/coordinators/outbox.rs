@@ -1,7 +1,5 @@
 //! A coordinator's records that are not yet in the log, and the outputs that wait for their commit.
 
-use bytes::Bytes;
-
 use super::Kind;
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
 use ringmain_io::local::{OneshotReceiver, OneshotSender, oneshot};
@@ -37,19 +35,8 @@ impl<K: Kind> Default for Outbox<K> {
 impl<K: Kind> Outbox<K> {
     /// Adds a record that the machine has replayed, and returns its size in bytes.
     pub fn push(&mut self, machine: &K::Machine, record: &K::Record, now: TimestampMs) -> usize {
-        self.push_encoded(
-            K::encode_replayed(machine, record),
-            K::transaction(record),
-            now,
-        )
-    }
-
-    pub fn push_encoded(
-        &mut self,
-        (key, value): (Bytes, Option<Bytes>),
-        transaction: Option<ProducerSession>,
-        now: TimestampMs,
-    ) -> usize {
+        let (key, value) = K::encode(machine, record);
+        let transaction = K::transaction(record);
         let has_room = |batch: &BatchBuilder| batch.size_bytes() < BATCH_BYTES;
         if self.transaction != transaction || !self.batches.last().is_some_and(has_room) {
             let batch = BatchBuilder::new(now);

@@ -2,12 +2,11 @@
 
 use std::rc::Rc;
 
-use super::groups::{GroupCoordinators, logged};
+use super::groups::{GroupCoordinators, decided};
 use super::{Condition, Hosted};
 use crate::replica_manager::coordinators::groups::Groups;
-use ringmain_coordinator::machine::input::Effects;
 use ringmain_coordinator::share::messages::Outcome;
-use ringmain_coordinator::{GroupCoordinator, GroupError, Text};
+use ringmain_coordinator::{Decision, GroupCoordinator, GroupError, Text};
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -21,20 +20,20 @@ impl<R: Runtime> GroupCoordinators<R> {
         decide: F,
     ) -> impl Future<Output = Outcome<T>> + use<T, F, R>
     where
-        F: FnOnce(&mut GroupCoordinator, &mut Effects) -> Outcome<T>,
+        F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
     {
         let started = self.share_host(key, may_write).map(|hosted| {
             let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
             self.decide(&hosted, |machine, _, _| {
-                let mut effects = Effects::default();
-                outcome = decide(machine, &mut effects);
-                let has_records = !effects.share_records.is_empty();
+                let mut decision = Decision::default();
+                outcome = decide(machine, &mut decision);
+                let has_records = !decision.records.is_empty();
                 hosted.is_urgent.update(|it| it || has_records);
                 // Register before the write can begin, or this would also wait for the following write.
                 if has_records || hosted.is_writing.get() {
                     committed = Some(hosted.outbox.borrow_mut().mark());
                 }
-                logged(effects)
+                decided(decision)
             });
             (outcome, committed)
         });

@@ -13,7 +13,7 @@ use crate::replica_manager::ReplicaManager;
 use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::TransactionsConfig;
-use ringmain_coordinator::share::records::Encoded;
+use ringmain_coordinator::records::Encoded;
 use ringmain_coordinator::transaction::messages::{
     Caller, Decision, ListedTransaction, Output, PendingMarkers,
 };
@@ -86,7 +86,7 @@ impl Kind for Transactions {
         machine.replay(record);
     }
 
-    fn encode_replayed(_: &TransactionCoordinator, record: &Record) -> Encoded {
+    fn encode(_: &TransactionCoordinator, record: &Record) -> Encoded {
         record.encode()
     }
 
@@ -316,7 +316,6 @@ fn decided(decision: Decision) -> Decided<Transactions> {
     let timers = decision.timers.into_iter();
     Decided {
         records: decision.records,
-        encoded: Vec::new(),
         outputs: decision.outputs,
         timers: timers
             .map(|(id, after_ms)| (id, after_ms.map(Duration::from_millis)))

@@ -6,7 +6,7 @@ use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{PeerRequest, PeerResponse};
-use ringmain_coordinator::machine::input::Effects;
+use ringmain_coordinator::Decision;
 use ringmain_coordinator::share::messages::Outcome;
 use ringmain_coordinator::share::state::{StateRequest, StateResponse};
 use ringmain_coordinator::{GroupCoordinator, GroupError, Text};
@@ -16,7 +16,7 @@ impl Shard {
     pub(crate) async fn coordinate_share<T: Send + 'static>(
         &self,
         group: &Text,
-        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Effects) -> Outcome<T> + Send + 'static,
+        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
         self.call_share_coordinator(group, true, decide).await
     }
@@ -36,7 +36,7 @@ impl Shard {
         &self,
         group: &Text,
         may_write: bool,
-        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Effects) -> Outcome<T> + Send + 'static,
+        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
         let key = self.partition_of(group).ok_or(GroupError::NotCoordinator)?;
         let group = group.clone();

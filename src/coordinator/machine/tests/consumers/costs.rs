@@ -82,8 +82,7 @@ impl Large {
         };
         let decision = self
             .machine
-            .decide(self.now, self.machine.age, event, origin)
-            .decision;
+            .decide(self.now, self.machine.age, event, origin);
         for record in &decision.records {
             self.machine.replay(record);
             if let Record::Consumer {
