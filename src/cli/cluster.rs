@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::cluster::admin::StatusPages;
-use admin::locate;
+use admin::{locate, warn_of_hidden_text};
 use availability::Availability;
-use cores::{AdminOffline, Node};
+use cores::Node;
 pub(super) use placement::TopicCores;
 use replication::Replication;
 use ringmain_base::compact::CollectCompact;
@@ -26,6 +26,7 @@ use ringmain_config::{flush, zookeeper};
 use ringmain_status::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
 use ringmain_status::disk_problems::DiskProblem;
 use ringmain_status::remote_problems::RemoteProblem;
+use ringmain_status::{OfflinePartition, Status};
 
 pub(super) mod admin;
 mod availability;
@@ -223,9 +224,9 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             }
             std::thread::sleep(SAMPLE_INTERVAL);
             let second = admin.status(args.connect.timeout)?;
-            second.warn_of_hidden_text();
+            warn_of_hidden_text(&second);
             let offline = second.offline_partitions.clone();
-            registry_warnings = second.registry_warnings();
+            registry_warnings = warnings_of_registry(&second);
             disk_problems.clone_from(&second.disk_problems);
             let of_all_nodes = remote::of_all_nodes(&admin, args.connect.timeout);
             if of_all_nodes.is_none() && info.brokers.len() > 1 {
@@ -257,7 +258,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
                 .or_else(|_| admin.status(args.connect.timeout))?;
             let replication = checked
                 .cluster
-                .map(|it| Replication::new(it, checked.stop_checks));
+                .map(|it| Replication::new(it, checked.stop_checks.unwrap_or_default()));
             (Some(node), offline, replication)
         }
         None if args.cores => return Err(no_admin(&home)),
@@ -292,6 +293,15 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     report.print(args)
 }
 
+fn warnings_of_registry(status: &Status) -> Vec<String> {
+    let registry = status.schema_registry.iter();
+    let messages = registry.flat_map(|it| it.problem.iter().chain(&it.other_writer));
+    let node = status.node_id;
+    messages
+        .map(|it| format!("warning: schema registry of node {node}: {it}"))
+        .collect()
+}
+
 /// The admin HTTP server on the bootstrap broker's host.
 pub(super) fn find_admin(connect: &ConnectArgs) -> Result<AdminClient, Failure> {
     let mut cluster = connect.connect()?;
@@ -308,7 +318,7 @@ fn no_admin(home: &str) -> Failure {
 fn report(
     info: &ClusterInfo,
     node: Option<Node>,
-    admin_offline: Vec<AdminOffline>,
+    admin_offline: Vec<OfflinePartition>,
     moves: Option<&Reassignments>,
 ) -> Report {
     let partitions = || {
@@ -332,7 +342,10 @@ fn report(
     let (unnamed, admin_offline): (Vec<_>, Vec<_>) = admin_offline
         .into_iter()
         .partition(|it| it.partition == HIDDEN);
-    for AdminOffline { partition, reason } in admin_offline {
+    for OfflinePartition {
+        partition, reason, ..
+    } in admin_offline
+    {
         if reason != HIDDEN || !offline.contains_key(&partition) {
             offline.insert(partition, reason);
         }
@@ -469,8 +482,9 @@ mod tests {
             topics: vec![topic],
             ..ClusterInfo::default()
         };
-        let admin_offline = AdminOffline {
+        let admin_offline = OfflinePartition {
             partition: "t-4".to_owned(),
+            shard: 0,
             reason: "its file is damaged".to_owned(),
         };
         let report = report(&info, None, vec![admin_offline], None);
@@ -511,8 +525,9 @@ mod tests {
                 topics,
                 ..ClusterInfo::default()
             };
-            let admin_offline = admin_offline.iter().map(|it| AdminOffline {
+            let admin_offline = admin_offline.iter().map(|it| OfflinePartition {
                 partition: (*it).to_owned(),
+                shard: 0,
                 reason: HIDDEN.to_owned(),
             });
             let offline = report(&info, None, admin_offline.collect(), None).offline_partitions;

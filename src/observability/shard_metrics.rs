@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::api_metrics::{API_KEYS, ByApi};
 use super::executor_usage::ExecutorUsage;
@@ -498,7 +498,7 @@ impl ShardMetrics {
 }
 
 /// See [`ShardMetrics::activity`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardActivity {
     pub received_bytes: u64,
     pub sent_bytes: u64,

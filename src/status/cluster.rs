@@ -25,20 +25,17 @@ pub struct ClusterStatus {
     pub brokers: Vec<BrokerStatus>,
     /// The addresses are those of the controller listeners. A controller that is down, starting or stopping counts as
     /// fenced.
-    #[serde(default)]
     pub dedicated_controllers: Vec<BrokerStatus>,
     pub under_replicated_partitions: Vec<String>,
     pub under_min_isr_partitions: Vec<String>,
     pub leaderless_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
+    /// 0.3.0 and 0.4.0 do not send it.
     #[serde(default)]
     pub short_internal_topics: Vec<Shortfall>,
-    #[serde(default)]
     pub cordoned_brokers: Vec<i32>,
-    #[serde(default)]
     pub reassigning_partitions: Vec<String>,
     /// This node's replicas that are outside their ISR.
-    #[serde(default)]
     pub own_replicas_out_of_sync: Vec<String>,
     /// The followers that are behind in partitions that this node leads, the furthest first.
     pub replica_lag: Vec<FollowerLag>,

@@ -1,19 +1,19 @@
 //! The node's data directories in `/v1/status`.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::state::AdminState;
 use super::stats::volume::VolumeStats;
 use ringmain_protocol::dir_details::DirDetails;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct DiskStatus {
-    path: String,
+    pub path: String,
     #[serde(flatten)]
     details: DirDetails,
     total_bytes: Option<u64>,
     free_bytes: Option<u64>,
-    volume: Option<VolumeStats>,
+    pub volume: Option<VolumeStats>,
 }
 
 /// In the order of `log.dirs`. Empty until the node has joined its cluster.

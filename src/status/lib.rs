@@ -17,9 +17,8 @@ pub mod schema_registry;
 pub mod state;
 pub mod stats;
 mod status;
-mod status_body;
 mod status_filter;
 
+pub use disks::DiskStatus;
 pub use state::{AdminState, MovedPartition};
-pub use status::{OfflinePartition, ShardStatus, Status};
-pub use status_body::status_json;
+pub use status::{OfflinePartition, ShardStatus, Status, status_json};

@@ -4,15 +4,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{BrokerState, BrokerStatus};
+use super::disk_problems::{DiskProblem, DiskState};
+use super::missing_records;
+use super::remote_problems::RemoteKind;
 use super::stats::shell_word;
 use ringmain_cluster::controller::internal_topics::Shortfall;
-
-/// These phrases follow a count such as "3 partitions".
-pub const UNDER_MIN_ISR: &str = "below min.insync.replicas, where acks=all fails";
-pub const UNDER_REPLICATED: &str = "with a replica that is not in sync";
-
-pub const UNDER_MIN_ISR_ACTION: &str = "Start the nodes that are down, or free their disks.";
-pub const UNDER_REPLICATED_ACTION: &str = "Before you stop another node, check that it is safe. Replicas catch up by themselves when their node runs";
 
 /// The worst severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -65,75 +61,54 @@ impl Problem {
         }
     }
 
-    /// `view` names what the user is looking at, such as `page`. `voters` is empty if they are not known.
-    pub fn no_controller(view: &str, voters: &[i32]) -> Self {
-        let voters: Vec<String> = voters.iter().map(i32::to_string).collect();
-        let summary = format!(
-            "The cluster has no controller: no leader can be elected, and this {view} may be out of date"
-        );
-        let action = match voters.is_empty() {
-            true => "Start or reconnect a majority of the voters.".to_owned(),
-            false => format!(
-                "Start or reconnect a majority of the voters, which are nodes {}.",
-                voters.join(", ")
-            ),
+    pub fn of_disk(disk: &DiskProblem) -> Self {
+        let kind = match disk.state {
+            DiskState::Failed => "disk_failed",
+            DiskState::Stalled => "disk_stalled",
+            DiskState::Full => "disk_full",
         };
-        Self::new(Severity::Critical, "no_controller", summary, action)
+        let action = disk.action().to_owned();
+        Self::new(Severity::Critical, kind, disk.summary(), action)
     }
 
-    /// For a node that is not fenced.
-    pub fn unreachable(id: i32, address: &str, error: &str) -> Self {
-        let summary = format!("Node {id} at {address} does not respond: {error}");
-        let action = "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host.";
+    pub fn missing_records(summary: String) -> Self {
+        let action = missing_records::ACTION.to_owned();
+        Self::new(Severity::Critical, missing_records::KIND, summary, action)
+    }
+
+    pub fn remote(kind: RemoteKind, summary: String) -> Self {
+        let action = kind.action().to_owned();
+        Self::new(Severity::Warning, kind.name(), summary, action)
+    }
+
+    /// `count` is a phrase such as "3 partitions". `listing` is the command that lists them, if the caller does not.
+    pub fn under_min_isr(count: &str, listing: Option<&str>) -> Self {
+        let summary = format!("{count} below min.insync.replicas, where acks=all fails");
+        let end = listing.map_or_else(String::new, |it| {
+            format!(" {it} lists the missing replicas.")
+        });
+        let action = format!("Start the nodes that are down, or free their disks.{end}");
+        Self::new(
+            Severity::Critical,
+            "under_min_isr_partitions",
+            summary,
+            action,
+        )
+    }
+
+    /// Takes the same arguments as [`Self::under_min_isr`].
+    pub fn under_replicated(count: &str, listing: Option<&str>) -> Self {
+        let summary = format!("{count} with a replica that is not in sync");
+        let end = listing.map_or_else(String::new, |it| format!("; {it} lists them"));
+        let action = format!(
+            "Before you stop another node, check that it is safe. Replicas catch up by themselves when their node runs{end}."
+        );
         Self::new(
             Severity::Warning,
-            "node_unreachable",
+            "under_replicated_partitions",
             summary,
-            action.to_owned(),
+            action,
         )
-    }
-
-    /// For a fenced broker.
-    pub fn broker_down(
-        id: i32,
-        address: Option<&str>,
-        is_cordoned: bool,
-        commands: &Commands,
-    ) -> Self {
-        let step = if is_cordoned {
-            "unregister"
-        } else {
-            "decommission"
-        };
-        let place = address.map_or_else(String::new, |it| format!(" at {it}"));
-        Self::down(
-            &format!("Node {id}{place}"),
-            &commands.of(&format!("cluster {step} {id}")),
-        )
-    }
-
-    /// One for each dedicated controller that is fenced.
-    pub fn controllers_down(
-        controllers: &[BrokerStatus],
-        voters: &[i32],
-        commands: &Commands,
-    ) -> Vec<Self> {
-        let fenced = controllers
-            .iter()
-            .filter(|it| it.state == BrokerState::Fenced);
-        let problems = fenced.map(|controller| {
-            let (id, address) = (controller.id, &controller.address);
-            let step = match voters.contains(&id) {
-                true => "remove-voter",
-                false => "unregister",
-            };
-            let removal = commands.of(&format!("cluster {step} {id}"));
-            Self {
-                node_id: Some(id),
-                ..Self::down(&format!("Controller {id} at {address}"), &removal)
-            }
-        });
-        problems.collect()
     }
 
     pub fn short_internal_topic(shortfall: &Shortfall, commands: &Commands) -> Self {
@@ -173,5 +148,150 @@ impl Problem {
             "Start it, for example with `systemctl start ringmain` on its host. If it is gone for good, run {removal}."
         );
         Self::new(Severity::Warning, "node_down", summary, action)
+    }
+
+    fn unreachable(summary: String, action: &str) -> Self {
+        Self::new(
+            Severity::Warning,
+            "node_unreachable",
+            summary,
+            action.to_owned(),
+        )
+    }
+
+    fn on_node(self, id: i32) -> Self {
+        Self {
+            node_id: Some(id),
+            ..self
+        }
+    }
+}
+
+/// Who looks for problems, which decides what advice applies.
+#[derive(Debug, Clone, Copy)]
+pub enum Observer {
+    Console,
+    Command {
+        is_ringmain: bool,
+        /// Whether the command knows which nodes reach each other, from the console's overview.
+        has_overview: bool,
+    },
+}
+
+/// Why a broker does not serve.
+#[derive(Debug)]
+pub enum Outage<'a> {
+    Fenced {
+        address: Option<&'a str>,
+    },
+    /// It is not fenced, and does not respond.
+    Unreachable {
+        address: &'a str,
+        error: String,
+    },
+    /// It responds to the other nodes, but not to the observer's host.
+    UnreachableFromHere {
+        address: &'a str,
+        error: String,
+    },
+}
+
+/// What an observer knows about the cluster's nodes.
+#[derive(Debug)]
+pub struct Nodes<'a> {
+    pub observer: Observer,
+    pub lacks_controller: bool,
+    /// Empty if they are not known.
+    pub voters: &'a [i32],
+    pub dedicated_controllers: &'a [BrokerStatus],
+    pub cordoned_brokers: &'a [i32],
+    /// Each with its broker's id, in the order in which they are reported.
+    pub outages: Vec<(i32, Outage<'a>)>,
+}
+
+impl Nodes<'_> {
+    /// Returns the problem of the quorum, then those of the dedicated controllers, then those of the brokers.
+    pub fn problems(&self, commands: &Commands) -> Vec<Problem> {
+        let mut found = Vec::new();
+        if self.lacks_controller {
+            found.push(self.no_controller());
+        }
+        let controllers = self.dedicated_controllers.iter();
+        for controller in controllers.filter(|it| it.state == BrokerState::Fenced) {
+            let (id, address) = (controller.id, &controller.address);
+            let step = match self.voters.contains(&id) {
+                true => "remove-voter",
+                false => "unregister",
+            };
+            let removal = commands.of(&format!("cluster {step} {id}"));
+            found.push(
+                Problem::down(&format!("Controller {id} at {address}"), &removal).on_node(id),
+            );
+        }
+        for (id, outage) in &self.outages {
+            found.push(self.of_broker(*id, outage, commands).on_node(*id));
+        }
+        found
+    }
+
+    fn no_controller(&self) -> Problem {
+        let view = match self.observer {
+            Observer::Console => "page",
+            Observer::Command { .. } => "report",
+        };
+        let voters: Vec<String> = self.voters.iter().map(i32::to_string).collect();
+        let summary = format!(
+            "The cluster has no controller: no leader can be elected, and this {view} may be out of date"
+        );
+        let action = match voters.is_empty() {
+            true => "Start or reconnect a majority of the voters.".to_owned(),
+            false => format!(
+                "Start or reconnect a majority of the voters, which are nodes {}.",
+                voters.join(", ")
+            ),
+        };
+        Problem::new(Severity::Critical, "no_controller", summary, action)
+    }
+
+    fn of_broker(&self, id: i32, outage: &Outage<'_>, commands: &Commands) -> Problem {
+        match outage {
+            Outage::Fenced { address } => {
+                let step = match self.cordoned_brokers.contains(&id) {
+                    true => "unregister",
+                    false => "decommission",
+                };
+                let place = address.map_or_else(String::new, |it| format!(" at {it}"));
+                let removal = commands.of(&format!("cluster {step} {id}"));
+                let mut problem = Problem::down(&format!("Node {id}{place}"), &removal);
+                if let Observer::Command {
+                    is_ringmain: false, ..
+                } = self.observer
+                {
+                    problem.action =
+                        "Start it. If it is gone for good, move its replicas to other brokers."
+                            .to_owned();
+                }
+                problem
+            }
+            Outage::Unreachable { address, error } => {
+                let action = match self.observer {
+                    Observer::Command {
+                        has_overview: false,
+                        ..
+                    } => "Check that it runs and that this host can reach it.",
+                    _ => {
+                        "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host."
+                    }
+                };
+                Problem::unreachable(
+                    format!("Node {id} at {address} does not respond: {error}"),
+                    action,
+                )
+            }
+            Outage::UnreachableFromHere { address, error } => Problem::unreachable(
+                format!("Node {id} runs, but this host cannot reach it at {address}: {error}"),
+                "Check the route from this host, or the node's advertised.listeners.",
+            ),
+        }
     }
 }

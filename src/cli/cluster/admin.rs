@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::cores::AdminStatus;
 use super::placement::CoresPage;
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
 use ringmain_client::connection::host_of;
 use ringmain_command::{AdminClient, ConnectArgs, Failure, tell};
 use ringmain_config::broker::ADMIN_LISTENER;
+use ringmain_security::admin_token;
+use ringmain_status::Status;
 
 /// The default port of a Ringmain broker's admin HTTP server.
 const ADMIN_PORT: u16 = 9644;
@@ -26,7 +27,7 @@ pub(crate) fn locate(
     given: Option<&str>,
     connect: &ConnectArgs,
     cluster: &mut Cluster,
-) -> Result<Option<(AdminClient, AdminStatus)>, Failure> {
+) -> Result<Option<(AdminClient, Status)>, Failure> {
     if let Some(admin) = given {
         let admin = AdminClient::new(admin, connect)?;
         let status = admin.status(connect.timeout)?;
@@ -96,21 +97,32 @@ pub(crate) fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> 
     (is_loopback || !is_private).then(|| listener.to_owned())
 }
 
-pub(crate) trait StatusPages {
-    fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure>;
+pub(super) fn warn_of_hidden_text(status: &Status) {
+    if status.has_hidden_text {
+        tell(&format!(
+            "node {} hides some names and reasons from this caller; give --admin, and log in as a user who may describe \
+             the cluster and all topics, or set {} on its host",
+            status.node_id,
+            admin_token::VARIABLE
+        ));
+    }
+}
 
-    fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure>;
+pub(crate) trait StatusPages {
+    fn status(&self, timeout: Duration) -> Result<Status, Failure>;
+
+    fn status_with_stop_checks(&self, timeout: Duration) -> Result<Status, Failure>;
 
     /// Returns the cores of all nodes, with the partitions of all topics or only of `topic`.
     fn cores(&self, topic: Option<&str>, timeout: Duration) -> Result<CoresPage, String>;
 }
 
 impl StatusPages for AdminClient {
-    fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+    fn status(&self, timeout: Duration) -> Result<Status, Failure> {
         get_status(self, "", timeout).map_err(Failure::run)
     }
 
-    fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+    fn status_with_stop_checks(&self, timeout: Duration) -> Result<Status, Failure> {
         get_status(self, "?stop_checks", timeout).map_err(Failure::run)
     }
 
@@ -123,7 +135,7 @@ impl StatusPages for AdminClient {
     }
 }
 
-fn get_status(client: &AdminClient, query: &str, timeout: Duration) -> Result<AdminStatus, String> {
+fn get_status(client: &AdminClient, query: &str, timeout: Duration) -> Result<Status, String> {
     let body = client.get(&format!("/v1/status{query}"), timeout)?;
     serde_json::from_slice(&body).map_err(|error| {
         format!(

@@ -36,7 +36,8 @@ pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
         }
         None => {
             let status = admin.status_with_stop_checks(args.connect.timeout)?;
-            let found = status.stop_checks.into_iter().find(|it| it.node == node);
+            let mut checks = status.stop_checks.into_iter().flatten();
+            let found = checks.find(|it| it.node == node);
             found.ok_or_else(|| {
                 Failure::usage(format!(
                     "{} knows no node {node}; `ringmain cluster status` lists the nodes",

@@ -9,19 +9,14 @@ use ringmain_base::TimestampMs;
 use ringmain_base::text::{grouped, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_command::when::show_time;
-use ringmain_command::{Column, Listing, tell};
+use ringmain_command::{Column, Listing};
 use ringmain_config::cores::core_list;
 use ringmain_config::format_cores;
 use ringmain_config::per_core::EffectiveSetting;
-use ringmain_security::admin_token;
-use ringmain_status::MovedPartition;
-use ringmain_status::can_stop::StopCheck;
-use ringmain_status::cluster::{BrokerRow, ClusterStatus};
-use ringmain_status::disk_problems::DiskProblem;
-use ringmain_status::missing_records::MissingRecords;
+use ringmain_observability::ShardActivity;
 use ringmain_status::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
-use ringmain_status::remote_problems::RemoteProblem;
 use ringmain_status::stats::query::CoreStats;
+use ringmain_status::{MovedPartition, ShardStatus, Status};
 
 /// A broker's status, as reported over admin HTTP.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -87,116 +82,11 @@ struct CoreRow {
     direct_bytes_per_s: u64,
 }
 
-/// The part of `/v1/status` that is shown.
-#[derive(Debug, Deserialize)]
-pub struct AdminStatus {
-    node_id: i32,
-    pub cluster_id: String,
-    version: String,
-    uptime_s: u64,
-    shards: Vec<AdminShard>,
-    pub offline_partitions: Vec<AdminOffline>,
-    /// Absent on a single node.
-    pub cluster: Option<ClusterStatus>,
-    #[serde(default)]
-    has_hidden_text: bool,
-    #[serde(default)]
-    pub is_dedicated_controller: bool,
-    /// Only from a dedicated controller.
-    #[serde(default)]
-    pub brokers: Vec<BrokerRow>,
-    #[serde(default)]
-    pub topic_count: usize,
-    #[serde(default)]
-    pub partition_count: usize,
-    #[serde(default)]
-    pub stop_checks: Vec<StopCheck>,
-    #[serde(default)]
-    pub disk_problems: Vec<DiskProblem>,
-    #[serde(default)]
-    pub remote_problems: Vec<RemoteProblem>,
-    #[serde(default)]
-    pub missing_records: Vec<MissingRecords>,
-    moves: Vec<MovedPartition>,
-    #[serde(default)]
-    pools: Vec<PoolStatus>,
-    cores_in_use: Option<CoresInUse>,
-    #[serde(default)]
-    placement_warnings: Vec<String>,
-    schema_registry: Option<AdminRegistry>,
-    #[serde(default)]
-    disks: Vec<DiskVolume>,
-}
-
-#[derive(Debug, Deserialize)]
-struct AdminRegistry {
-    problem: Option<String>,
-    other_writer: Option<String>,
-}
-
-impl AdminStatus {
-    pub fn warn_of_hidden_text(&self) {
-        if self.has_hidden_text {
-            tell(&format!(
-                "node {} hides some names and reasons from this caller; give --admin, and log in as a user who may describe \
-                 the cluster and all topics, or set {} on its host",
-                self.node_id,
-                admin_token::VARIABLE
-            ));
-        }
-    }
-
-    pub fn registry_warnings(&self) -> Vec<String> {
-        let registry = self.schema_registry.iter();
-        let messages = registry.flat_map(|it| it.problem.iter().chain(&it.other_writer));
-        let node = self.node_id;
-        messages
-            .map(|it| format!("warning: schema registry of node {node}: {it}"))
-            .collect()
-    }
-}
-
-/// Counters are cumulative since startup.
-#[derive(Debug, Clone, Default, Deserialize)]
-struct AdminShard {
-    core: usize,
-    partitions: usize,
-    connections: u64,
-    requests: u64,
-    appended_batches: u64,
-    appended_records: u64,
-    received_bytes: u64,
-    sent_bytes: u64,
-    fetched_memory_bytes: u64,
-    fetched_spliced_bytes: u64,
-    fetched_direct_bytes: u64,
-    heartbeats: u64,
-    heartbeat_late_ns: u64,
-    busy_ns: u64,
-    polling_ns: u64,
-    parked_ns: u64,
-    delayed_ns: u64,
-    stalls: u64,
-    last_stall: Option<String>,
-    mailbox_depth_sum: u64,
-    submissions: u64,
-    operations: u64,
-    flushes: u64,
-    operations_in_flight: u64,
-    operations_waiting: u64,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub struct AdminOffline {
-    pub partition: String,
-    pub reason: String,
-}
-
 impl Node {
     /// Computes the rates from two status responses, taken a second apart.
-    pub fn new(admin: String, before: &AdminStatus, now: AdminStatus) -> Self {
+    pub fn new(admin: String, before: &Status, now: Status) -> Self {
         let cores = before.shards.iter().zip(&now.shards);
-        let row = |(before, shard): (_, &AdminShard)| CoreRow {
+        let row = |(before, shard): (_, &ShardStatus)| CoreRow {
             pool: pool_of(&now.pools, shard.core),
             ..core_row(before, shard)
         };
@@ -211,7 +101,7 @@ impl Node {
             pools: now.pools,
             cores_in_use: now.cores_in_use,
             warnings: now.placement_warnings,
-            disks: now.disks,
+            disks: now.disks.into_iter().map(DiskVolume::from).collect(),
         }
     }
 
@@ -232,14 +122,14 @@ impl Node {
     }
 
     fn of_page(before: Option<&PageNode>, now: PageNode) -> Self {
-        if let Some(error) = now.problem() {
+        if let Some(error) = now.error {
             return Self {
                 node_id: now.id,
                 error: Some(error),
                 ..Self::default()
             };
         }
-        let counters = |core: &CoreStats| AdminShard::deserialize(&core.counters).ok();
+        let counters = |core: &CoreStats| ShardStatus::deserialize(&core.counters).ok();
         let mut before = before.into_iter().flat_map(|it| &it.cores);
         let row = |core: CoreStats| {
             let now = counters(&core).unwrap_or_default();
@@ -455,9 +345,10 @@ impl Node {
     }
 }
 
-fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
+fn core_row(before: &ShardStatus, now: &ShardStatus) -> CoreRow {
     // The counters reset if the broker restarted between the samples.
-    let grown = |of: fn(&AdminShard) -> u64| of(now).saturating_sub(of(before));
+    let grown =
+        |of: fn(&ShardActivity) -> u64| of(&now.activity).saturating_sub(of(&before.activity));
     let per = |count: u64, of: u64| match of {
         0 => 0.0,
         _ => count as f64 / of as f64,
@@ -471,8 +362,8 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
     ];
     // A dormant core reports only once a second. A stalled core reports nothing either, and its stall may predate the
     // sample.
-    let parked =
-        parked.max((heartbeats == 0 && now.stalls == 0 && grown(|it| it.requests) == 0).into());
+    let parked = parked
+        .max((heartbeats == 0 && now.activity.stalls == 0 && grown(|it| it.requests) == 0).into());
     let percent = |time| 100.0 * per(time, busy + polling + delayed + parked);
     CoreRow {
         core: now.core,
@@ -487,11 +378,11 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
         polling_percent: percent(polling),
         parked_percent: percent(parked),
         delayed_percent: percent(delayed),
-        stalls: now.stalls,
+        stalls: now.activity.stalls,
         last_stall: now.last_stall.clone(),
         mailbox_depth: per(grown(|it| it.mailbox_depth_sum), heartbeats),
-        operations_in_flight: now.operations_in_flight,
-        operations_waiting: now.operations_waiting,
+        operations_in_flight: now.activity.operations_in_flight,
+        operations_waiting: now.activity.operations_waiting,
         operations_per_submission: per(grown(|it| it.operations), grown(|it| it.submissions)),
         flushes_per_s: grown(|it| it.flushes),
         batches_per_flush: per(grown(|it| it.appended_batches), grown(|it| it.flushes)),
@@ -503,13 +394,14 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
 }
 
 /// Like [`core_row`], for responses that may be more than a second apart because they waited for a hung node.
-fn per_second(before: &AdminShard, now: &AdminShard) -> CoreRow {
-    let time_ns = |it: &AdminShard| {
+fn per_second(before: &ShardStatus, now: &ShardStatus) -> CoreRow {
+    let time_ns = |it: &ShardActivity| {
         [it.busy_ns, it.polling_ns, it.delayed_ns, it.parked_ns]
             .into_iter()
             .fold(0, u64::saturating_add)
     };
-    let seconds = (time_ns(now).saturating_sub(time_ns(before)) as f64 / 1e9).max(1.0);
+    let seconds =
+        (time_ns(&now.activity).saturating_sub(time_ns(&before.activity)) as f64 / 1e9).max(1.0);
     let mut row = core_row(before, now);
     for rate in [
         &mut row.requests_per_s,
@@ -553,26 +445,32 @@ mod tests {
 
     #[test]
     fn core_rates_cover_the_time_between_two_responses() {
-        let before = AdminShard {
-            busy_ns: 5_000,
-            heartbeats: 10,
-            flushes: 7,
-            ..AdminShard::default()
+        let before = ShardStatus {
+            activity: ShardActivity {
+                busy_ns: 5_000,
+                heartbeats: 10,
+                flushes: 7,
+                ..ShardActivity::default()
+            },
+            ..ShardStatus::default()
         };
-        let now = AdminShard {
+        let now = ShardStatus {
             core: 3,
-            busy_ns: 5_600,
-            polling_ns: 100,
-            parked_ns: 250,
-            delayed_ns: 50,
-            heartbeats: 30,
-            mailbox_depth_sum: 50,
-            submissions: 4,
-            operations: 10,
-            flushes: 9,
-            appended_batches: 24,
-            stalls: 1,
-            ..AdminShard::default()
+            activity: ShardActivity {
+                busy_ns: 5_600,
+                polling_ns: 100,
+                parked_ns: 250,
+                delayed_ns: 50,
+                heartbeats: 30,
+                mailbox_depth_sum: 50,
+                submissions: 4,
+                operations: 10,
+                flushes: 9,
+                appended_batches: 24,
+                stalls: 1,
+                ..ShardActivity::default()
+            },
+            ..ShardStatus::default()
         };
         let expected = CoreRow {
             core: 3,

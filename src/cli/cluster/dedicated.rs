@@ -3,7 +3,7 @@
 use super::availability::Availability;
 use super::replication::Replication;
 use super::{Report, StatusArgs, Trouble};
-use crate::cluster::admin::StatusPages;
+use crate::cluster::admin::{StatusPages, warn_of_hidden_text};
 use ringmain_command::{AdminClient, Failure};
 
 /// `None` unless `--admin` names a dedicated controller.
@@ -25,7 +25,7 @@ pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {
         )));
     }
     let status = admin.status_with_stop_checks(timeout).unwrap_or(first);
-    status.warn_of_hidden_text();
+    warn_of_hidden_text(&status);
     let cluster = status.cluster.unwrap_or_default();
     let troubles = |partitions: &[String], reason: &str| -> Vec<Trouble> {
         let trouble = |partition: &String| Trouble {
@@ -42,14 +42,14 @@ pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {
     let mut report = Report {
         cluster_id: Some(status.cluster_id).filter(|it| !it.is_empty()),
         is_healthy: Some(offline.is_empty() && behind.is_empty()),
-        brokers: status.brokers,
+        brokers: status.brokers.unwrap_or_default(),
         topic_count: status.topic_count,
         partition_count: status.partition_count,
         offline_partitions: offline,
         under_replicated_partitions: behind,
         ..Report::default()
     };
-    let replication = Replication::new(cluster, status.stop_checks);
+    let replication = Replication::new(cluster, status.stop_checks.unwrap_or_default());
     report.availability = Availability::of(&replication, &report.brokers);
     report.add_replication(replication);
     Ok(Some(report))

@@ -35,7 +35,8 @@ pub(crate) struct CoresPage {
 #[serde(default)]
 pub struct PageNode {
     pub id: i32,
-    error: Option<String>,
+    /// Why the node has no data to show.
+    pub error: Option<String>,
     pub version: Option<String>,
     pub uptime_s: u64,
     pub cores: Vec<CoreStats>,
@@ -44,14 +45,6 @@ pub struct PageNode {
     pub warnings: Vec<String>,
     pub moves: Vec<MovedPartition>,
     pub disks: Vec<DiskVolume>,
-}
-
-impl PageNode {
-    /// Returns the reason why the node has no data to show.
-    pub fn problem(&self) -> Option<String> {
-        const OLDER: &str = "it, or the node that was asked, runs an earlier release, which has no pools and does not report this";
-        (self.error.clone()).or_else(|| self.version.is_none().then(|| OLDER.to_owned()))
-    }
 }
 
 /// `orders 0-3,7; logs 1`. `count` includes the partitions of topics that are not listed.
@@ -145,9 +138,7 @@ impl TopicCores {
         });
         for node in nodes {
             let broker = node.id;
-            let problem = node
-                .problem()
-                .map(|it| format!("cores are not shown: {it}"));
+            let problem = node.error.map(|it| format!("cores are not shown: {it}"));
             let warnings = problem.into_iter().chain(node.warnings);
             (found.warnings).extend(warnings.map(|it| format!("broker {broker}: {it}")));
             found.cores.extend(node.cores.into_iter().filter_map(|it| {

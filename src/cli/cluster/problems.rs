@@ -9,10 +9,7 @@ use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_base::text::counted;
 use ringmain_status::missing_records;
 use ringmain_status::problems::Severity::{self, Critical, Warning};
-use ringmain_status::problems::{
-    Commands, Problem, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION, UNDER_REPLICATED,
-    UNDER_REPLICATED_ACTION,
-};
+use ringmain_status::problems::{Commands, Nodes, Observer, Outage, Problem};
 
 #[derive(Debug)]
 pub(super) struct Entry<'a> {
@@ -42,21 +39,24 @@ impl Entry<'_> {
     }
 }
 
+impl From<Problem> for Entry<'_> {
+    fn from(problem: Problem) -> Self {
+        Self::new(problem.severity, &problem.summary, &problem.action)
+    }
+}
+
 /// Returns critical problems first, and within a severity, causes before effects.
 pub(super) fn find(report: &Report) -> Vec<Entry<'_>> {
-    let of_nodes = of_nodes(report).into_iter();
-    let mut found: Vec<_> = of_nodes
-        .map(|it| Entry::new(it.severity, &it.summary, &it.action))
-        .collect();
+    let mut found: Vec<_> = of_nodes(report).into_iter().map(Entry::from).collect();
     for disk in &report.disk_problems {
-        found.push(Entry::new(Critical, &disk.summary(), disk.action()));
+        found.push(Problem::of_disk(disk).into());
     }
     found.extend(of_partitions(report));
     for summary in &report.missing_records {
-        found.push(Entry::new(Critical, summary, missing_records::ACTION));
+        found.push(Problem::missing_records(summary.clone()).into());
     }
     for problem in &report.remote_problems {
-        found.push(Entry::new(Warning, &problem.summary, problem.kind.action()));
+        found.push(Problem::remote(problem.kind, problem.summary.clone()).into());
     }
     for warning in &report.warnings {
         found.push(Entry::new(
@@ -87,42 +87,33 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
         !availability.is_down(it.id) && !availability.unreachable_from_here.contains_key(&it.id)
     });
     let commands = Commands::new(live.map(|it| &*it.address));
-    let voters = replication.map_or(&[][..], |it| &it.quorum.voters);
-    let mut found = Vec::new();
-    if availability.lacks_controller {
-        found.push(Problem::no_controller("report", voters));
-    }
-    let controllers = replication.map_or(&[][..], |it| &it.dedicated_controllers);
-    found.extend(Problem::controllers_down(controllers, voters, &commands));
-    // Kafka has no setting for an I/O backend.
-    let is_ringmain = replication.is_some() || !report.io_backends.is_empty();
+    let mut outages = Vec::new();
     for (id, address) in &availability.fenced {
-        let is_cordoned = replication.is_some_and(|it| it.cordoned_brokers.contains(id));
-        let mut problem = Problem::broker_down(*id, address.as_deref(), is_cordoned, &commands);
-        if !is_ringmain {
-            problem.action =
-                "Start it. If it is gone for good, move its replicas to other brokers.".to_owned();
-        }
-        found.push(problem);
+        let address = address.as_deref();
+        outages.push((*id, Outage::Fenced { address }));
     }
     for broker in &report.brokers {
-        if let Some(reason) = availability.unreachable.get(&broker.id) {
-            let mut problem = Problem::unreachable(broker.id, &broker.address, reason);
-            if report.reported.is_none() {
-                problem.action = "Check that it runs and that this host can reach it.".to_owned();
-            }
-            found.push(problem);
+        let (id, address) = (broker.id, &*broker.address);
+        if let Some(error) = availability.unreachable.get(&id).cloned() {
+            outages.push((id, Outage::Unreachable { address, error }));
         }
-        if let Some(reason) = availability.unreachable_from_here.get(&broker.id) {
-            let (id, address) = (broker.id, &broker.address);
-            found.push(Problem::new(
-                Warning,
-                "node_unreachable",
-                format!("Node {id} runs, but this host cannot reach it at {address}: {reason}"),
-                "Check the route from this host, or the node's advertised.listeners.".to_owned(),
-            ));
+        if let Some(error) = availability.unreachable_from_here.get(&id).cloned() {
+            outages.push((id, Outage::UnreachableFromHere { address, error }));
         }
     }
+    let nodes = Nodes {
+        observer: Observer::Command {
+            // Kafka has no setting for an I/O backend.
+            is_ringmain: replication.is_some() || !report.io_backends.is_empty(),
+            has_overview: report.reported.is_some(),
+        },
+        lacks_controller: availability.lacks_controller,
+        voters: replication.map_or(&[][..], |it| &it.quorum.voters),
+        dedicated_controllers: replication.map_or(&[][..], |it| &it.dedicated_controllers),
+        cordoned_brokers: replication.map_or(&[][..], |it| &it.cordoned_brokers),
+        outages,
+    };
+    let mut found = nodes.problems(&commands);
     let shortfalls = replication.iter().flat_map(|it| &it.short_internal_topics);
     found.extend(shortfalls.map(|it| Problem::short_internal_topic(it, &commands)));
     found
@@ -131,22 +122,23 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
 /// A partition is listed once, under its most severe problem.
 fn of_partitions(report: &Report) -> Vec<Entry<'_>> {
     let (below, behind) = split_at_min_isr(report);
-    let offline = report.offline_partitions.iter().collect();
-    let wait = format!("{UNDER_REPLICATED_ACTION}.");
+    let offline: Vec<_> = report.offline_partitions.iter().collect();
+    let count = |troubles: &[&Trouble]| counted(troubles.len() as u64, "partition");
+    let summary = format!("{} offline: no reads or writes", count(&offline));
     let kinds = [
-        (Critical, offline, "offline: no reads or writes", ""),
-        (Critical, below, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION),
-        (Warning, behind, UNDER_REPLICATED, wait.as_str()),
+        (Entry::new(Critical, &summary, ""), offline),
+        (Problem::under_min_isr(&count(&below), None).into(), below),
+        (
+            Problem::under_replicated(&count(&behind), None).into(),
+            behind,
+        ),
     ];
-    let mut found = Vec::new();
-    for (severity, troubles, what, action) in kinds.into_iter().filter(|it| !it.1.is_empty()) {
-        let summary = format!("{} {what}", counted(troubles.len() as u64, "partition"));
-        found.push(Entry {
-            causes: causes(troubles),
-            ..Entry::new(severity, &summary, action)
-        });
-    }
-    found
+    let found = kinds.into_iter().filter(|it| !it.1.is_empty());
+    let found = found.map(|(entry, troubles)| Entry {
+        causes: causes(troubles),
+        ..entry
+    });
+    found.collect()
 }
 
 /// The under-replicated partitions that are below min.insync.replicas, and the others.

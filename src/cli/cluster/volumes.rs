@@ -5,15 +5,22 @@ use serde::{Deserialize, Serialize};
 use super::cores::show_duration;
 use ringmain_base::text::grouped;
 use ringmain_base::units::show_bytes;
+use ringmain_status::DiskStatus;
 use ringmain_status::stats::volume::{BacklogState, BacklogStats, VolumeStats};
 
-/// An entry of `disks` in `/v1/status` or `/v1/cores`.
+/// An entry of `disks` in the command's JSON, and the part of such an entry in `/v1/cores` that it needs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DiskVolume {
     path: String,
     /// `None` from an earlier release, and for a directory that is offline.
     volume: Option<VolumeStats>,
+}
+
+impl From<DiskStatus> for DiskVolume {
+    fn from(DiskStatus { path, volume, .. }: DiskStatus) -> Self {
+        Self { path, volume }
+    }
 }
 
 impl DiskVolume {

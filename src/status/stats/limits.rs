@@ -54,7 +54,7 @@ pub struct Limits {
 impl Limit {
     /// Whether a network limit may have been measured over loopback. Earlier releases saved such limits, without a
     /// `source`.
-    pub fn may_be_loopback(&self) -> bool {
+    fn may_be_loopback(&self) -> bool {
         self.measured_at_ms.is_some() && self.source.is_none()
     }
 }

@@ -22,36 +22,34 @@ pub enum Query {
     Overview {
         from_ms: i64,
         step_ms: i64,
-        /// Lag counts only in the topics that this user may describe. Earlier releases ignore it.
+        /// Lag counts only in the topics that this user may describe.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         viewer: Option<User>,
     },
     Cores {
-        /// Partitions and warnings are listed only for this topic. Earlier releases ignore it, and list none.
+        /// Partitions and warnings are listed only for this topic.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         topic: Option<String>,
     },
     GroupLag {
         group: String,
     },
-    /// The lag in the topics that the user may describe. This is a separate query so that earlier releases reject it
-    /// instead of returning the total.
+    /// The lag in the topics that the user may describe.
     VisibleGroupLag {
         group: String,
         viewer: User,
     },
-    /// Earlier releases refuse it.
     TopicTraffic {
         topic: String,
     },
-    /// The totals of the groups that the node coordinates. Earlier releases refuse it.
+    /// The totals of the groups that the node coordinates.
     GroupTotals {
         /// Only this topic counts.
         topic: Option<String>,
         /// Only the topics that this user may describe count.
         viewer: Option<User>,
     },
-    /// Earlier releases refuse it.
+    /// 0.3.0 refuses it.
     Clients,
 }
 
@@ -108,7 +106,6 @@ pub struct NodeOverview {
 #[serde(default)]
 pub struct NodeStats {
     pub version: String,
-    /// `None` from a release that has only io_uring.
     pub io_backend: Option<String>,
     pub uptime_seconds: u64,
     pub cores: usize,
@@ -172,7 +169,8 @@ pub struct GrowingLag {
     pub from: u64,
     pub to: u64,
     pub seconds: u64,
-    /// Whether it counts only the topics that the query's viewer may describe.
+    /// Whether it counts only the topics that the query's viewer may describe. If not, the console of 0.3.0 or 0.4.0
+    /// hides it from a restricted user.
     pub is_filtered: bool,
 }
 
@@ -186,14 +184,13 @@ pub struct NodeCores {
     pub network_bytes_per_second: f64,
     pub limits: Limits,
     pub data_dir: String,
-    /// `None` from an older node, which reports none of the following either.
-    pub version: Option<String>,
+    pub version: String,
     pub uptime_s: u64,
     pub pools: Vec<PoolStatus>,
     pub cores_in_use: Option<CoresInUse>,
     pub warnings: Vec<Warning>,
     pub moves: Vec<MovedPartition>,
-    /// In the order of `log.dirs`. Empty from an earlier release, and until the node has joined.
+    /// In the order of `log.dirs`. Empty until the node has joined.
     pub disks: Vec<DiskStats>,
 }
 
@@ -221,11 +218,11 @@ pub struct CoreStats {
     pub load: Vec<Option<f32>>,
     pub flush_seconds: Vec<Option<f32>>,
     pub hottest: Vec<HotPartition>,
-    /// The settings that can differ between cores. Empty from an older node.
+    /// The settings that can differ between cores.
     pub settings: Vec<EffectiveSetting>,
     pub pool: Option<String>,
     pub topics: Vec<TopicOnCore>,
-    /// The core's entry in `/v1/status`; null from an older node.
+    /// The core's entry in `/v1/status`.
     pub counters: serde_json::Value,
 }
 

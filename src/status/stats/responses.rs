@@ -13,7 +13,8 @@ use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
 use crate::disk_problems::DiskProblem;
 use crate::missing_records::MissingRecords;
 use crate::remote_problems::RemoteProblem;
-use crate::{AdminState, Status, placement};
+use crate::status::VERSION;
+use crate::{AdminState, OfflinePartition, ShardStatus, placement};
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
 use ringmain_config::flush;
@@ -142,7 +143,7 @@ fn overview(
     step_ms: i64,
     filter: Option<TopicFilter<'_>>,
 ) -> NodeOverview {
-    let status = Status::of(state);
+    let cores = ShardStatus::all(state);
     let resident_bytes = resident_bytes().unwrap_or(0);
     let disk = state.metrics().node().disk_space();
     let samples = state.history().samples();
@@ -151,12 +152,12 @@ fn overview(
         .latest(RECENT_SAMPLES)
         .flat_map(|it| it.iter());
     let summary = NodeStats {
-        version: status.version.to_owned(),
+        version: VERSION.to_owned(),
         io_backend: state.metrics().node().io_backend().map(str::to_owned),
-        uptime_seconds: status.uptime_s,
-        cores: status.cores.len(),
+        uptime_seconds: state.metrics().uptime().as_secs(),
+        cores: cores.len(),
         load: mean(times.filter_map(|core| core.time).map(|it| it.busy)),
-        connections: status.shards.iter().map(|it| it.connections).sum(),
+        connections: cores.iter().map(|it| it.connections).sum(),
         in_bytes_per_second: samples.node_rate(|it| it.in_bytes),
         out_bytes_per_second: samples.node_rate(|it| it.out_bytes),
         disk_free_bytes: disk.map(|it| it.free_bytes),
@@ -168,13 +169,13 @@ fn overview(
         latency_bounds_seconds: latency_bounds_seconds().to_vec(),
         traffic: samples.traffic_steps(from_ms, step_ms),
         hot_topics: samples.hot.topics.clone(),
-        symptoms: symptoms(state, status, &samples, filter),
+        symptoms: symptoms(state, &cores, &samples, filter),
     }
 }
 
 fn symptoms(
     state: &AdminState,
-    status: Status,
+    cores: &[ShardStatus],
     samples: &Samples,
     filter: Option<TopicFilter<'_>>,
 ) -> Symptoms {
@@ -186,13 +187,13 @@ fn symptoms(
         .collect();
     growing.sort_compact_by_key(|it| Reverse(it.to));
     growing.truncate(GROWING_LISTED_MAX);
-    let cores = || status.shards.iter().enumerate();
-    let offline = status.offline_partitions.iter().take(OFFLINE_LISTED_MAX);
+    let cores = || cores.iter().enumerate();
+    let offline = OfflinePartition::all(state);
     let config = state.config();
     Symptoms {
-        offline_partition_count: status.offline_partitions.len(),
-        offline_partitions: offline
-            .map(|it| (it.partition.clone(), it.reason.clone()))
+        offline_partition_count: offline.len(),
+        offline_partitions: (offline.into_iter().take(OFFLINE_LISTED_MAX))
+            .map(|it| (it.partition, it.reason))
             .collect(),
         missing_records: (MissingRecords::all(state).into_iter())
             .take(OFFLINE_LISTED_MAX)
@@ -217,18 +218,18 @@ fn symptoms(
         oldest_transaction_ms: (shards.iter().map(|it| it.oldest_transaction_ms()).max())
             .unwrap_or(0),
         growing_lag: growing,
-        not_ready: status.not_ready.into_values().collect(),
+        not_ready: state.health().reasons().into_values().collect(),
     }
 }
 
 fn cores(state: &AdminState, topic: Option<&str>) -> NodeCores {
     state.history().limits_wanted.notify_one();
-    let status = Status::of(state);
+    let shards = ShardStatus::all(state);
     let config = state.config();
     let (pools, warnings) = placement::pools(state, topic);
     let mut topics = placement::topics_by_shard(state, topic).into_iter();
     let samples = state.history().samples();
-    let cores = status.shards.iter().enumerate().map(|(shard, status)| {
+    let cores = shards.iter().enumerate().map(|(shard, status)| {
         let all = || samples.of_core(shard);
         let recent = || all().rev().take(RECENT_SAMPLES);
         CoreStats {
@@ -278,12 +279,12 @@ fn cores(state: &AdminState, topic: Option<&str>) -> NodeCores {
         limits: samples.hardware.limits(&online),
         disks: disks.collect(),
         data_dir: samples.data_dir.clone(),
-        version: Some(status.version.to_owned()),
-        uptime_s: status.uptime_s,
+        version: VERSION.to_owned(),
+        uptime_s: state.metrics().uptime().as_secs(),
         pools,
         cores_in_use: state.cores_in_use(),
         warnings,
-        moves: status.moves,
+        moves: state.last_moves(),
     }
 }
 

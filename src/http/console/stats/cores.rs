@@ -138,8 +138,7 @@ impl Node {
         let network = limit(
             Resource::Network,
             node.network_bytes_per_second,
-            // A node of an earlier release reports a saved limit even if it was measured over loopback.
-            node.limits.network.filter(|it| !it.may_be_loopback()),
+            node.limits.network,
         );
         Self {
             id,
@@ -150,7 +149,7 @@ impl Node {
             disks,
             network: Some(network),
             is_loopback: node.limits.is_loopback,
-            version: node.version,
+            version: Some(node.version),
             uptime_s: node.uptime_s,
             pools: node.pools,
             cores_in_use: node.cores_in_use,
@@ -184,14 +183,5 @@ mod tests {
         assert_eq!(core.flush_seconds, [Some(1.0), Some(2.0)]);
         assert_eq!(core.hottest.len(), 1);
         assert_eq!(core.hottest[0].topic, "open");
-    }
-
-    #[test]
-    fn the_network_limit_of_an_earlier_release_may_be_loopback_and_is_not_shown() {
-        let saved = json!({"bytes_per_second": 4e9, "measured_at_ms": 5});
-        let answer = json!({"limits": {"disk": saved, "network": saved}});
-        let node = Node::new(1, serde_json::from_value(answer).unwrap(), |_| true);
-        assert_eq!(node.disk.unwrap().limit_bytes_per_second, Some(4e9));
-        assert_eq!(node.network.unwrap().limit_bytes_per_second, None);
     }
 }

@@ -87,7 +87,6 @@ pub(super) async fn get(
     }
     let steps = Steps::of_window(window, TimestampMs::now().0);
     let viewer = session.restricted_viewer();
-    let sees_all = viewer.is_none();
     let query = stats::Query::Overview {
         from_ms: steps.from_ms,
         step_ms: steps.step_ms,
@@ -96,12 +95,7 @@ pub(super) async fn get(
     let answers = session.query_nodes(query).await.into_iter();
     let reports: Reports = answers
         .map(|(id, answer)| match answer {
-            Ok(QueryResponse::Overview(mut report)) => {
-                // A node of an earlier release reports unfiltered totals to every caller.
-                let growing = &mut report.symptoms.growing_lag;
-                growing.retain(|it| sees_all || it.is_filtered);
-                (id.0, Ok(report))
-            }
+            Ok(QueryResponse::Overview(report)) => (id.0, Ok(report)),
             other => (id.0, Err(other.err().unwrap_or_else(unexpected_response))),
         })
         .collect_compact();

@@ -13,12 +13,8 @@ use ringmain_status::cluster::{
     BrokerState, BrokerStatus, ClusterStatus, why_leaderless, why_sole_replica_is_offline,
 };
 use ringmain_status::disk_problems::{DiskProblem, DiskState};
-use ringmain_status::missing_records;
 use ringmain_status::problems::Severity::{Critical, Warning};
-use ringmain_status::problems::{
-    Commands, Problem, Severity, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION, UNDER_REPLICATED,
-    UNDER_REPLICATED_ACTION,
-};
+use ringmain_status::problems::{Commands, Nodes, Observer, Outage, Problem, Severity};
 use ringmain_status::stats::query::{GrowingLag, NodeOverview};
 use ringmain_status::stats::shell_word;
 
@@ -44,40 +40,35 @@ pub(super) fn find(
         .brokers
         .iter()
         .find(|it| matches!(report(it), Some(Ok(_))));
+    let commands = Commands::new(live.map(|it| &*it.address));
+    let outages = cluster.brokers.iter().filter_map(|broker| {
+        let address = &*broker.address;
+        let outage = match broker.state {
+            // The node that serves the page responds even if it is fenced.
+            BrokerState::Fenced => Outage::Fenced {
+                address: Some(address),
+            },
+            _ => Outage::Unreachable {
+                address,
+                error: short(report(broker)?.as_ref().err()?),
+            },
+        };
+        Some((broker.id, outage))
+    });
+    let nodes = Nodes {
+        observer: Observer::Console,
+        lacks_controller: cluster.quorum.controller.is_none(),
+        voters: &cluster.quorum.voters,
+        dedicated_controllers: &cluster.dedicated_controllers,
+        cordoned_brokers: &cluster.cordoned_brokers,
+        outages: outages.collect(),
+    };
     let mut finder = Finder {
         may_see,
-        commands: Commands::new(live.map(|it| &*it.address)),
+        found: nodes.problems(&commands),
+        commands,
         node_id: None,
-        found: Vec::new(),
     };
-    if cluster.quorum.controller.is_none() {
-        finder.push(Problem::no_controller("page", &cluster.quorum.voters));
-    }
-    let (controllers, voters) = (&cluster.dedicated_controllers, &cluster.quorum.voters);
-    (finder.found).extend(Problem::controllers_down(
-        controllers,
-        voters,
-        &finder.commands,
-    ));
-    for broker in &cluster.brokers {
-        finder.node_id = Some(broker.id);
-        // The node that serves the page responds even if it is fenced.
-        if broker.state == BrokerState::Fenced {
-            let is_cordoned = cluster.cordoned_brokers.contains(&broker.id);
-            finder.push(Problem::broker_down(
-                broker.id,
-                Some(&broker.address),
-                is_cordoned,
-                &finder.commands,
-            ));
-        } else if let Some(Err(error)) = report(broker) {
-            finder.push(Problem::unreachable(
-                broker.id,
-                &broker.address,
-                &short(error),
-            ));
-        }
-    }
     for (id, report) in reports {
         finder.node_id = Some(*id);
         report.iter().for_each(|it| finder.check_disks(it));
@@ -160,64 +151,44 @@ impl Finder<'_> {
                 leaderless_reason(image, cluster, it)?
             ))
         });
-        self.add_partitions(
-            (Critical, "leaderless_partitions"),
-            &cluster.leaderless_partitions,
-            "without a leader, which cannot be read or written",
-            format!(
-                "{}{status} says which nodes each one waits for.",
-                example.unwrap_or_default()
-            ),
-        );
-        self.add_partitions(
-            (Critical, "under_min_isr_partitions"),
-            &cluster.under_min_isr_partitions,
-            UNDER_MIN_ISR,
-            format!("{UNDER_MIN_ISR_ACTION} {status} lists the missing replicas."),
-        );
-        self.add_partitions(
-            (Warning, "under_replicated_partitions"),
-            &cluster.under_replicated_partitions,
-            UNDER_REPLICATED,
-            format!("{UNDER_REPLICATED_ACTION}; {status} lists them."),
-        );
+        self.add_partitions(&cluster.leaderless_partitions, |count| {
+            let summary = format!("{count} without a leader, which cannot be read or written");
+            let example = example.unwrap_or_default();
+            let action = format!("{example}{status} says which nodes each one waits for.");
+            Problem::new(Critical, "leaderless_partitions", summary, action)
+        });
+        self.add_partitions(&cluster.under_min_isr_partitions, |count| {
+            Problem::under_min_isr(count, Some(&status))
+        });
+        self.add_partitions(&cluster.under_replicated_partitions, |count| {
+            Problem::under_replicated(count, Some(&status))
+        });
     }
 
-    fn add_partitions(
-        &mut self,
-        (severity, kind): (Severity, &'static str),
-        partitions: &[String],
-        what: &str,
-        action: String,
-    ) {
+    /// `describe` gets a phrase such as "3 partitions".
+    fn add_partitions(&mut self, partitions: &[String], describe: impl FnOnce(&str) -> Problem) {
         if partitions.is_empty() {
             return;
         }
         let named: Vec<&String> = self.examples(partitions).take(NAMED_MAX).collect();
         let count = partitions.len();
-        let mut summary = format!("{} {what}", counted(count as u64, "partition"));
+        let mut problem = describe(&counted(count as u64, "partition"));
         if !named.is_empty() {
-            summary += &format!(": {}", listed(&named, count));
+            problem.summary += &format!(": {}", listed(&named, count));
         }
         let topic = named.first().and_then(|it| self.visible_topic(it));
-        self.add(severity, kind, summary, action).topic = topic.map(str::to_owned);
+        self.push(problem).topic = topic.map(str::to_owned);
     }
 
     fn check_disks(&mut self, report: &NodeOverview) {
         for disk in &report.symptoms.disk_problems {
-            let kind = match disk.state {
-                DiskState::Failed => "disk_failed",
-                DiskState::Stalled => "disk_stalled",
-                DiskState::Full => "disk_full",
-            };
             // The reason may name a partition's file.
             let reason = disk.reason.as_deref().map(without_path);
-            let summary = DiskProblem {
+            let problem = self.push(Problem::of_disk(&DiskProblem {
                 reason,
                 ..disk.clone()
-            }
-            .summary();
-            self.add(Critical, kind, short(&summary), disk.action().to_owned());
+            }));
+            problem.summary = short(&problem.summary);
         }
     }
 
@@ -247,9 +218,7 @@ impl Finder<'_> {
                     format!("Node {id} lacks records, because a segment file is missing or damaged")
                 }
             };
-            let action = missing_records::ACTION.to_owned();
-            self.add(Critical, missing_records::KIND, summary, action)
-                .topic = topic.map(short);
+            self.push(Problem::missing_records(summary)).topic = topic.map(short);
         }
         if symptoms.damaged_replicas > 0 {
             let count = counted(symptoms.damaged_replicas, "damaged replica");
@@ -284,7 +253,7 @@ impl Finder<'_> {
         for problem in &report.symptoms.remote_problems {
             let (kind, summary) = (problem.kind, short(&problem.summary));
             if !self.found.iter().any(|it| it.summary == summary) {
-                self.add(Warning, kind.name(), summary, kind.action().to_owned());
+                self.push(Problem::remote(kind, summary));
             }
         }
     }
