@@ -1,6 +1,7 @@
 //! The running commit log. Participating logs ([`CommitMember`]) submit themselves to a lane, and are notified when the
-//! commit group with their entries is flushed. [`writing`] writes the groups, [`recycling`] frees the commit files,
-//! [`pacing`] spreads out the writes to segments, and [`backlog_files`] provides the backlog lane's files.
+//! commit group with their entries is flushed. [`writing`] writes the groups, [`recycling`] frees the commit files
+//! on the schedule of [`release`], [`pacing`] spreads out the writes to segments, and [`backlog_files`] provides the
+//! backlog lane's files.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,6 +18,7 @@ use crate::backlog::table::Run;
 use crate::backlog::{BacklogFile, MarkerId};
 use backlog_files::BacklogFiles;
 use pacing::Pace;
+use release::Release;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_io::disk::{Disk, DiskFile, Spawn};
@@ -27,6 +29,7 @@ use writing::{LaneState, Seal};
 mod backlog_files;
 mod pacing;
 mod recycling;
+mod release;
 #[cfg(test)]
 mod tests;
 mod writing;
@@ -189,7 +192,7 @@ struct State<D: Disk> {
     entry_bytes: u64,
     widths: u64,
     is_releasing: bool,
-    release: recycling::Release,
+    release: Release,
     /// The last attempt to free a file failed.
     release_failed: bool,
     /// The number of commit groups whose write found no space. That can happen to an overwrite on a file system that
@@ -307,7 +310,7 @@ impl<D: Disk> CommitLog<D> {
                 entry_bytes: 0,
                 widths: 0,
                 is_releasing: false,
-                release: recycling::Release::default(),
+                release: Release::default(),
                 release_failed: false,
                 stuck_writes: 0,
                 is_retried: false,
