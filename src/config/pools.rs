@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::cores::CoreSelection;
+use super::cores::{CoreSelection, InvalidCores};
 use super::families::Family;
 use super::layers::{BrokerSettings, Entries};
 use super::table::{Setting, settings};
-use super::value::{InvalidValue, Value};
 
 /// The topic setting.
 pub const TOPIC_POOL: &str = "ringmain.pool";
@@ -16,11 +15,12 @@ pub const PINNED: &str = "ringmain.placement.pinned";
 pub const CORES_MIN: &str = "ringmain.placement.cores.min";
 const PREFIX: &str = "ringmain.pool.";
 const NAME_BYTES_MAX: usize = 64;
-const NAME_RULE: &str = "a pool's name has 1 to 64 lower-case letters, digits, `_` and `-`";
+pub(super) const NAME_RULE: &str =
+    "a pool's name has 1 to 64 lower-case letters, digits, `_` and `-`";
 
 /// In the order of [`PoolKey`].
 const ROWS: &[Setting] = settings! {
-    ["ringmain.pool.NAME.cores", List, "", Any, Medium, ClusterWide, Effective,
+    ["ringmain.pool.NAME.cores", List, "", PoolCores, Medium, ClusterWide, Effective,
       "The cores of a pool, such as `2-3` or `2,6`. They run only the pool's topics and listeners."],
     ["ringmain.pool.NAME.listeners", List, "", Any, Medium, ClusterWide, Effective,
       "The listeners whose connections run on the pool's cores."],
@@ -66,36 +66,13 @@ impl PoolKey {
     }
 }
 
-fn is_name(name: &str) -> bool {
+pub(super) fn is_name(name: &str) -> bool {
     let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-');
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-/// The limits of this module's settings, for which the released `Validator` has no variant.
-pub(super) fn check_value(setting: &str, value: &Value) -> Result<(), InvalidValue> {
-    let reason = match value {
-        Value::Text(name) if setting == TOPIC_POOL && !name.is_empty() && !is_name(name) => {
-            Some(NAME_RULE.to_owned())
-        }
-        Value::Text(text) if setting == CORES_MIN && parse_cores_min(text).is_none() => {
-            Some("give a number of cores from 1 up, or `all`".to_owned())
-        }
-        Value::List(items) if setting == ROWS[PoolKey::Cores as usize].name => {
-            parse_cores(&items.join(",")).err()
-        }
-        _ => None,
-    };
-    reason.map_or(Ok(()), |reason| {
-        Err(InvalidValue {
-            name: setting.to_owned(),
-            value: value.to_string(),
-            reason,
-        })
-    })
-}
-
 /// An empty list is valid: it overrides a pool that a lower layer defines.
-fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
+pub(super) fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
     }
@@ -104,7 +81,10 @@ fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
         Ok(CoreSelection::All) => {
             Err("a pool cannot have all cores; give a list such as `2-3`".to_owned())
         }
-        Err(error) => Err(error.to_string().replace("`all` or ", "")),
+        Err(InvalidCores::Syntax(text)) => Err(format!(
+            "expects a list such as `0`, `0-3` or `0,2`, found `{text}`"
+        )),
+        Err(error) => Err(error.to_string()),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::pinned::PinnedPartition;
+use super::pools;
 use super::value::{InvalidValue, Value};
 
 /// What a value has to satisfy beyond its type.
@@ -27,6 +28,12 @@ pub enum Validator {
     ThrottledReplicas,
     /// A list of `topic-partition:core`.
     PinnedPartitions,
+    /// The name of a core pool, or nothing.
+    PoolName,
+    /// A list of cores and ranges of cores, which may be empty.
+    PoolCores,
+    /// A number from 1 up, or `all`.
+    CoreCount,
 }
 
 impl Validator {
@@ -70,6 +77,16 @@ impl Validator {
                 "Value must be between 1 and 9 or equal to -1".to_owned(),
             )),
             (Self::PinnedPartitions, Value::List(items)) => are_pinned_partitions(items),
+            (Self::PoolName, Value::Text(text)) if !text.is_empty() && !pools::is_name(text) => {
+                Err((value.to_string(), pools::NAME_RULE.to_owned()))
+            }
+            (Self::PoolCores, Value::List(items)) => pools::parse_cores(&items.join(","))
+                .map(drop)
+                .map_err(|reason| (value.to_string(), reason)),
+            (Self::CoreCount, Value::Text(text)) if pools::parse_cores_min(text).is_none() => {
+                let reason = "give a number of cores from 1 up, or `all`";
+                Err((value.to_string(), reason.to_owned()))
+            }
             (Self::ThrottledReplicas, Value::List(items)) if !are_throttled_replicas(items) => {
                 Err((
                     format!("[{}]", items.join(", ")),

@@ -85,7 +85,6 @@ impl Setting {
     pub fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         let value = Value::parse(self.name, self.kind, text)?;
         self.validator.check(self.name, &value)?;
-        super::pools::check_value(self.name, &value)?;
         Ok(value)
     }
 

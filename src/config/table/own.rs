@@ -104,7 +104,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.placement.connections.enable", Boolean, "true", Any, Low, ReadOnly, Effective,
       "Whether a client's connection moves to the core that owns the partitions of most of its produced \
        and fetched bytes. If false, it stays on the core that accepted it."],
-    ["ringmain.placement.cores.min", String, "1", Any, Medium, ClusterWide, Effective,
+    ["ringmain.placement.cores.min", String, "1", CoreCount, Medium, ClusterWide, Effective,
       "The least number of cores in use, or `all`. Under a light load a node runs its partitions on fewer \
        cores, which saves CPU and fsyncs."],
     ["ringmain.placement.interval.ms", Long, "10000", AtLeast(0), Medium, ClusterWide, Effective,

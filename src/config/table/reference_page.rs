@@ -150,6 +150,9 @@ fn values(setting: &Setting) -> String {
         Validator::Any
         | Validator::NonEmpty
         | Validator::ThrottledReplicas
-        | Validator::PinnedPartitions => kind,
+        | Validator::PinnedPartitions
+        | Validator::PoolName
+        | Validator::PoolCores
+        | Validator::CoreCount => kind,
     }
 }

@@ -105,7 +105,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        limit."],
     ["retention.ms", Long, "604800000", AtLeast(-1), Medium, ClusterWide, Effective,
       "The age beyond which segments are removed, in milliseconds; -1 keeps them for ever."],
-    ["ringmain.pool", String, "", Any, Medium, ClusterWide, Effective,
+    ["ringmain.pool", String, "", PoolName, Medium, ClusterWide, Effective,
       "The pool of cores that the topic's partitions run on; see `ringmain.pool.NAME.cores`. If empty, \
        and on a broker without that pool, they run on the cores that are in no pool."],
     ["ringmain.schema.ids.used", Long, "0", AtLeast(0), Low, ClusterWide, Effective,
