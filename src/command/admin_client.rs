@@ -19,6 +19,53 @@ use ringmain_security::tls::Https;
 
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
+/// Why a request to the admin server failed.
+#[derive(Debug)]
+pub enum AdminError {
+    /// The server did not respond, or responded with an error. `reason` includes advice.
+    Request {
+        address: String,
+        fault: AdminFault,
+        reason: String,
+    },
+    /// Any other failure, with its whole message.
+    Other(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdminFault {
+    /// The server's certificate does not name the host.
+    WrongName,
+    /// The node does not serve the path.
+    NoRoute,
+    Other,
+}
+
+impl AdminError {
+    pub fn fault(&self) -> AdminFault {
+        match self {
+            Self::Request { fault, .. } => *fault,
+            Self::Other(_) => AdminFault::Other,
+        }
+    }
+
+    /// `wanted` names what was requested, such as "status".
+    pub fn into_message(self, wanted: &str) -> String {
+        match self {
+            Self::Request {
+                address, reason, ..
+            } => format!("no {wanted} from {address}: {reason}"),
+            Self::Other(message) => message,
+        }
+    }
+}
+
+impl From<AdminError> for String {
+    fn from(error: AdminError) -> Self {
+        error.into_message("status")
+    }
+}
+
 #[derive(Clone)]
 pub struct AdminClient {
     /// The address as the user gave it.
@@ -106,7 +153,8 @@ impl AdminClient {
         timeout: Duration,
     ) -> Result<T, String> {
         let body = serde_json::to_vec(body).map_err(|error| error.to_string())?;
-        let (status, body) = self.call(path, Some(&body), timeout)?;
+        let response = self.call(path, Some(&body), timeout);
+        let (status, body) = response.map_err(|it| it.into_message("response"))?;
         let admin = &self.address;
         serde_json::from_slice(&body).map_err(|_| {
             let error: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -120,18 +168,39 @@ impl AdminClient {
         })
     }
 
-    pub fn get(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, String> {
+    pub fn get(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, AdminError> {
         let (status, body) = self.call(path, None, timeout)?;
         if status < 400 {
             return Ok(body);
         }
         // The console's routes include a reason in the body.
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let reason = match error["error"]["message"].as_str().filter(|_| status != 401) {
-            Some(message) => message.to_owned(),
-            None => self.explain(&ureq::Error::StatusCode(status)),
+        let Some(reason) = error["error"]["message"].as_str().filter(|_| status != 401) else {
+            return Err(self.failure(&ureq::Error::StatusCode(status)));
         };
-        Err(format!("no status from {}: {reason}", self.address))
+        // Nodes also send 404 for a missing resource, so only the text identifies a missing route.
+        let fault = match reason.contains("no such path") || reason.contains("serves only") {
+            true => AdminFault::NoRoute,
+            false => AdminFault::Other,
+        };
+        Err(AdminError::Request {
+            address: self.address.clone(),
+            fault,
+            reason: reason.to_owned(),
+        })
+    }
+
+    fn failure(&self, error: &ureq::Error) -> AdminError {
+        let fault = match error {
+            ureq::Error::StatusCode(404) => AdminFault::NoRoute,
+            _ if Https::is_wrong_name(error) => AdminFault::WrongName,
+            _ => AdminFault::Other,
+        };
+        AdminError::Request {
+            address: self.address.clone(),
+            fault,
+            reason: self.explain(error),
+        }
     }
 
     /// Sends a POST if `json` is given, and otherwise a GET. No HTTP status is treated as an error.
@@ -140,7 +209,7 @@ impl AdminClient {
         path: &str,
         json: Option<&[u8]>,
         timeout: Duration,
-    ) -> Result<(u16, Vec<u8>), String> {
+    ) -> Result<(u16, Vec<u8>), AdminError> {
         let admin = &self.address;
         let sasl = self.connector.sasl().filter(|_| self.may_send_credentials);
         // Commands connect to a node directly, as they do over the Kafka protocol. A proxy in a node's environment is
@@ -157,8 +226,8 @@ impl AdminClient {
         let authorization = sasl
             .map(|it| it.http_authorization(&host_of(&self.origin)))
             .transpose();
-        let authorization =
-            authorization.map_err(|error| format!("cannot log in to {admin}: {error}"))?;
+        let authorization = authorization
+            .map_err(|error| AdminError::Other(format!("cannot log in to {admin}: {error}")))?;
         let url = format!("{}{path}", self.origin);
         let response = match json {
             None => self.authorized(agent.get(url), authorization).call(),
@@ -167,13 +236,12 @@ impl AdminClient {
                 self.authorized(request, authorization).send(json)
             }
         };
-        let what = json.map_or("status", |_| "response");
-        let failed = |error| format!("no {what} from {admin}: {}", self.explain(&error));
+        let failed = |error| self.failure(&error);
         let mut response = response.map_err(failed)?;
         if response.status().is_redirection() {
-            return Err(format!(
+            return Err(AdminError::Other(format!(
                 "{admin} redirects elsewhere, which is not followed; give the broker's --admin address"
-            ));
+            )));
         }
         let status = response.status().as_u16();
         response

@@ -25,7 +25,7 @@ use std::path::Path;
 
 use clap::error::ErrorKind;
 
-pub use admin_client::AdminClient;
+pub use admin_client::{AdminClient, AdminError, AdminFault};
 pub use listing::{Column, Listing};
 pub use options::ConnectArgs;
 pub use progress::{is_watched, tell, watch};

@@ -239,8 +239,10 @@ impl Server {
     }
 
     fn send(&self, request: Request) -> Response {
-        self.transport.send(request).map_err(|mut error| {
-            error.message = self.explain(&error);
+        let sent = self.transport.try_send(&request);
+        let has_response = sent.is_ok();
+        sent.unwrap_or_else(Err).map_err(|mut error| {
+            error.message = self.explain(&error, has_response);
             if error.status() == 401 || error.error_code == UNREACHABLE {
                 error.message = self.config.explain(&error.message);
             }
@@ -248,7 +250,7 @@ impl Server {
         })
     }
 
-    fn explain(&self, error: &RegistryError) -> String {
+    fn explain(&self, error: &RegistryError, has_response: bool) -> String {
         let (url, message) = (&self.url, &error.message);
         match error.status() {
             401 => format!(
@@ -256,9 +258,7 @@ impl Server {
                 self.login.advice()
             ),
             403 => format!("the schema registry at {url} denies access: {message}"),
-            _ if error.error_code != UNREACHABLE || !message.starts_with("no response") => {
-                message.clone()
-            }
+            _ if has_response => message.clone(),
             _ if message.to_ascii_lowercase().contains("connection refused") => format!(
                 "{message}; give its URL with --registry, or start the broker with `--override {LISTEN}=HOST:PORT`"
             ),

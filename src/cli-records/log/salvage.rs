@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::inspect::salvage::{DataDir, find_replicas, lock};
 use ringmain_base::placement::shard_of;
@@ -76,7 +76,8 @@ struct FileRow {
 #[derive(Debug, PartialEq, Serialize)]
 struct PartitionRow {
     partition: String,
-    action: &'static str,
+    #[serde(serialize_with = "serialize_action")]
+    action: Action,
     causes: Vec<String>,
     lost: Vec<Offsets>,
     may_have_lost_later_records: bool,
@@ -91,10 +92,14 @@ struct Offsets {
     last: i64,
 }
 
-const REWRITE: &str = "rewrite";
-const KEEP: &str = "keep";
-const REBUILD: &str = "rebuild";
-const REFUSE: &str = "refuse";
+fn serialize_action<S: Serializer>(action: &Action, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(match action {
+        Action::Rewrite => "rewrite",
+        Action::Keep => "keep",
+        Action::Defer => "rebuild",
+        Action::Refuse => "refuse",
+    })
+}
 
 pub(super) fn run(args: SalvageArgs) -> Result<(), Failure> {
     let (image, mut dirs) = find_replicas(&args.dirs, &args.last_copy, &args.from)?;
@@ -188,7 +193,11 @@ async fn salvage(
     if args.json {
         print_json(&report)?;
     }
-    match report.partitions.iter().find(|it| it.action == REFUSE) {
+    match report
+        .partitions
+        .iter()
+        .find(|it| it.action == Action::Refuse)
+    {
         Some(row) => Err(Failure::run(row.line())),
         None => Ok(()),
     }
@@ -242,12 +251,7 @@ impl PartitionRow {
         });
         Self {
             partition: finding.replica.folder.clone(),
-            action: match finding.action {
-                Action::Rewrite => REWRITE,
-                Action::Keep => KEEP,
-                Action::Defer => REBUILD,
-                Action::Refuse => REFUSE,
-            },
+            action: finding.action,
             causes: finding.causes.clone(),
             lost: offsets.collect(),
             may_have_lost_later_records: finding.is_end_uncertain,
@@ -266,11 +270,12 @@ impl PartitionRow {
         if let Some(next) = self.next_offset {
             parts.push(match self.action {
                 _ if self.lost.is_empty() => "no known record is lost".to_owned(),
-                REBUILD => format!("this replica lacks offsets {ranges}"),
+                Action::Defer => format!("this replica lacks offsets {ranges}"),
                 _ => format!("gives up offsets {ranges}"),
             });
             parts.extend(
-                (self.action != REBUILD).then(|| format!("the next record gets offset {next}")),
+                (self.action != Action::Defer)
+                    .then(|| format!("the next record gets offset {next}")),
             );
         }
         if self.aborted_transactions > 0 {
@@ -283,11 +288,18 @@ impl PartitionRow {
 
 impl Report {
     fn has_changes(&self) -> bool {
-        !self.files.is_empty() || self.partitions.iter().any(|it| it.action == REWRITE)
+        !self.files.is_empty()
+            || self
+                .partitions
+                .iter()
+                .any(|it| it.action == Action::Rewrite)
     }
 
     fn lost_count(&self) -> u64 {
-        let rewritten = self.partitions.iter().filter(|it| it.action == REWRITE);
+        let rewritten = self
+            .partitions
+            .iter()
+            .filter(|it| it.action == Action::Rewrite);
         let ranges = rewritten.flat_map(|it| &it.lost);
         ranges.fold(0, |sum, it| {
             sum.saturating_add(it.last.abs_diff(it.first) + 1)
@@ -302,7 +314,7 @@ impl Report {
         let changed = self
             .partitions
             .iter()
-            .filter(|it| it.action == REWRITE || !it.causes.is_empty());
+            .filter(|it| it.action == Action::Rewrite || !it.causes.is_empty());
         lines.extend(changed.map(PartitionRow::line));
         let mut summarize = |is_meant: fn(&PartitionRow) -> bool, text: &str| {
             let names = self
@@ -316,11 +328,15 @@ impl Report {
             }
         };
         summarize(
-            |it| it.may_have_lost_later_records && it.action != REBUILD && it.next_offset.is_some(),
+            |it| {
+                it.may_have_lost_later_records
+                    && it.action != Action::Defer
+                    && it.next_offset.is_some()
+            },
             "later records may be lost without a trace, and no new record takes their offsets, in",
         );
         summarize(
-            |it| it.action == REBUILD,
+            |it| it.action == Action::Defer,
             "left to be rebuilt from another replica; if none is whole, repeat this with --last-copy for",
         );
         if lines.is_empty() {

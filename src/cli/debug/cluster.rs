@@ -17,7 +17,7 @@ use crate::cluster::admin::admin_address;
 use ringmain_client::ClusterInfo;
 use ringmain_client::configs::{ConfigSource, DescribedConfig, Resource};
 use ringmain_client::connection::host_of;
-use ringmain_command::{AdminClient, ConnectArgs, Failure};
+use ringmain_command::{AdminClient, AdminError, AdminFault, ConnectArgs, Failure};
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_security::admin_token::AdminToken;
@@ -75,7 +75,7 @@ pub fn collect(
         scope.spawn(|| info = metadata(connect));
         scope.spawn(|| own = local.map(|it| it.query(connect, token)));
         named_admins = in_parallel(named, |it| {
-            Admin::query(it.with_token(token), true, connect.timeout)
+            Admin::query(it.with_token(token), true, connect.timeout).map_err(String::from)
         });
     });
     let mut parts = Vec::new();
@@ -263,11 +263,13 @@ impl Admin {
         let scheme = if is_secured { "" } else { "http://" };
         let query = |address: &str| {
             let client = AdminClient::guessed(&format!("{scheme}{address}"), connect);
-            Self::query(client.map_err(reason)?.with_token(token), false, timeout)
+            let client = client.map_err(|it| AdminError::Other(reason(it)))?;
+            Self::query(client.with_token(token), false, timeout)
         };
         match query(address) {
-            Err(error) if error.contains("not valid for name") => match by_name_of(node, address) {
-                Some(named) => query(&named),
+            Err(error) if error.fault() == AdminFault::WrongName => match by_name_of(node, address)
+            {
+                Some(named) => Ok(query(&named)?),
                 None => {
                     let (host, port) = address.rsplit_once(':').unwrap_or_default();
                     Err(format!(
@@ -276,16 +278,18 @@ impl Admin {
                     ))
                 }
             },
-            admin => admin,
+            admin => Ok(admin?),
         }
     }
 
-    fn query(client: AdminClient, is_named: bool, timeout: Duration) -> Result<Self, String> {
+    fn query(client: AdminClient, is_named: bool, timeout: Duration) -> Result<Self, AdminError> {
         let body = client.get("/v1/status", timeout)?;
         let status: Value = serde_json::from_slice(&body).unwrap_or_default();
         if !status["node_id"].is_i64() || !status["cluster_id"].is_string() {
             let address = &client.address;
-            return Err(format!("{address} is no admin address of a Ringmain node"));
+            return Err(AdminError::Other(format!(
+                "{address} is no admin address of a Ringmain node"
+            )));
         }
         Ok(Self {
             client,
@@ -454,16 +458,13 @@ impl Round<'_> {
     }
 }
 
-/// `error` is from [`AdminClient::get`].
-fn page_failure(error: String) -> String {
-    let has_no_route = ["no such path", "serves only", "status: 404"]
-        .iter()
-        .any(|it| error.contains(it));
-    if has_no_route {
-        return "the node lacks this route: it runs an earlier release, or is still starting"
-            .to_owned();
+fn page_failure(error: AdminError) -> String {
+    match error.fault() {
+        AdminFault::NoRoute => {
+            "the node lacks this route: it runs an earlier release, or is still starting".to_owned()
+        }
+        _ => error.into_message("response"),
     }
-    error.replacen("no status from", "no response from", 1)
 }
 
 fn own_settings(configs: &[DescribedConfig]) -> Value {

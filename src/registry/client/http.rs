@@ -102,17 +102,21 @@ impl HttpTransport {
         let body = body.read_to_string().map_err(|it| it.to_string())?;
         Ok((response.status().as_u16(), body))
     }
-}
 
-impl Transport for HttpTransport {
-    fn send(&self, request: Request) -> Response {
-        let url = &self.url;
-        let (status, body) = self.exchange(&request).map_err(|reason| {
+    /// Like [`Transport::send`], but the outer error means that no response arrived.
+    pub fn try_send(&self, request: &Request) -> Result<Response, RegistryError> {
+        let (status, body) = self.exchange(request).map_err(|reason| {
+            let url = &self.url;
             RegistryError::new(
                 UNREACHABLE,
                 format!("no response from the schema registry at {url}: {reason}"),
             )
         })?;
+        Ok(self.decode(status, body))
+    }
+
+    fn decode(&self, status: u16, body: String) -> Response {
+        let url = &self.url;
         if (200..300).contains(&status) {
             return Ok(body);
         }
@@ -132,5 +136,11 @@ impl Transport for HttpTransport {
                 ),
             ),
         })
+    }
+}
+
+impl Transport for HttpTransport {
+    fn send(&self, request: Request) -> Response {
+        self.try_send(&request)?
     }
 }

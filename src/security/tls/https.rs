@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ClientConnection, SignatureScheme, StreamOwned};
+use rustls::{CertificateError, ClientConfig, ClientConnection, SignatureScheme, StreamOwned};
 use ureq::config::Config;
 use ureq::http::Uri;
 use ureq::unversioned::transport::{
@@ -60,6 +60,19 @@ impl Https {
                 .chain(TcpConnector::default())
                 .chain(self);
         Agent::with_parts(config, connector, FallibleResolver)
+    }
+
+    /// Whether a request failed because the server's certificate does not name the host.
+    pub fn is_wrong_name(error: &Error) -> bool {
+        let Error::Io(error) = error else {
+            return false;
+        };
+        matches!(
+            error.get_ref().and_then(|it| it.downcast_ref()),
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForNameContext { .. }
+            ))
+        )
     }
 
     fn start(&self, host: &str) -> Result<ClientConnection, SecurityError> {
