@@ -141,12 +141,6 @@ pub trait Disk: Clone + 'static {
     }
 }
 
-/// [`Disk::list_files`] of a real directory. Blocks.
-pub(super) fn list_plain_files(path: &Path) -> io::Result<Vec<(String, u64)>> {
-    let files = std::fs::read_dir(path)?.map(|entry| plain_file(&entry?.path()));
-    files.filter_map(Result::transpose).collect()
-}
-
 /// Returns the name and size, or `None` if `path` is not a regular file.
 pub(super) fn plain_file(path: &Path) -> io::Result<Option<(String, u64)>> {
     match std::fs::metadata(path) {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::disk::{Disk, DiskFile, OpenMode, Space, list_plain_files};
+use super::disk::{Disk, DiskFile, OpenMode, Space, plain_file};
+use super::real_disk::list_paths;
 use super::shortage::retry_blocking;
 use super::splice::SpliceSource;
 
@@ -42,7 +43,11 @@ impl Disk for ReadingDisk {
     }
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
-        retry_blocking(|| list_plain_files(path))
+        retry_blocking(|| {
+            let paths = list_paths(path)?;
+            let files = paths.iter().map(|it| plain_file(it));
+            files.filter_map(Result::transpose).collect()
+        })
     }
 
     async fn space(&self, _: &Path) -> io::Result<Space> {

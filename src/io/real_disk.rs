@@ -128,7 +128,7 @@ impl RealDisk {
 
 /// The paths in a directory. Blocks. It leaves the access time alone, since periodic checks list the directories of all
 /// partitions, and the file system's journal would get all their inodes at once.
-fn list_paths(dir: &Path) -> io::Result<Arc<[PathBuf]>> {
+pub(super) fn list_paths(dir: &Path) -> io::Result<Arc<[PathBuf]>> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let descriptor = rustix::fs::open(dir, flags, rustix::fs::Mode::empty())?;
     // Only the directory's owner may set this flag.

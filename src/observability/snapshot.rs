@@ -34,6 +34,11 @@ pub struct ShardSnapshot {
 }
 
 impl ShardSnapshot {
+    /// Sums a figure over the core's data directories.
+    pub(crate) fn backlog_total(&self, of: fn(&DirBacklog) -> u64) -> u64 {
+        self.backlog_by_dir.iter().map(|(_, it)| of(it)).sum()
+    }
+
     pub fn missing_offsets(&self) -> u64 {
         let gaps = self.partitions.with_losses().flat_map(|it| &it.gaps);
         gaps.map(|it| it.end.abs_diff(it.start)).sum()
@@ -155,12 +160,9 @@ pub struct DiskWrites {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BacklogSnapshot {
     pub is_overloaded: bool,
-    pub deferred_bytes: u64,
     pub fetched_bytes: u64,
-    pub written_back_bytes: u64,
     pub commit_log_full_time: Duration,
     /// The `node_` fields cover the data directories whose first core is this core.
-    pub node_bytes: u64,
     pub node_files: u64,
     pub node_spans: u64,
 }

@@ -24,3 +24,4 @@ pub mod subject;
 
 pub use error::RegistryError;
 pub use ringmain_base::schema_ids::SCHEMAS_TOPIC as TOPIC;
+pub use settings::LEVELS;

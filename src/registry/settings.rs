@@ -35,7 +35,8 @@ const MEMBERS: [(&str, Kind); 12] = [
     ("overrideRuleSet", Kind::RuleSet),
 ];
 
-const LEVELS: [&str; 7] = [
+/// The names of the compatibility levels. The first is the default.
+pub const LEVELS: [&str; 7] = [
     "BACKWARD",
     "BACKWARD_TRANSITIVE",
     "FORWARD",

@@ -8,18 +8,8 @@ use serde_json::{Value, json};
 use super::{CommonArgs, if_found};
 use ringmain_command::Failure;
 use ringmain_command::output::print_result;
-use ringmain_registry::RegistryError;
 use ringmain_registry::client::{RegistryClient, escaped};
-
-const LEVELS: [&str; 7] = [
-    "BACKWARD",
-    "BACKWARD_TRANSITIVE",
-    "FORWARD",
-    "FORWARD_TRANSITIVE",
-    "FULL",
-    "FULL_TRANSITIVE",
-    "NONE",
-];
+use ringmain_registry::{LEVELS, RegistryError};
 
 /// Show or set the compatibility level of a subject, or the registry's default.
 #[derive(Debug, Args)]

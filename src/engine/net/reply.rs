@@ -87,16 +87,8 @@ pub struct SentBytes {
 
 /// Sends a reply, and charges the buffers of its file reads to `charge`. After an error the stream is in the middle of
 /// a frame, so the caller must close it. With TLS, file ranges cannot be spliced and are read instead.
-pub async fn send_over<F: DiskFile>(
-    transport: &Transport,
-    reply: Reply<F::Shared>,
-    charge: &ReplyCharge,
-) -> io::Result<SentBytes> {
-    send_to_client::<F>(transport, reply, charge, None).await
-}
-
-/// Like [`send_over`]. With `prefetch`, also starts the reads for the next response.
-pub(super) async fn send_to_client<F: DiskFile>(
+/// With `prefetch`, also starts the reads for the next response.
+pub(crate) async fn send_to_client<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,
     charge: &ReplyCharge,
@@ -116,7 +108,7 @@ pub(super) async fn send_to_client<F: DiskFile>(
     Ok(sent)
 }
 
-/// Like [`send_over`], for a response to a follower.
+/// Like [`send_to_client`], for a response to a follower.
 pub(super) async fn send_to_peer<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,

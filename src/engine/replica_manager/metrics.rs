@@ -150,12 +150,9 @@ impl<R: Runtime> ReplicaManager<R> {
             snapshot.is_overloaded |= storage.commit_log().is_some_and(|it| it.is_overloaded());
             snapshot.commit_log_full_time +=
                 (storage.commit_log()).map_or_else(Default::default, |it| it.full_time());
-            snapshot.deferred_bytes += backlog.deferred_bytes.get();
             snapshot.fetched_bytes += backlog.fetched_bytes.get();
-            snapshot.written_back_bytes += backlog.written_back_bytes.get();
             if let Some(files) = backlog.node().filter(|_| store.is_first()) {
                 let usage = files.usage();
-                snapshot.node_bytes += usage.bytes;
                 snapshot.node_files += usage.files;
                 snapshot.node_spans += usage.spans;
             }

@@ -12,6 +12,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::{counters, family, gauges};
 use crate::shard_metrics::ShardMetrics;
+use crate::snapshot::DirBacklog;
 
 #[derive(Debug)]
 pub(super) struct Cores(pub Vec<Arc<ShardMetrics>>);
@@ -407,6 +408,9 @@ impl Cores {
 
     fn encode_backlog(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let backlog = |shard: &ShardMetrics| shard.snapshots().latest().backlog;
+        let total = |shard: &ShardMetrics, of: fn(&DirBacklog) -> u64| {
+            shard.snapshots().latest().backlog_total(of)
+        };
         let help = "1 while the disk is the core's bottleneck, so that it writes to the backlog";
         let series = self.series(|shard| u64::from(backlog(shard).is_overloaded));
         gauges(encoder, "disk_overloaded", help, series)?;
@@ -421,13 +425,13 @@ impl Cores {
             series,
         )?;
         let help = "Bytes of batches written to the backlog instead of their segments";
-        let series = self.series(|shard| backlog(shard).deferred_bytes);
+        let series = self.series(|shard| total(shard, |it| it.deferred_bytes));
         counters(encoder, "backlog_deferred_bytes", help, series)?;
         let help = "Bytes of batches that fetches found in the backlog";
         let series = self.series(|shard| backlog(shard).fetched_bytes);
         counters(encoder, "backlog_fetched_bytes", help, series)?;
         let help = "Bytes of batches copied from the backlog to their segments";
-        let series = self.series(|shard| backlog(shard).written_back_bytes);
+        let series = self.series(|shard| total(shard, |it| it.written_back_bytes));
         counters(encoder, "backlog_written_back_bytes", help, series)
     }
 

@@ -7,7 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Sources, gauge, gauges};
-use crate::snapshot::BacklogSnapshot;
+use crate::snapshot::ShardSnapshot;
 
 #[derive(Debug)]
 pub(super) struct Resources(pub Sources);
@@ -23,17 +23,28 @@ impl Collector for Resources {
             gauge(&mut encoder, "disk_size_bytes", help, space.total_bytes)?;
         }
         if !shards.is_empty() {
-            let sum = |of: fn(&BacklogSnapshot) -> u64| -> u64 {
-                let each = shards.iter().map(|it| of(&it.snapshots().latest().backlog));
+            let sum = |of: fn(&ShardSnapshot) -> u64| -> u64 {
+                let each = shards.iter().map(|it| of(&it.snapshots().latest()));
                 each.sum()
             };
             let help = "Size of the backlog files; ringmain.backlog.bytes is its limit";
-            gauge(&mut encoder, "backlog_bytes", help, sum(|it| it.node_bytes))?;
+            let bytes = sum(|it| it.backlog_total(|dir| dir.size_bytes));
+            gauge(&mut encoder, "backlog_bytes", help, bytes)?;
             let help = "Backlog files";
-            gauge(&mut encoder, "backlog_files", help, sum(|it| it.node_files))?;
+            gauge(
+                &mut encoder,
+                "backlog_files",
+                help,
+                sum(|it| it.backlog.node_files),
+            )?;
             let help =
                 "Ranges of segments that are in a backlog file; each takes 16 bytes of memory";
-            gauge(&mut encoder, "backlog_spans", help, sum(|it| it.node_spans))?;
+            gauge(
+                &mut encoder,
+                "backlog_spans",
+                help,
+                sum(|it| it.backlog.node_spans),
+            )?;
         }
         let mut used = BTreeMap::from([("history", node.history_bytes())]);
         let mut limits = BTreeMap::<&str, u64>::new();

@@ -98,7 +98,7 @@ async fn assert_arrives(pieces: Pieces, core: CoreUnsent) -> SentBytes {
     let (expected, received) = (bytes_of(&pieces), receive(client));
     let connection = ConnectionUnsent::new(Rc::new(core));
     let charge = connection.charge();
-    let sent = send_over::<RealFile>(&transport, Reply::new(pieces), &charge).await;
+    let sent = send_to_client::<RealFile>(&transport, Reply::new(pieces), &charge, None).await;
     assert_eq!(connection.held_bytes(), 0);
     transport.shutdown();
     assert!(received.await == expected, "the contents differ");
@@ -178,7 +178,8 @@ fn a_client_that_does_not_read_holds_one_window_and_no_place_in_the_ring() {
             let connection = ConnectionUnsent::new(Rc::new(CoreUnsent::new(core_bytes_max)));
             let (pieces, charge) = (pieces.clone(), connection.charge());
             let sending = spawn_local(async move {
-                let sent = send_over::<RealFile>(&transport, Reply::new(pieces), &charge).await;
+                let sent =
+                    send_to_client::<RealFile>(&transport, Reply::new(pieces), &charge, None).await;
                 (sent, charge)
             });
             let ring = ring::current().unwrap();

@@ -176,7 +176,9 @@ impl<S: Service<File>> Session<S> {
                 charge.trace().ready();
                 match outcome {
                     Outcome::Reply(response) => {
-                        let sent = reply::send_over::<File>(&transport, response, &charge).await;
+                        let sent =
+                            reply::send_to_client::<File>(&transport, response, &charge, None)
+                                .await;
                         self.count_sent(sent.map_err(|error| error.to_string())?);
                         charge.trace().finish(Some(now_ns()));
                     }
