@@ -4,25 +4,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The layers within a crate, lowest first. A folder may name only itself and those before it.
-const LAYERS: [(&str, &[&str]); 5] = [
-    ("cluster", &["tier"]),
+const LAYERS: [(&str, &[&str]); 2] = [
     (
         "engine",
         &["net", "partition", "replica_manager", "shard", "broker"],
     ),
-    ("services", &["tasks", "admin", "mirror"]),
-    ("node", &["admin", "nodes", "registry", "console"]),
-    ("tools", &["command", "bench", "inspect"]),
+    ("http", &["admin", "nodes", "registry", "console"]),
 ];
 
-/// Folders, and the paths that they must not use even though their crate has the dependency.
-const FORBIDDEN: [(&str, &[&str]); 4] = [
+/// Folders, and the parts of their crate's dependencies that they must not name.
+const FORBIDDEN: [(&str, &[&str]); 2] = [
     (
         "engine/net",
         &[
             "ringmain_storage",
             "ringmain_cluster",
             "ringmain_coordinator",
+            "ringmain_placement",
+            "ringmain_tier",
         ],
     ),
     (
@@ -33,19 +32,6 @@ const FORBIDDEN: [(&str, &[&str]); 4] = [
             "ringmain_engine::broker",
         ],
     ),
-    ("services/admin", NOT_FOR_ADMIN),
-    ("node/admin", NOT_FOR_ADMIN),
-];
-
-const NOT_FOR_ADMIN: &[&str] = &[
-    "ringmain_io",
-    "ringmain_storage",
-    "ringmain_client",
-    "ringmain_coordinator",
-    "ringmain_engine::{",
-    "ringmain_engine::partition",
-    "ringmain_engine::replica_manager",
-    "ringmain_engine::broker",
 ];
 
 fn is_separator(letter: char) -> bool {

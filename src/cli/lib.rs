@@ -4,7 +4,7 @@
 //! [`config`], [`user`], `token`, [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], `debug`, [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
-//! This crate is never optimised. Work for each record belongs in [`ringmain_tools`].
+//! This crate is never optimised. Work for each record belongs in [`ringmain_cli_records`] or [`ringmain_loadgen`].
 
 pub mod bench;
 pub mod cluster;

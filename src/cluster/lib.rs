@@ -1,8 +1,7 @@
 //! The cluster's metadata: topics, partitions, brokers, settings, producer ids.
 //!
 //! In reading order: the image and the records that change it; the controller, which decides;
-//! the quorum, which makes decisions durable; the control plane, which ties them together. [`tier`] is the object store
-//! that the nodes share.
+//! the quorum, which makes decisions durable; the control plane, which ties them together.
 //!
 //! Deliberately absent: record bytes, sockets, and any other way to change an image than
 //! [`MetadataImage::apply`](image::MetadataImage::apply) and its counterpart for [`entries`].

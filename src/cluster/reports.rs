@@ -52,9 +52,7 @@ pub struct ReplicaReport {
     /// The log ends of the leaderless partitions, each with its leaderless epoch. Before the node is registered: the
     /// ends of the logs whose epoch is higher than in the node's metadata, each with the epoch -1.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
-    /// The replicas on a disk that is full or stalled, while another disk of the node is not. Earlier releases neither
-    /// send nor read this field, so only such optional fields may follow it in a frame.
-    #[serde(deserialize_with = "trailing")]
+    /// The replicas on a disk that is full or stalled, while another disk of the node is not.
     pub unwritable: Vec<PartitionKey>,
 }
 

@@ -1,9 +1,9 @@
-//! Code that `cli` shares with the command implementations in this crate. Standard output is not handled here: only
-//! `cli` prints results.
+//! What all commands share.
 //!
 //! Reading order: this file (how a command fails), [`options`] with [`client_config`] (which settings apply),
 //! [`profiles`] and [`profile`] (saved clusters), [`target`] (what a destructive command names), [`topic_selection`] (names and patterns),
-//! [`admin_client`] (admin HTTP), [`registry`] (schemas), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
+//! [`admin_client`] (admin HTTP), [`registry`] (schemas), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C),
+//! [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times).
 
 mod admin_client;
 pub mod client_config;

@@ -7,6 +7,9 @@
 //! one.
 //!
 //! Executors are created once per process, because each one leaks an eventfd.
+//!
+//! **Invariant:** on both backends a new task runs at once, woken tasks run in order, and a dropped operation keeps its
+//! memory until the kernel is done with it.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};

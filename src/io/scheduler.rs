@@ -6,6 +6,9 @@
 //! waits for, is only counted.
 //!
 //! It also learns the limits of a cloud [`volume`] from the stalls of appends, and advises the commit logs.
+//!
+//! **Invariant:** a task that waits for an I/O permit or holds one keeps being polled, and takes no second permit
+//! meanwhile.
 
 mod rules;
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //!
 //! A call that fails for lack of these says nothing about the disk, so the layers above never see its error: the call
 //! is retried until it has another result. Between attempts it is not in flight, so its device's timeout does not run.
+//!
+//! **Invariant:** work that many partitions may start at once takes a permit before it opens a file.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,5 +1,7 @@
 //! Copies the committed offsets of the source's groups, capped at the mirrors' high watermarks, and deletes the copies of
 //! those that the source has deleted.
+//!
+//! **Invariant:** a copied offset never replaces one that was committed on this cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! Reads the source's high watermarks on separate connections, for partitions without a recent fetch response. A
 //! fetcher gets no high watermarks while a quota, the link's throttle or a disk delays it.
+//!
+//! **Invariant:** a lag of 0 is reported only on the basis of a recent response from the source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,10 +7,9 @@
 //!                                                        (signals, admin HTTP, balancer)
 //! ```
 //!
-//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_clients`], then [`admin`] (HTTP),
-//! `nodes`, `registry` and `console`.
+//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`] and [`quorum_clients`].
 //!
-//! This crate is never optimised. Work for each record, message or partition belongs in [`ringmain_services`].
+//! This crate is never optimised. Work for each record, message or partition belongs in a lower crate.
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
 

@@ -1,4 +1,7 @@
 //! Which names the reader of metrics, events or the status may see.
+//!
+//! **Invariant:** metrics, events and the status are always rendered for an audience, which admin HTTP derives from the
+//! caller's ACLs. A text that is not known to be free of names goes only to callers who may see all names.
 
 use std::fmt;
 use std::sync::Arc;

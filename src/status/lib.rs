@@ -1,7 +1,6 @@
 //! What a node knows about itself and its cluster, for admin HTTP and the console.
 //!
-//! Reading order: [`AdminState`], [`Status`] and [`cluster`], then [`stats`] (the history for charts) and [`balancer`]
-//! (assigns partitions to cores).
+//! Reading order: [`AdminState`], [`Status`] and [`cluster`], then [`stats`] (the history for charts).
 
 pub mod can_stop;
 pub mod cluster;

@@ -3,6 +3,9 @@
 //! A mark only means that a log should be checked: it may have been added, removed, or not changed at all. Each
 //! [`Reader`] takes the marks at its own interval, and [keeps](ChangedLogs::keep) the logs that it must revisit even
 //! without a change.
+//!
+//! **Invariant:** a replica that a periodic tick could change is marked here. The cluster simulation checks this after
+//! each round.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};

@@ -8,6 +8,9 @@
 //!
 //! **Invariant:** a process writes its heartbeat before its first upload, and lists the heartbeats after the keys that it
 //! deletes. So it deletes no upload of a writer that it has not seen.
+//!
+//! **Invariant:** a node deletes and overwrites nothing while the object store has a heartbeat from a copy of its
+//! cluster.
 
 pub mod tracker;
 

@@ -1,6 +1,8 @@
 //! Reconciles all partitions with the state of the brokers: removes replicas from the ISR and ELR, and elects leaders.
 //!
 //! It is driven by state and not by events, so a new controller or a changed config needs no code of its own.
+//!
+//! **Invariant:** a new leader epoch begins after a crash, also for a partition with one replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -13,6 +13,9 @@
 //!
 //! Those releases stored the first controller's values, and do not report their files. While a node's file is unknown, the
 //! stored values stand in for it, so they can only become safer.
+//!
+//! **Invariant:** the controller and the leaders read these settings only from the metadata image. The controller
+//! stores them in the same decision that registers a node.
 
 use std::cmp::Reverse;
 

@@ -8,6 +8,8 @@
 //!   0                       2^48                                  2^48 + 2^52       2^53
 //!   | Kafka, Ringmain 0.2.0 | a cluster's first id is anywhere here |  room for jumps | exact in JavaScript up to here
 //! ```
+//!
+//! **Invariant:** a cluster moves to another random range with each new cluster link.
 
 use super::{
     ControllerContext, ControllerError, ControllerErrorKind, Decision, PRODUCER_ID_BLOCK_COUNT,

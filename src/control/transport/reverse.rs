@@ -2,6 +2,10 @@
 //!
 //! They are for a broker that [cannot authenticate controllers](NodeSecurity::is_dial_only). It keeps one open to every
 //! voter, so a new leader reaches it at once. The controller admits it like any node, with ClusterAction.
+//!
+//! **Invariant:** a broker that has an authorizer and cannot authenticate controllers admits nobody on its controller
+//! listener, unless it is a voter. It takes the quorum's messages only on connections that it opens to the configured
+//! addresses and the voters.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

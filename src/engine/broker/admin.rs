@@ -1,5 +1,5 @@
-//! The node access for the handlers of configs, ACLs, users, quotas, features, reassignments and the quorum. These
-//! handlers use no replica, so they run on the [controller listener](controller_listener) as well as on a shard.
+//! The administrative handlers, and their access to the node. Those of configs, ACLs, users, quotas, features,
+//! reassignments and the quorum use no replica, so they also run on the [controller listener](controller_listener).
 
 pub(crate) mod acls;
 pub mod configs;

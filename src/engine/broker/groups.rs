@@ -1,4 +1,5 @@
-//! FindCoordinator, ListGroups, DescribeGroups and DeleteGroups.
+//! FindCoordinator, ListGroups, DescribeGroups and DeleteGroups. The submodules have the two group protocols and
+//! the committed offsets.
 
 pub mod consumers;
 pub mod group_offsets;

@@ -1,10 +1,8 @@
 //! The Kafka request handlers, which run on the shards.
 //!
-//! Reading order: [`dispatch`] (from a frame to a handler), `authorization` (what each API requires), the handlers by API family
-//! ([`produce`], [`fetch`] with its [`fetch_session`]s, [`offsets`], [`producer_ids`], [`markers`]; [`metadata`],
-//! [`topics`], [`replicas`], [`log_dirs`], [`configs`], [`quotas`], [`features`]; for groups [`groups`], [`members`],
-//! [`consumers`], [`committed`], [`transactional_offsets`], `share`; [`transactions`]; `telemetry`), and [`errors`] (the one table of
-//! error codes). The handlers that need only [`admin`] also serve the [`controller_listener`].
+//! [`dispatch`] takes a frame to its handler, through the API's rule in `authorization`. The handlers are grouped by family:
+//! [`produce`], [`fetch`], [`offsets`], [`metadata`], [`groups`], [`transactions`], `share`, `telemetry` and [`admin`].
+//! [`errors`] is the one table of error codes.
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
 

@@ -20,6 +20,8 @@
 //!
 //! Several cores may move sets at the same time. An old owner applies no image meanwhile, so a deletion finds each
 //! partition on one of the two cores. Shutdown must let the moves finish before it stops the shards.
+//!
+//! **Invariant:** a replica moves only to a core whose metadata image is at least as new as its owner's.
 
 pub(crate) mod moving;
 

@@ -4,16 +4,20 @@
 //! | files | what |
 //! |---|---|
 //! | [`core`], [`hooks`] | the interfaces to the shard or the simulation |
-//! | [`sweep`], [`unfinished_moves`], [`startup`], [`store`] | from the folders on disk to open logs |
+//! | [`startup`] | from the folders on disk to open logs |
+//! | [`store`] | the logs on one disk, which may stall, fail or fill up |
 //! | `budgets` | the core's memory and descriptors, which packing lends |
-//! | `opening`, `roles`, `dropping`, `settings`, `postponed`, `catching_up` | following the metadata |
-//! | `maintenance`, `replication`, [`removal`], [`compaction`], `repair`, `tiered`, `producers`, `high_watermarks` | background work |
-//! | `failure`, `space` | disks that stall, fail or fill up |
-//! | [`routes`], [`core_moves`], `dir_moves`, `moving` | moves between cores and between disks |
+//! | `metadata` | following the metadata image |
+//! | `maintenance` | background work |
+//! | [`routes`], [`core_moves`], `dir_moves` | moves between cores and between disks |
 //! | [`coordinators`] | the state machines of the internal topics |
 //! | [`reads`], [`share`] | consumers' reads, and share-partitions |
 //!
 //! Deliberately absent: threads, mailboxes and sockets.
+//!
+//! **Invariant:** this code gets its clock, tasks, disks and process exit from its runtime, and reaches other cores
+//! only through `Core`. Two runs of a simulation seed differ only in the rate limits of log lines and the names of
+//! folders that are set aside.
 
 pub(crate) mod budgets;
 pub mod coordinators;

@@ -5,6 +5,9 @@
 //! permits, so calls that wait for other calls cannot starve them.
 //!
 //! Types are erased in [`Callee::call`], so that the rest is compiled once.
+//!
+//! **Invariant:** a call waits only for calls of later lanes, as a produce does for followers, so shards cannot
+//! deadlock.
 
 use std::any::Any;
 use std::cell::RefCell;

@@ -1,14 +1,16 @@
 //! A shard is one executor on one core with everything that it owns. Shards share nothing: they
 //! call each other with typed, owned messages.
 //!
-//! Reading order: `calls` (how shards call each other), [`messages`] (their other messages), [`mailbox`] (the
-//! channels), [`coordinators`] (the groups and transactions of this shard), [`core`] (the shard itself, which runs a
-//! replica manager), `appends` (produced batches), [`pending_verifications`] (transactional batches), `offsets` (lookups and
-//! DeleteRecords), [`markers`] (transaction markers), `layout` (core pools), [`connections`], [`runtime`] (all shards
-//! of the process). In a cluster also: `commits` (requests that wait for the ISR), `replication` (connections between
-//! brokers), `contacts` (peer liveness), `verification` (of transactions). Consumers are served by `reads` and share
-//! groups by `share`; `snapshots` and `watermarks` feed the metrics. Cluster links use `mirrors`. The schema registry
-//! uses [`registry_link`] and `conditional_appends`; `schema_checks` queries it about produced ids.
+//! | Modules | Job |
+//! |---|---|
+//! | [`core`], [`runtime`], `handle` | The shard, its thread, and requests from other threads |
+//! | `calls`, [`messages`], [`mailbox`] | How shards call each other |
+//! | [`connections`], `layout`, [`packing`] | Connections, and the cores that they run on |
+//! | `produce`, `reads`, `offsets` | Appends, reads and lookups on a partition's owner |
+//! | [`coordinators`], `share` | Groups, transactions and share groups |
+//! | `replication` | Connections between brokers |
+//! | `tiering`, `mirrors`, [`registry_link`] | The shard's part in tiered storage, cluster links and the schema registry |
+//! | `snapshots` | State for the metrics |
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the data path.
 

@@ -5,6 +5,8 @@
 //! ```
 //! **Invariant:** a replica keeps its failed directory in the map until a committed image [releases](is_released) it.
 //! In any other directory it would be opened empty, and could be elected.
+//!
+//! **Invariant:** a replica of a failed directory is opened elsewhere only once it has left the ISR and the ELR.
 
 use std::io;
 use std::sync::Arc;

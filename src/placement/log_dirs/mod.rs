@@ -6,6 +6,13 @@
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
 //! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
 //! [`assignment`] (what has changed), [`failure`], [`details`] (for operators). All but [`LogDirs::update`] is pure.
+//!
+//! **Invariant:** the map is durable before a replica's folder is created. It reaches a shard no later than the
+//! metadata image that adds the replica, unless its disk is full: the replica then stays unopened until the map is
+//! written.
+//!
+//! **Invariant:** a replica has one directory. Its folders and commit log entries in other directories are never
+//! opened.
 
 pub mod assignment;
 pub mod binding;

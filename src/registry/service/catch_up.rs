@@ -1,5 +1,8 @@
 //! Waits until this node has applied everything that was committed when a request arrived. Concurrent requests share a
 //! round.
+//!
+//! **Invariant:** a node responds with "not found" only after it has current metadata and has read up to the high
+//! watermark.
 
 use std::sync::{Mutex, PoisonError};
 use std::thread::sleep;

@@ -2,6 +2,9 @@
 //! unchanged.
 //!
 //! So every decision has seen all records before its own, whatever other nodes, former leaders and other registries do.
+//!
+//! **Invariant:** records are appended only if the leader epoch and the log end are still those that their decision was
+//! based on.
 
 use std::sync::MutexGuard;
 use std::thread::sleep;

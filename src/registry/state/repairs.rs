@@ -2,6 +2,8 @@
 //!
 //! Compaction compares the bytes of keys, and registries spell one key in several ways. So a deletion needs a tombstone for
 //! each spelling, and a record that replay has refused must not outlive the one that it contradicts.
+//!
+//! **Invariant:** an id is deleted only after a record that retires it.
 
 use std::collections::HashMap;
 

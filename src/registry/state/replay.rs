@@ -1,4 +1,6 @@
 //! Applies the topic's records. It validates no schema: old topics hold invalid ones that producers still use.
+//!
+//! **Invariant:** a stored schema's text never changes.
 
 use std::sync::{Arc, OnceLock};
 

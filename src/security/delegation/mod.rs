@@ -2,6 +2,9 @@
 //!
 //! This file has the part that the metadata stores, which is not secret. The [`TokenAuthority`] derives a token's
 //! password, its HMAC, from the node's `delegation.token.secret.key`.
+//!
+//! **Invariant:** a token's HMAC and SCRAM keys exist only in memory. Its sessions share one expiry time, which changes
+//! before the metadata image is published, and which they check before each request.
 
 mod authority;
 

@@ -1,4 +1,6 @@
 //! Copies runs into their segment file. The copy is idempotent, so it may be interrupted at any point.
+//!
+//! **Invariant:** an open log verifies the bytes of a run before it releases that run.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -17,6 +17,9 @@
 //! - A group begins on a fresh block and is never rewritten. Two writes of a block are never in flight together.
 //! - A file is reused only when all its entries are in flushed segments or re-logged, and a checkpoint records that.
 //!   Until then appends wait: they neither fail nor make the log grow.
+//!
+//! **Invariant:** a durable commit group is sealed within two seconds: a later group, an empty one if necessary,
+//! records that it was flushed.
 
 pub(crate) mod correction;
 pub mod files;

@@ -6,6 +6,9 @@
 //! | only the leader epoch | gets the batch from memory, with the epoch that the log's history has for it |
 //!
 //! A consumer's small read from a file is checked in the same way, whether or not the range has been scanned.
+//!
+//! **Invariant:** no read from a file returns a batch in which a scan has found damage. All replicas are scrubbed,
+//! including a partition's only one.
 
 use std::ops::Range;
 

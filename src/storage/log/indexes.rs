@@ -6,6 +6,8 @@
 //! ```
 //! [`pages`] reads and caches, [`saving`] appends recent entries to the files, [`spilling`] does so when memory is short,
 //! and [`repair`] replaces an index that is found damaged.
+//!
+//! **Invariant:** a read begins or ends at an index entry only if the batch header at that position confirms it.
 
 pub(super) mod pages;
 mod repair;

@@ -1,4 +1,7 @@
 //! The only code that moves the offsets of an open log, and the invariants that it asserts.
+//!
+//! **Invariant:** `log start <= durable <= log end`. A follower's truncation replaces the whole state with that of the
+//! recovered files.
 
 use super::{LogState, Mark};
 use ringmain_base::Offset;

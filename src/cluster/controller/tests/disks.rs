@@ -91,15 +91,3 @@ fn a_sole_replica_is_listed_while_it_is_offline_and_never_rebuilt() {
     cluster.expect(1, &[1], &[]);
     assert_eq!(cluster.partition().leader_epoch, epoch);
 }
-
-#[test]
-fn a_report_of_an_earlier_release_has_no_unwritable_replicas() {
-    let report = ReplicaReport {
-        offline: vec![KEY],
-        ..ReplicaReport::default()
-    };
-    let bytes = postcard::to_io(&report, Vec::new()).unwrap();
-    let (empty_list, earlier) = bytes.split_last().unwrap();
-    assert_eq!(*empty_list, 0);
-    assert_eq!(postcard::from_bytes(earlier), Ok(report));
-}

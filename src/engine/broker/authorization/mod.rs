@@ -6,6 +6,9 @@
 //!
 //! The requests that may outlive their dispatch have functions instead: Produce and Fetch in [`records`], JoinGroup
 //! and SyncGroup in [`members`], ShareFetch and ShareAcknowledge in `broker::share::fetch`.
+//!
+//! **Invariant:** a handler without a rule, including that of UnregisterController, gets the request's context and
+//! authorizes with it. The request table fails for any served version that it has not sent without rights.
 
 mod cluster;
 mod configs;

@@ -5,6 +5,9 @@
 //! So a partition without readers costs its owner nothing, and unsubscribing needs no message.
 //!
 //! **Invariant:** the result of a read is current until its partition is in the list of changes.
+//!
+//! **Invariant:** every change that a consumer could see calls `Partition::notify_consumers`. The cluster simulation
+//! checks this after each step.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

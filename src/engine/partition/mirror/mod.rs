@@ -3,6 +3,9 @@
 //! **Invariant:** nothing is appended unless the source was seen to have this log's last batch, since the last time
 //! that either side's leader or the connection changed. Where the source has deleted or compacted that batch, only
 //! offsets can be compared.
+//!
+//! **Invariant:** a mirror is a prefix of the source's log, apart from leader epochs, empty batches that fill gaps,
+//! compaction, and the aborts of a failover. It is never truncated to match the source.
 
 pub mod comparison;
 pub mod drain;

@@ -1,6 +1,8 @@
 //! The leader of a mirror partition appends its source's batches at their offsets, and is sealed for the promotion.
 //!
 //! **Invariant:** the cluster link writes only in epochs below [`PROMOTED_EPOCH`], and clients only from that epoch on.
+//!
+//! **Invariant:** copied batches leave no producer state except open transactions.
 
 use crate::partition::derived_state::GAP_COORDINATOR_EPOCH;
 use crate::partition::mirror::comparison::Fingerprint;

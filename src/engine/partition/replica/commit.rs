@@ -1,4 +1,7 @@
 //! Waits until the ISR has replicated the leader's changes.
+//!
+//! **Invariant:** a batch that has reached its log fails only with a code that clients take as "possibly persisted".
+//! `AppendFailure` keeps the two cases apart.
 
 use std::time::Duration;
 

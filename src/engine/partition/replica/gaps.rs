@@ -1,5 +1,8 @@
 //! A replica with missing segments. It [copies their records](crate::partition::repair) from its peers. Readers skip a
 //! gap only if all peers also lack the records: consumers continue after it, and a follower gets the same gap.
+//!
+//! **Invariant:** a reader skips a gap only if every other replica has reported that it lacks the records, and the
+//! object store lacks them too.
 
 use std::ops::Range;
 

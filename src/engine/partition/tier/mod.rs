@@ -12,6 +12,11 @@
 //! - **Invariant:** the tier is contiguous, and holds only committed records of decided transactions.
 //! - **Invariant:** an object is deleted only if a committed manifest with a higher stamp does not list it, or, after
 //!   `tier claim`, one that was committed after the object was seen. Nothing is deleted while there is another writer.
+//!
+//! **Invariant:** no replica leads unless its log reaches the tier end.
+//!
+//! **Invariant:** a replica deletes uploaded records only after it has read a manifest. Apart from the rule for objects
+//! above, only the deletion of a topic, or turning its tiering off, deletes objects.
 
 pub mod remote_reads;
 pub(super) mod replica;

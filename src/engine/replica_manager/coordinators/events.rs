@@ -1,4 +1,6 @@
 //! The event log's lines for rebalances and fenced producers.
+//!
+//! **Invariant:** replaying a coordinator's log writes no event.
 
 use ringmain_base::log::info;
 

@@ -1,4 +1,10 @@
 //! One share-partition and its task, which loads and stores it, expires its locks and wakes its members.
+//!
+//! **Invariant:** locks last while the replica leads in consecutive epochs (`Partition::leading_since`), so a record
+//! has at most one holder during that time.
+//!
+//! **Invariant:** `share.auto.offset.reset` is read from current metadata, and applies only to the partitions that a
+//! topic had when the group first used it. The coordinator starts later ones at offset 0.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,5 +1,8 @@
 //! Serves the consoles of this node and of others: Kafka requests on behalf of a user, and queries for statistics.
 //! Schema registries forward their requests the same way.
+//!
+//! **Invariant:** a console connection's principal is fixed when it opens, and only a peer with ClusterAction and Alter
+//! on the cluster can name one.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

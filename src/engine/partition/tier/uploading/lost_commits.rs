@@ -1,6 +1,9 @@
 //! The object store can be ahead of the metadata after a quorum recovery, after a restore, or because of another
 //! writer. Continuing from the image would delete the later uploads, so a leader first looks for such uploads, and
 //! either adopts them or stops.
+//!
+//! **Invariant:** a leader commits a manifest only after it has seen that the object store is not ahead of the metadata
+//! image. It adopts only uploads whose batches equal its own.
 
 use std::sync::Arc;
 
