@@ -78,7 +78,7 @@ pub const COPIED_PEER_PIECE_BYTES_MAX: usize = 2 * 1024;
 pub const FILE_READ_BYTES: usize = 512 * 1024;
 
 /// The read size from which [`READ_AHEAD_BYTES_LOW_MEMORY`] is derived.
-pub const FILE_READ_BYTES_LOW_MEMORY: usize = 64 * 1024;
+pub(crate) const FILE_READ_BYTES_LOW_MEMORY: usize = 64 * 1024;
 
 /// Direct reads that one response has started and not sent: reads of 20 KiB need this depth for the device's rate.
 pub const READS_PER_REPLY_MAX: usize = 96;

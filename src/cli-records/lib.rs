@@ -5,7 +5,7 @@
 
 pub mod analyze;
 pub mod consume;
-pub mod inspect;
+mod inspect;
 pub mod log;
 pub mod produce;
 pub mod rebuild;

@@ -17,12 +17,12 @@ use clap::{Args, Subcommand};
 
 use super::Failure;
 pub use all::AllArgs;
-pub use consume::ConsumeArgs;
+pub(crate) use consume::{ConsumeArgs};
 pub use disk::DiskArgs;
-pub use end_to_end::EndToEndArgs;
-pub use net::NetArgs;
+pub(crate) use end_to_end::{EndToEndArgs};
+pub(crate) use net::{NetArgs};
 use page::Page;
-pub use produce::ProduceArgs;
+pub(crate) use produce::{ProduceArgs};
 use ringmain_command::output::print_result;
 use ringmain_command::tell;
 use ringmain_io::backend;

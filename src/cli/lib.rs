@@ -9,10 +9,10 @@
 pub mod bench;
 pub mod cluster;
 pub mod group;
-pub mod serve;
+mod serve;
 pub mod topic;
-pub mod tune;
-pub mod txn;
+mod tune;
+mod txn;
 
 mod acl;
 mod config;

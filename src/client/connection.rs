@@ -205,7 +205,7 @@ impl Client {
     }
 
     /// Like [`Client::call`], for a request that needs a longer timeout.
-    pub fn call_with_timeout(
+    pub(crate) fn call_with_timeout(
         &mut self,
         api: ApiKey,
         version: i16,
@@ -256,7 +256,7 @@ impl Client {
     }
 
     /// Sends a request without waiting. The caller must read the response before it sends the next request.
-    pub fn send_request(
+    pub(crate) fn send_request(
         &mut self,
         api: ApiKey,
         version: i16,
@@ -465,7 +465,7 @@ pub(super) fn api_versions_request() -> ApiVersionsRequest {
 }
 
 /// Appends a message of `kafka-protocol` to a frame.
-pub fn body_writer(
+pub(crate) fn body_writer(
     api: ApiKey,
     version: i16,
     request: &impl Encodable,
@@ -478,7 +478,7 @@ pub fn body_writer(
 }
 
 /// A whole request frame: length, header, body.
-pub fn encode_frame(
+pub(crate) fn encode_frame(
     api: ApiKey,
     version: i16,
     correlation_id: i32,

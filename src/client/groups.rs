@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::call_coordinator`], for a group or a transactional id.
-    pub fn call_coordinator_of<T>(
+    pub(crate) fn call_coordinator_of<T>(
         &mut self,
         kind: KeyType,
         key: &str,
@@ -222,7 +222,7 @@ fn read_coordinator(body: &[u8], version: i16) -> Result<(i16, Option<String>, S
 }
 
 /// Parses a consumer's assignment: a version, then topics with their partitions.
-pub fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
+pub(crate) fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
     let mut reader = Reader::of_response(bytes);
     let mut partitions = Vec::new();
     if bytes.is_empty() {

@@ -12,12 +12,12 @@ pub struct ProducedPartition {
     /// The offset of the batch's first record; -1 if the broker does not report it.
     pub base_offset: i64,
     /// The first invalid record's index in the batch, and its error message.
-    pub wrong_record: Option<(i32, Option<String>)>,
+    pub(crate) wrong_record: Option<(i32, Option<String>)>,
     pub message: Option<String>,
 }
 
 /// Parses a response body, without the header.
-pub fn parse_produce_response(
+pub(crate) fn parse_produce_response(
     body: &[u8],
     version: i16,
 ) -> Result<Vec<ProducedPartition>, WireError> {
@@ -72,7 +72,7 @@ fn read_partition(reader: &mut Reader<'_>, version: i16) -> Result<ProducedParti
 }
 
 /// InitProducerId 0 to 4: error code, producer id and epoch.
-pub fn read_producer_id(
+pub(crate) fn read_producer_id(
     body: &[u8],
     version: i16,
 ) -> Result<(i16, ProducerId, ProducerEpoch), WireError> {

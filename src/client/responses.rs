@@ -25,7 +25,7 @@ impl Status {
         })
     }
 
-    pub fn is_error(&self) -> bool {
+    pub(crate) fn is_error(&self) -> bool {
         self.0 != 0
     }
 

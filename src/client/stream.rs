@@ -42,7 +42,7 @@ impl Stream {
         }
     }
 
-    pub fn into_socket(self) -> TcpStream {
+    pub(crate) fn into_socket(self) -> TcpStream {
         match self {
             Self::Plain(socket) => socket,
             Self::Tls(tls) => tls.socket.into_inner(),

@@ -46,7 +46,7 @@ impl Gap {
     }
 
     /// Whether the cause is an authorization failure.
-    pub fn is_denied(&self) -> bool {
+    pub(crate) fn is_denied(&self) -> bool {
         *self == Self::Refused(ResponseError::TopicAuthorizationFailed.code())
     }
 }

@@ -32,10 +32,8 @@ mod topics;
 
 pub(crate) use reassignment::Reassignment;
 pub(crate) use replication::{CONTROLLER_SETTINGS, FLUSH_MESSAGES, UNCLEAN_ELECTION};
-pub use replication::{
-    DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER,
-    NUM_PARTITIONS, PartitionChange, Registration, ReplicaStates,
-};
+pub use replication::{DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, NO_LEADER, NUM_PARTITIONS, PartitionChange, Registration, ReplicaStates};
+pub(crate) use replication::{MIN_IN_SYNC};
 
 /// Explicitly set configs, by Kafka's name. Defaults are not included.
 pub type Overrides = BTreeMap<String, String>;
@@ -305,7 +303,7 @@ impl MetadataImage {
     }
 
     /// The level of each feature that has one; 0 is off.
-    pub fn feature_levels(&self) -> impl Iterator<Item = (&str, i16)> {
+    pub(crate) fn feature_levels(&self) -> impl Iterator<Item = (&str, i16)> {
         let levels = self.feature_levels.iter();
         levels.map(|(name, level)| (name.as_str(), *level))
     }
@@ -487,7 +485,7 @@ impl MetadataImage {
     }
 
     /// Entries that rebuild this image's contents, except its version, from the empty image.
-    pub fn to_entries(&self) -> Vec<MetadataEntry> {
+    pub(crate) fn to_entries(&self) -> Vec<MetadataEntry> {
         let groups = self.configured_groups().map(|(group, overrides)| {
             MetadataEntry::GroupConfigsReplaced {
                 group: group.to_owned(),
@@ -516,7 +514,7 @@ impl MetadataImage {
     }
 
     /// The plain records among [`MetadataImage::to_entries`].
-    pub fn to_records(&self) -> Vec<MetadataRecord> {
+    pub(crate) fn to_records(&self) -> Vec<MetadataRecord> {
         let brokers = self
             .brokers
             .values()

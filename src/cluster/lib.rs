@@ -9,7 +9,7 @@
 pub mod entries;
 pub mod image;
 pub mod links;
-pub mod records;
+mod records;
 pub mod reports;
 
 pub mod controller;

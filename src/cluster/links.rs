@@ -52,7 +52,7 @@ impl NameFilter {
     }
 
     /// Does nothing if the filter is full.
-    pub fn add_exclusion(&mut self, pattern: String) {
+    pub(crate) fn add_exclusion(&mut self, pattern: String) {
         let has_capacity = self.include.len() + self.exclude.len() < Self::PATTERNS_MAX;
         if has_capacity && !self.exclude.contains(&pattern) {
             self.exclude.push(pattern);

@@ -82,7 +82,7 @@ impl Profiles {
 
     /// Whether a current profile is set. Returns false if this user cannot access the folder, as when a service has
     /// inherited another user's `HOME`.
-    pub fn has_current(&self) -> bool {
+    pub(crate) fn has_current(&self) -> bool {
         self.dir.join(CURRENT).symlink_metadata().is_ok()
     }
 
@@ -117,7 +117,7 @@ impl Profiles {
     }
 
     /// Fails if others could read the profile's secrets, or redirect commands to a server of theirs.
-    pub fn check_private(&self, name: &str) -> Result<(), String> {
+    pub(crate) fn check_private(&self, name: &str) -> Result<(), String> {
         let path = self.path(name);
         for (path, forbidden_bits, access, mode) in [
             (&self.dir, 0o022, "change", 700),

@@ -89,7 +89,7 @@ pub struct BrokerConfig {
     /// The part of the deduplication buffer that keys may fill, across all cores.
     pub cleaner_key_bytes: usize,
     /// The total for all cores.
-    pub cleaner_dedupe_buffer_bytes: usize,
+    pub(crate) cleaner_dedupe_buffer_bytes: usize,
     pub cleaner_io_max_bytes_per_second: f64,
 
     pub groups: GroupsConfig,

@@ -23,7 +23,7 @@ const VALUE_BYTES_MAX: usize = 8 << 10;
 const PATTERN_COMPILED_BYTES_MAX: usize = 1 << 20;
 
 /// The client attributes that `match` can test.
-pub const ATTRIBUTES: [&str; 6] = [
+pub(crate) const ATTRIBUTES: [&str; 6] = [
     "client_instance_id",
     "client_id",
     "client_software_name",

@@ -32,7 +32,7 @@ fn is_same(entry: &str, dir: &Path) -> bool {
     absolute(entry).is_ok_and(|entry| absolute(dir).is_ok_and(|dir| dir == entry))
 }
 
-pub fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
+pub(crate) fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
     match are_cordoned {
         true => entries.insert(ALL_DIRS_CORDONED.to_owned(), "true".to_owned()),
         false => entries.remove(ALL_DIRS_CORDONED),

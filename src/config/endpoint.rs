@@ -116,14 +116,14 @@ impl FromStr for Endpoint {
 
 /// One entry of `listeners` or `advertised.listeners`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listener {
+pub(crate) struct Listener {
     /// In upper case, as Kafka compares listener names.
     pub name: String,
     pub endpoint: Endpoint,
 }
 
 /// Parses a `NAME://HOST:PORT,…` list. The error is a sentence for the user.
-pub fn parse_listeners(text: &str) -> Result<Vec<Listener>, String> {
+pub(crate) fn parse_listeners(text: &str) -> Result<Vec<Listener>, String> {
     text.split(',')
         .map(str::trim)
         .filter(|entry| !entry.is_empty())

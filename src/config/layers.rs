@@ -111,7 +111,7 @@ impl BrokerSettings {
 pub(super) struct Reader<F>(pub F);
 
 impl<F: Fn(&str) -> Option<Value>> Reader<F> {
-    pub fn boolean(&self, name: &str) -> bool {
+    pub(crate) fn boolean(&self, name: &str) -> bool {
         match self.0(name) {
             Some(Value::Boolean(value)) => value,
             other => mismatch(name, "boolean", other),
@@ -128,7 +128,7 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
         }
     }
 
-    pub fn double(&self, name: &str) -> f64 {
+    pub(crate) fn double(&self, name: &str) -> f64 {
         match self.0(name) {
             Some(Value::Double(value)) => value,
             other => mismatch(name, "double", other),
@@ -153,7 +153,7 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
     }
 
     /// Reads a number that the table guarantees to be non-negative, as any unsigned type that it fits.
-    pub fn unsigned<T: TryFrom<i64>>(&self, name: &str) -> T {
+    pub(crate) fn unsigned<T: TryFrom<i64>>(&self, name: &str) -> T {
         let number = self.integer(name);
         match T::try_from(number) {
             Ok(value) => value,
@@ -167,7 +167,7 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
     }
 
     /// A number for which 0 means "off" or "not set".
-    pub fn unless_zero(&self, name: &str) -> Option<u64> {
+    pub(crate) fn unless_zero(&self, name: &str) -> Option<u64> {
         Some(self.unsigned(name)).filter(|it| *it > 0)
     }
 

@@ -18,7 +18,7 @@ mod core_keys;
 pub mod cores;
 pub mod describe;
 pub mod dir_moves;
-pub mod disks;
+mod disks;
 pub mod encoding;
 pub mod endpoint;
 mod environment;
@@ -58,7 +58,7 @@ pub mod tier;
 pub mod topic;
 mod transactions;
 pub mod units;
-pub mod validator;
+mod validator;
 pub mod value;
 pub mod zookeeper;
 

@@ -31,7 +31,7 @@ impl Kind {
     }
 
     /// The type in a sentence such as "expects an int".
-    pub fn with_article(self) -> &'static str {
+    pub(crate) fn with_article(self) -> &'static str {
         match self {
             Self::Boolean => "a boolean",
             Self::String => "a string",

@@ -22,7 +22,7 @@
 //! requests and error codes (the broker translates).
 
 pub mod consumer;
-pub mod embedded;
+mod embedded;
 pub mod error;
 pub mod group;
 pub mod machine;

@@ -17,12 +17,12 @@ use ringmain_base::{PartitionIndex, ProducerId, ProducerSession, TimestampMs, To
 use ringmain_protocol::marker::TransactionResult;
 
 /// An offset's memory overhead, excluding its metadata.
-pub const OFFSET_OVERHEAD_BYTES: usize = 160;
+pub(crate) const OFFSET_OVERHEAD_BYTES: usize = 160;
 const TOPIC_OVERHEAD_BYTES: usize = 120;
 
 /// The offsets of one group.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Offsets {
+pub(crate) struct Offsets {
     by_topic: BTreeMap<Text, BTreeMap<PartitionIndex, Known>>,
     pending_count: usize,
     bytes: usize,
@@ -55,7 +55,7 @@ impl Known {
 
 /// Since when an offset counts as unused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnusedSince {
+pub(crate) enum UnusedSince {
     Commit,
     Time(TimestampMs),
 }

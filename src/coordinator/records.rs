@@ -101,7 +101,7 @@ pub struct GroupMetadata {
     pub protocol: Option<Text>,
     pub leader: Option<Text>,
     /// When the group entered the state that the record describes; [`TimestampMs::NONE`] in records before Kafka 2.1.
-    pub state_since: TimestampMs,
+    pub(crate) state_since: TimestampMs,
     pub members: Vec<MemberMetadata>,
 }
 

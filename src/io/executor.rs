@@ -44,7 +44,8 @@ mod watchdog;
 
 pub(super) use dormancy::count_turn;
 pub use dormancy::is_dormant;
-pub use running::{Named, TaskName, named, named_as};
+pub use running::{Named, TaskName, named_as};
+pub(crate) use running::{named};
 pub(super) use timers::Timers;
 pub use timers::sleep;
 pub use timers::tick;
@@ -259,7 +260,7 @@ fn spawn_boxed<T: Send + 'static>(
 /// Work is measured as I/O operations and wakeups from other cores in a one-second window. An idle broker's
 /// housekeeping causes a few of them.
 #[derive(Debug)]
-pub struct HeartbeatPace {
+pub(crate) struct HeartbeatPace {
     runs_at_window_start: u64,
     window_start: Instant,
     busy_until: Instant,

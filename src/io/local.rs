@@ -279,7 +279,7 @@ impl Gate {
     }
 
     /// Returns how many times the gate was closed.
-    pub fn closings(&self) -> u64 {
+    pub(crate) fn closings(&self) -> u64 {
         self.closings.get()
     }
 

@@ -91,7 +91,7 @@ impl Pipe {
     }
 
     /// Returns the pipe to the pool. The caller must be sure that it is empty, and otherwise drop it.
-    pub fn put_back(self) {
+    pub(crate) fn put_back(self) {
         // Pipes are pooled only while at most half of the process's limit is open, so that other executors can still
         // open some.
         let are_spare = PIPES_OF_PROCESS.load(Ordering::Relaxed) <= PIPES_PER_PROCESS_MAX / 2;
@@ -131,6 +131,6 @@ impl Drop for Share {
 }
 
 /// Pipes of this executor that are open, idle ones included.
-pub fn open_pipes() -> usize {
+pub(crate) fn open_pipes() -> usize {
     PIPES_OF_EXECUTOR.get()
 }

@@ -123,7 +123,7 @@ fn check_memlock() -> Result<(), ProbeError> {
 ///
 /// # Errors
 /// The kernel has no io_uring, does not allow it, or lacks operations.
-pub fn check_ring() -> Result<(), ProbeError> {
+pub(crate) fn check_ring() -> Result<(), ProbeError> {
     working_ring().map(drop)
 }
 

@@ -55,9 +55,9 @@ pub(super) use call::Call;
 pub use cross_thread_waker::across_threads;
 pub(super) use driver::EpollDriver;
 pub(super) use files::Files;
-pub use memory::{StableBytes, StableBytesMut};
+pub(crate) use memory::{StableBytes, StableBytesMut};
 pub(super) use reactor::DiskQueue;
-pub use watch::Watch;
+pub(crate) use watch::{Watch};
 
 /// The most operations in flight. Further ones wait.
 const OPERATIONS_MAX: u32 = 256;
@@ -92,7 +92,7 @@ pub fn current() -> io::Result<Rc<Ring>> {
 }
 
 /// Returns the counters of this executor's ring, or zeros if it has none.
-pub fn usage() -> RingUsage {
+pub(crate) fn usage() -> RingUsage {
     CURRENT.with_borrow(|ring| ring.as_ref().map(|ring| ring.usage()).unwrap_or_default())
 }
 
@@ -102,7 +102,7 @@ pub fn wakeups() -> u64 {
 }
 
 /// Returns the total time that this executor has waited in its ring.
-pub fn waited() -> Duration {
+pub(crate) fn waited() -> Duration {
     CURRENT.with_borrow(|ring| {
         ring.as_ref()
             .map(|ring| ring.waited.get())
@@ -214,7 +214,7 @@ impl Ring {
     }
 
     /// Resolves after the next turn, by which time all currently runnable tasks have run.
-    pub async fn next_turn(&self) {
+    pub(crate) async fn next_turn(&self) {
         let turned = self.turned.notified();
         self.wake_driver();
         turned.await;

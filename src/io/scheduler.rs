@@ -203,7 +203,7 @@ impl Scheduler {
 
     /// Returns a scheduler that never waits and reads no clock. With `piece_bytes`, it behaves like a limited volume
     /// under continuous small commits.
-    pub fn fixed(piece_bytes: Option<usize>) -> Self {
+    pub(crate) fn fixed(piece_bytes: Option<usize>) -> Self {
         Self(Kind::Fixed(piece_bytes))
     }
 

@@ -24,7 +24,7 @@ static FAILED_ATTEMPTS: AtomicU64 = AtomicU64::new(0);
 static FILES_WANTED: Notify = Notify::const_new();
 
 /// Whether the call failed for lack of descriptors, memory or threads.
-pub fn is_shortage(error: &io::Error) -> bool {
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
     was_not_started(error)
         || is_out_of_files(error)
         || matches!(errno_of(error), Some(Errno::NOMEM | Errno::NOBUFS))

@@ -218,7 +218,7 @@ pub struct LinkStatus {
     pub lag: Option<u64>,
     pub bytes_per_second: u64,
     pub records_per_second: u64,
-    pub source_records_per_second: u64,
+    pub(crate) source_records_per_second: u64,
     /// `None` while the lag is unknown or does not shrink. 0 means caught up, and nothing is wrong.
     pub seconds_left: Option<u64>,
     pub stopped_partitions: usize,

@@ -32,23 +32,23 @@ pub struct FetchShape {
 
 /// When a fetch was sent, and whether it is measured.
 #[derive(Debug, Clone, Copy)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub since: Instant,
     pub counts: bool,
 }
 
 #[derive(Debug)]
 pub struct Response {
-    pub attempt: Attempt,
-    pub fetched: Fetched,
+    pub(crate) attempt: Attempt,
+    pub(crate) fetched: Fetched,
     /// Partitions that left the connection, with their retriable error codes.
     pub failed: Vec<(Cursor, i16)>,
     /// The lane's consecutive responses without records or errors.
-    pub empty_responses: u32,
+    pub(crate) empty_responses: u32,
 }
 
 #[derive(Debug)]
-pub struct Fetcher {
+pub(crate) struct Fetcher {
     client: Client,
     version: i16,
     request: BytesMut,

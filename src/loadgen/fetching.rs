@@ -26,7 +26,7 @@ pub struct Cursor {
 
 impl Cursor {
     /// Returns a cursor that follows the partition from `offset` on, without an end.
-    pub fn starting_at(partition: i32, offset: i64) -> Self {
+    pub(crate) fn starting_at(partition: i32, offset: i64) -> Self {
         Self {
             partition,
             first_offset: offset,
@@ -67,7 +67,7 @@ impl Cursor {
 }
 
 /// Encodes the header and body of a request for all cursors, in versions 4 to 12.
-pub fn put_fetch_request(
+pub(crate) fn put_fetch_request(
     buffer: &mut BytesMut,
     version: i16,
     correlation_id: i32,
@@ -120,7 +120,7 @@ pub fn put_fetch_request(
 
 /// The summary of a fetch response.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Fetched {
+pub(crate) struct Fetched {
     pub correlation_id: i32,
     pub throttle_ms: i32,
     /// Counts only complete batches. A batch that begins before the fetch offset counts in full.
@@ -134,7 +134,7 @@ pub struct Fetched {
 
 /// Parses a response frame (without its length) and advances the cursors. Calls `on_batch` with the partition and base
 /// offset of each complete batch.
-pub fn read_fetch_response(
+pub(crate) fn read_fetch_response(
     frame: &[u8],
     version: i16,
     cursors: &mut BTreeMap<i32, &mut Cursor>,

@@ -41,7 +41,7 @@ pub struct DiskLimit {
     pub write_iops: f64,
     /// The fastest short write.
     #[serde(rename = "burst_write_megabytes_per_second")]
-    pub burst_write: f64,
+    pub(crate) burst_write: f64,
     /// The rate that a node can sustain: `durable_write`, or the last third of that run if a burst ended during it.
     #[serde(rename = "sustained_write_megabytes_per_second")]
     pub sustained_write: f64,
@@ -49,7 +49,7 @@ pub struct DiskLimit {
     pub has_burst: bool,
     /// These two repeat `durable_write` and `read`, for programs that read the JSON of earlier releases.
     #[serde(rename = "huge_page_durable_write_megabytes_per_second")]
-    pub huge_page_durable_write: f64,
+    pub(crate) huge_page_durable_write: f64,
     #[serde(rename = "huge_page_read_megabytes_per_second")]
     pub huge_page_read: f64,
     /// Why the figures are unreliable; empty if they are reliable.
@@ -129,7 +129,7 @@ pub struct NetworkLimit {
 
 impl NetworkLimit {
     /// Returns `None` if the interface reports no credible speed.
-    pub fn of_link(link: &Link) -> Option<Self> {
+    pub(crate) fn of_link(link: &Link) -> Option<Self> {
         let rate = link.bytes_per_second()? / 1e6;
         Some(Self {
             source: NetworkSource::LinkSpeed,

@@ -58,7 +58,7 @@ impl Load {
     }
 
     /// Claims another request. Returns `None` if the run is over, and otherwise whether the request is measured.
-    pub fn next_request(&self) -> Option<bool> {
+    pub(crate) fn next_request(&self) -> Option<bool> {
         if self.is_over() {
             return None;
         }
@@ -83,7 +83,7 @@ impl Load {
     }
 
     /// Records the throttle time of a response.
-    pub fn note_throttle(&self, throttle_ms: i32) {
+    pub(crate) fn note_throttle(&self, throttle_ms: i32) {
         if throttle_ms > 0 {
             self.throttled.store(true, Ordering::Relaxed);
         }
@@ -99,7 +99,7 @@ impl Load {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub fn add_delivered(&self, bytes: u64) {
+    pub(crate) fn add_delivered(&self, bytes: u64) {
         self.delivered_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -108,21 +108,21 @@ impl Load {
     }
 
     /// Counts batches or partition fetches that have to be repeated, except during the warm-up.
-    pub fn add_retries(&self, retries: u64) {
+    pub(crate) fn add_retries(&self, retries: u64) {
         if self.measuring.load(Ordering::Relaxed) {
             self.retries.fetch_add(retries, Ordering::Relaxed);
         }
     }
 
     /// Counts a broken connection, except during the warm-up.
-    pub fn add_lost_connection(&self) {
+    pub(crate) fn add_lost_connection(&self) {
         if self.measuring.load(Ordering::Relaxed) {
             self.lost_connections.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Whether a worker has failed, so that the others need not finish their retries.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
 
@@ -142,7 +142,7 @@ pub struct Outcome<R> {
     pub records: u64,
     pub bytes: u64,
     pub retries: u64,
-    pub lost_connections: u64,
+    pub(crate) lost_connections: u64,
     pub usage: Usage,
 }
 
@@ -168,7 +168,7 @@ impl<R> Outcome<R> {
 
 /// Runs `work` for each worker on a thread of its own until all have ended. The first failure
 /// stops the others.
-pub fn drive<W, R>(
+pub(crate) fn drive<W, R>(
     workers: Vec<W>,
     goal: &Goal,
     broker: Option<u32>,

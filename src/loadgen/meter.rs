@@ -9,11 +9,11 @@ use serde::Serialize;
 use super::resources::{Counters, Resources};
 
 /// What the kernel calls USER_HZ: the unit of all times in `/proc`, fixed on Linux.
-pub const TICKS_PER_SECOND: f64 = 100.0;
+pub(crate) const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The counters at the start of a measurement.
 #[derive(Debug)]
-pub struct Meter {
+pub(crate) struct Meter {
     broker: Option<u32>,
     started: Instant,
     client_seconds: f64,
@@ -27,10 +27,10 @@ pub struct Meter {
 pub struct Usage {
     pub seconds: f64,
     /// User and system time of this process, all threads.
-    pub client_cpu_seconds: f64,
+    pub(crate) client_cpu_seconds: f64,
     pub broker: Option<BrokerUsage>,
     /// Other programs' fraction of all cores' time. Above 0.1, the figures are unreliable.
-    pub foreign_cpu_share: f64,
+    pub(crate) foreign_cpu_share: f64,
     /// The hypervisor's steal time as a fraction of all cores' time. Above 0.01, the figures are unreliable.
     pub steal_share: f64,
     pub resources: Resources,
@@ -40,8 +40,8 @@ pub struct Usage {
 pub struct BrokerUsage {
     pub pid: u32,
     pub cpu_seconds: f64,
-    pub resident_bytes: u64,
-    pub resident_peak_bytes: u64,
+    pub(crate) resident_bytes: u64,
+    pub(crate) resident_peak_bytes: u64,
 }
 
 impl Meter {
@@ -130,7 +130,7 @@ impl Machine {
 }
 
 /// User and system time of all threads of a process so far.
-pub fn process_cpu_seconds(pid: u32) -> Option<f64> {
+pub(crate) fn process_cpu_seconds(pid: u32) -> Option<f64> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 

@@ -139,12 +139,12 @@ pub struct Prepared {
     pub topic: TopicInfo,
     pub senders: Vec<Sender>,
     pub goal: Goal,
-    pub shape: RequestShape,
+    pub(crate) shape: RequestShape,
 }
 
 impl Prepared {
     /// For the progress line.
-    pub fn bytes_expected(&self) -> Option<u64> {
+    pub(crate) fn bytes_expected(&self) -> Option<u64> {
         let requests = self.goal.requests?;
         Some(requests.saturating_mul(self.shape.bytes))
     }
@@ -152,7 +152,7 @@ impl Prepared {
 
 /// The size of a request; with keys, the rounded means.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestShape {
+pub(crate) struct RequestShape {
     records: u64,
     bytes: u64,
     batches: u64,

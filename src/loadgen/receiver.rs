@@ -50,7 +50,7 @@ impl Receiver {
     }
 
     /// Whether a fetch is outstanding or waits for its retry.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         !self.unrouted.is_empty() || self.router.connections().any(Fetcher::is_busy)
     }
 

@@ -46,11 +46,11 @@ impl Report {
         self.json.insert(key.to_owned(), value.into());
     }
 
-    pub fn add_number(&mut self, label: &str, key: &str, value: f64, decimals: usize) {
+    pub(crate) fn add_number(&mut self, label: &str, key: &str, value: f64, decimals: usize) {
         self.add(label, format!("{value:.decimals$}"), key, value);
     }
 
-    pub fn add_share(&mut self, label: &str, key: &str, share: f64) {
+    pub(crate) fn add_share(&mut self, label: &str, key: &str, share: f64) {
         self.add(label, format!("{:.1} %", share * 100.0), key, share);
     }
 
@@ -72,7 +72,7 @@ impl Report {
     }
 
     /// A row of any number of columns, for the table only.
-    pub fn show_cells(&mut self, cells: impl Into<Vec<String>>) {
+    pub(crate) fn show_cells(&mut self, cells: impl Into<Vec<String>>) {
         self.rows.push(cells.into());
     }
 
@@ -140,7 +140,7 @@ impl Report {
     }
 
     /// Adds the records, the bytes and their resource cost. Units are decimal: MB are 10^6 bytes.
-    pub fn add_throughput(&mut self, records: u64, bytes: u64, usage: &Usage) {
+    pub(crate) fn add_throughput(&mut self, records: u64, bytes: u64, usage: &Usage) {
         let seconds = usage.seconds.max(1e-9);
         let gigabytes = bytes as f64 / 1e9;
         let per_gigabyte = |cpu: f64| {
@@ -192,7 +192,7 @@ impl Report {
     }
 
     /// Adds the errors that the run recovered from.
-    pub fn add_retries(&mut self, retries: u64, lost: u64) {
+    pub(crate) fn add_retries(&mut self, retries: u64, lost: u64) {
         self.add("retries", retries.to_string(), "retries", retries);
         self.add(
             "lost connections",
@@ -202,13 +202,13 @@ impl Report {
         );
     }
 
-    pub fn add_bottleneck(&mut self, bottleneck: &Bottleneck) {
+    pub(crate) fn add_bottleneck(&mut self, bottleneck: &Bottleneck) {
         let value = serde_json::to_value(bottleneck).unwrap_or(Value::Null);
         self.add("bottleneck", bottleneck.text.clone(), "bottleneck", value);
     }
 
     /// Adds the percentiles of a histogram of nanoseconds, in milliseconds.
-    pub fn add_latency(&mut self, label: &str, key: &str, histogram: &Histogram<u64>) {
+    pub(crate) fn add_latency(&mut self, label: &str, key: &str, histogram: &Histogram<u64>) {
         let mut value = json!({
             "max": histogram.max() as f64 / 1e6,
             "mean": histogram.mean() / 1e6,

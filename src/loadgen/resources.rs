@@ -43,15 +43,15 @@ pub struct Thread {
 pub struct Resources {
     /// By core number.
     pub core_busy_shares: BTreeMap<usize, f64>,
-    pub busiest_broker_thread: Option<ThreadUse>,
+    pub(crate) busiest_broker_thread: Option<ThreadUse>,
     /// The busiest of the load generator's threads.
-    pub client_thread_busy_share: f64,
+    pub(crate) client_thread_busy_share: f64,
     /// A disk with several queues may have spare capacity even if it is always busy.
-    pub busiest_disk: Option<DiskUse>,
+    pub(crate) busiest_disk: Option<DiskUse>,
 }
 
 #[derive(Debug, Clone, Serialize, PartialEq)]
-pub struct ThreadUse {
+pub(crate) struct ThreadUse {
     pub name: String,
     /// The core on which the thread last ran.
     pub core: i32,
@@ -59,7 +59,7 @@ pub struct ThreadUse {
 }
 
 #[derive(Debug, Clone, Serialize, PartialEq)]
-pub struct DiskUse {
+pub(crate) struct DiskUse {
     pub name: String,
     pub busy_share: f64,
 }
@@ -168,7 +168,7 @@ pub struct Bottleneck {
 
 impl Bottleneck {
     /// A run that sustained its target rate has no bottleneck.
-    pub fn of_sustained_rate() -> Self {
+    pub(crate) fn of_sustained_rate() -> Self {
         Self::none("none: the rate was kept")
     }
 

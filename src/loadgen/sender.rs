@@ -27,7 +27,7 @@ const SPIN_BEFORE_SEND: Duration = Duration::from_micros(100);
 
 /// The send schedule: one request every `interval`, starting at `offset`.
 #[derive(Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     pub interval: Duration,
     pub offset: Duration,
 }
@@ -35,14 +35,14 @@ pub struct Schedule {
 /// One producer.
 #[derive(Debug)]
 pub struct Sender {
-    pub router: Router<Pipeline>,
+    pub(crate) router: Router<Pipeline>,
     pub workload: Arc<Workload>,
-    pub selector: RequestSelector,
-    pub in_flight_max: usize,
-    pub request_records: u64,
-    pub send_schedule: Option<Schedule>,
+    pub(crate) selector: RequestSelector,
+    pub(crate) in_flight_max: usize,
+    pub(crate) request_records: u64,
+    pub(crate) send_schedule: Option<Schedule>,
     /// Receives each batch's offset, if consumers are waiting for the batches.
-    pub flights: Option<Arc<BatchTracker>>,
+    pub(crate) flights: Option<Arc<BatchTracker>>,
 }
 
 /// A worker's latencies in nanoseconds, measured from the send time or, with a schedule, the scheduled time.

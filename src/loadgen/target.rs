@@ -22,7 +22,7 @@ use ringmain_command::{Failure, is_watched, tell};
 #[derive(Debug)]
 pub struct Target {
     pub topic: String,
-    pub retry_time: Duration,
+    pub(crate) retry_time: Duration,
     pub connector: Connector,
     /// The bootstrap addresses and all brokers known at startup.
     brokers: Vec<String>,
@@ -77,7 +77,7 @@ impl Target {
     }
 
     /// The topic's current metadata.
-    pub fn look_up(&self, connector: &Connector) -> Result<(Cluster, TopicInfo), ClientError> {
+    pub(crate) fn look_up(&self, connector: &Connector) -> Result<(Cluster, TopicInfo), ClientError> {
         let mut cluster = self.connect_any(connector)?;
         let topic = cluster.find_topic(&self.topic)?.ok_or_else(|| {
             let what = format!("cannot use topic `{}`", self.topic);
@@ -87,7 +87,7 @@ impl Target {
     }
 
     /// Like [`Self::look_up`], but fails if a partition has no leader.
-    pub fn look_up_leaders(&self) -> Result<(Cluster, TopicInfo), ClientError> {
+    pub(crate) fn look_up_leaders(&self) -> Result<(Cluster, TopicInfo), ClientError> {
         let (cluster, topic) = self.look_up(&self.connector)?;
         match topic.partitions.iter().find(|it| it.leader.is_none()) {
             Some(partition) => Err(self.no_leader(partition.index)),
@@ -137,7 +137,7 @@ impl Target {
     }
 
     /// Fails once the retry time has passed since `failed_at`.
-    pub fn check_retry_time(&self, failed_at: Instant, cause: &impl Display) -> Result<(), String> {
+    pub(crate) fn check_retry_time(&self, failed_at: Instant, cause: &impl Display) -> Result<(), String> {
         if failed_at.elapsed() < self.retry_time {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl Target {
         )
     }
 
-    pub fn no_leader(&self, partition: i32) -> ClientError {
+    pub(crate) fn no_leader(&self, partition: i32) -> ClientError {
         ClientError::no_leader(&self.topic, partition)
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The label of a sum over names that are not shown. No topic can have this name.
-pub const OTHER: &str = "(other)";
+pub(crate) const OTHER: &str = "(other)";
 
 /// The visible names of one resource type.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ impl Audience {
     };
 
     /// Whether the reader may see text that could contain any name, such as a warning or the labels that clients push.
-    pub fn sees_all_names(&self) -> bool {
+    pub(crate) fn sees_all_names(&self) -> bool {
         let kinds = [&self.topics, &self.groups, &self.transactional_ids];
         self.sees_cluster && kinds.into_iter().all(Names::is_all)
     }

@@ -38,7 +38,7 @@ pub(super) struct Histogram {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistogramSnapshot {
     pub buckets: [u64; BUCKETS],
-    pub sum_us: u64,
+    pub(crate) sum_us: u64,
 }
 
 impl Histogram {

@@ -23,7 +23,7 @@ use ringmain_config::observability::LogFormat;
 pub use output::{defer, flush, start_thread};
 
 /// The environment variable with the log filter, in `tracing` syntax: `debug`, or `info,ringmain::storage=trace`.
-pub const LEVEL_VARIABLE: &str = "RINGMAIN_LOG";
+pub(crate) const LEVEL_VARIABLE: &str = "RINGMAIN_LOG";
 
 const LEVEL_DEFAULT: &str = "info";
 

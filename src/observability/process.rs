@@ -7,7 +7,7 @@ const TICKS_PER_S: f64 = 100.0;
 
 /// A field is `None` if the kernel does not report it.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct ProcessUsage {
+pub(crate) struct ProcessUsage {
     pub resident_bytes: Option<u64>,
     pub open_files: Option<u64>,
     /// User and system time since the start, in seconds.

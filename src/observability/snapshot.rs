@@ -39,7 +39,7 @@ impl ShardSnapshot {
         self.backlog_by_dir.iter().map(|(_, it)| of(it)).sum()
     }
 
-    pub fn missing_offsets(&self) -> u64 {
+    pub(crate) fn missing_offsets(&self) -> u64 {
         let gaps = self.partitions.with_losses().flat_map(|it| &it.gaps);
         gaps.map(|it| it.end.abs_diff(it.start)).sum()
     }

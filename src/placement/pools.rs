@@ -168,7 +168,7 @@ impl CoreLayout {
     }
 
     /// Whether one of `disk` is a shard that the partition may run on.
-    pub fn fits_disk(
+    pub(crate) fn fits_disk(
         &self,
         topic: &TopicImage,
         partition: PartitionIndex,
@@ -188,7 +188,7 @@ impl CoreLayout {
         pool.map_or(&self.ordinary, |index| &self.pools[index].shards)
     }
 
-    pub fn pool_of_topic(&self, topic: &TopicImage) -> PoolIndex {
+    pub(crate) fn pool_of_topic(&self, topic: &TopicImage) -> PoolIndex {
         let name = pool_of_topic(&topic.overrides)?;
         self.pools.iter().position(|pool| pool.name == name)
     }
@@ -237,7 +237,7 @@ impl CoreLayout {
             .unwrap_or(shard)
     }
 
-    pub fn hosts_packed_cores(&self, shard: ShardId) -> bool {
+    pub(crate) fn hosts_packed_cores(&self, shard: ShardId) -> bool {
         self.hosts.values().any(|it| *it == shard)
     }
 

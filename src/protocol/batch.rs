@@ -31,7 +31,7 @@ const LENGTH_AT: usize = 8;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 /// The first byte that the CRC covers.
-pub const CHECKED_FROM: usize = 21;
+pub(crate) const CHECKED_FROM: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 /// The only batch format that is written today.
 pub const MAGIC: i8 = 2;
@@ -203,7 +203,7 @@ impl BatchHeader {
     }
 
     /// `found` is the checksum from [`CHECKED_FROM`] on.
-    pub fn check_crc(&self, found: u32) -> Result<(), BatchError> {
+    pub(crate) fn check_crc(&self, found: u32) -> Result<(), BatchError> {
         let stored = self.crc;
         match found == stored {
             true => Ok(()),

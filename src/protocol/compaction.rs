@@ -35,7 +35,7 @@ pub enum Remains {
 pub const RECORDS_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX;
 
 /// Records per call of `wanted`.
-pub const RECORDS_AT_A_TIME: usize = 256;
+pub(crate) const RECORDS_AT_A_TIME: usize = 256;
 
 /// Removes the records that `wanted` rejects, and expired tombstones. `wanted` gets a chunk of records, and returns a
 /// flag for each. If no record remains and `is_needed`, the header is retained. The batch's CRC must be valid.

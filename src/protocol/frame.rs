@@ -69,7 +69,7 @@ impl ResponseFrame {
     }
 
     /// Returns the start of a frame whose remaining `external_bytes` bytes are sent separately.
-    pub fn finish_with(mut self, external_bytes: usize) -> Bytes {
+    pub(crate) fn finish_with(mut self, external_bytes: usize) -> Bytes {
         patch_length(&mut self.buffer, external_bytes);
         self.buffer.freeze()
     }

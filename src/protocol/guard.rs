@@ -31,7 +31,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    pub fn is_in(&self, version: i16) -> bool {
+    pub(crate) fn is_in(&self, version: i16) -> bool {
         (self.from..=self.to).contains(&version)
     }
 }

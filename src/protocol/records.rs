@@ -276,7 +276,7 @@ fn unreadable(error: io::Error) -> RecordsError {
 ///
 /// # Errors
 /// [`RecordsError::TooLarge`] if the result exceeds `bytes_max`.
-pub fn recompress_sized(
+pub(crate) fn recompress_sized(
     batch: &[u8],
     compression: Compression,
     level: Option<i32>,

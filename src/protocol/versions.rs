@@ -13,7 +13,7 @@ use super::unregister_controller;
 pub struct ApiRange {
     pub key: ApiKey,
     /// The lowest version advertised to clients.
-    pub advertised_min: i16,
+    pub(crate) advertised_min: i16,
     /// The lowest version served. Produce is advertised from 0 although 0 to 2 are rejected, because librdkafka before
     /// 2.11 otherwise assumes that the broker lacks compression (KAFKA-18659).
     pub served_min: i16,
@@ -145,7 +145,7 @@ pub const SHARE_VERSION: FeatureRange = FeatureRange {
 
 /// Kafka 4.4-IV2, from which tools take a cluster's version. It is reported, not stored, and has this level only:
 /// Ringmain's own formats have their levels in `base::versions`.
-pub const METADATA_VERSION: FeatureRange = FeatureRange {
+pub(crate) const METADATA_VERSION: FeatureRange = FeatureRange {
     name: "metadata.version",
     max: 33,
 };
@@ -183,7 +183,7 @@ impl ApiRange {
 
 /// Whether the request header carries tagged fields (header version 2). ControlledShutdown version 0, the only request
 /// with header version 0, is no longer a broker API.
-pub fn request_header_is_flexible(api_key: i16, version: i16) -> bool {
+pub(crate) fn request_header_is_flexible(api_key: i16, version: i16) -> bool {
     ApiKey::try_from(api_key).map_or_else(
         |_| is_newer(api_key),
         |key| key.request_header_version(version) >= 2,

@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
     }
 
     /// UNSIGNED_VARINT: seven bits a byte, least significant first, at most five bytes.
-    pub fn read_unsigned_varint(&mut self) -> Result<u32, WireError> {
+    pub(crate) fn read_unsigned_varint(&mut self) -> Result<u32, WireError> {
         let start = self.at;
         let mut value = 0_u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
     }
 
     /// VARLONG: zigzag, at most ten bytes.
-    pub fn read_varlong(&mut self) -> Result<i64, WireError> {
+    pub(crate) fn read_varlong(&mut self) -> Result<i64, WireError> {
         let start = self.at;
         let mut value = 0_u64;
         for shift in (0..70).step_by(7) {
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     /// VARINT: zigzag, at most five bytes.
-    pub fn read_varint(&mut self) -> Result<i32, WireError> {
+    pub(crate) fn read_varint(&mut self) -> Result<i32, WireError> {
         let value = self.read_unsigned_varint()?;
         Ok((value >> 1) as i32 ^ -((value & 1) as i32))
     }
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
 
     /// The count of an array whose elements take `element_bytes_min` bytes or more each; `None` is
     /// null. A count that the remaining bytes cannot hold is an error, so it is safe to reserve.
-    pub fn read_nullable_count(
+    pub(crate) fn read_nullable_count(
         &mut self,
         flexible: bool,
         element_bytes_min: usize,

@@ -23,7 +23,7 @@ pub(crate) struct Content {
     pub format: Format,
     pub text: Box<str>,
     pub references: Box<[Reference]>,
-    pub contract: Contract,
+    pub(crate) contract: Contract,
 }
 
 impl Content {
@@ -40,7 +40,7 @@ impl Content {
     }
 
     /// The members that records and responses have in common.
-    pub fn to_json(&self) -> Map<String, Value> {
+    pub(crate) fn to_json(&self) -> Map<String, Value> {
         let mut members = Map::new();
         let mut put = |name: &str, value| members.insert(name.to_owned(), value);
         put("schemaType", self.format.name().into());

@@ -48,7 +48,7 @@ impl Author {
 pub(crate) struct Record {
     pub key: Vec<u8>,
     pub value: Option<Vec<u8>>,
-    pub author: Author,
+    pub(crate) author: Author,
 }
 
 /// A key's meaning, independent of its JSON spelling. Subjects are normalized, and the empty subject is the default
@@ -207,12 +207,12 @@ impl Record {
     }
 
     /// Without a GUID, the id can never be imported again.
-    pub fn retired(context: &str, id: i32, guid: Option<Uuid>) -> Self {
+    pub(crate) fn retired(context: &str, id: i32, guid: Option<Uuid>) -> Self {
         let value = json!({"guid": guid.map(|it| it.to_string())});
         Self::new(&Key::Retired(context.to_owned(), id), &value)
     }
 
-    pub fn skipped_ids(count: i32) -> Self {
+    pub(crate) fn skipped_ids(count: i32) -> Self {
         Self::new(&Key::SkippedIds, &json!({"count": count}))
     }
 

@@ -56,15 +56,15 @@ impl Level {
         found.map(Self)
     }
 
-    pub fn is_backward(self) -> bool {
+    pub(crate) fn is_backward(self) -> bool {
         self.0.starts_with("BACKWARD") || self.0.starts_with("FULL")
     }
 
-    pub fn is_forward(self) -> bool {
+    pub(crate) fn is_forward(self) -> bool {
         self.0.starts_with("FORWARD") || self.0.starts_with("FULL")
     }
 
-    pub fn is_transitive(self) -> bool {
+    pub(crate) fn is_transitive(self) -> bool {
         self.0.ends_with("TRANSITIVE")
     }
 }
@@ -75,7 +75,7 @@ pub(crate) struct Config(Map<String, Value>);
 
 impl Config {
     /// Omits invalid members.
-    pub fn of_stored(stored: &Map<String, Value>) -> Self {
+    pub(crate) fn of_stored(stored: &Map<String, Value>) -> Self {
         let members = MEMBERS.iter().filter_map(|(name, kind)| {
             let value = stored.get(*name)?;
             Some(((*name).to_owned(), checked(name, *kind, value).ok()?))
@@ -84,7 +84,7 @@ impl Config {
     }
 
     /// A member that is `null` is unset.
-    pub fn updated(mut self, request: &Map<String, Value>) -> Result<Self, RegistryError> {
+    pub(crate) fn updated(mut self, request: &Map<String, Value>) -> Result<Self, RegistryError> {
         for (name, kind) in MEMBERS {
             match request.get(if name == LEVEL {
                 LEVEL_IN_UPDATES
@@ -100,7 +100,7 @@ impl Config {
     }
 
     /// Fills in unset members from a wider scope.
-    pub fn inherit(&mut self, wider: &Self) {
+    pub(crate) fn inherit(&mut self, wider: &Self) {
         for (name, value) in wider.0.iter().filter(|it| it.0 != "alias") {
             self.0.entry(name).or_insert_with(|| value.clone());
         }
@@ -111,7 +111,7 @@ impl Config {
         level.unwrap_or(Level(LEVELS[0]))
     }
 
-    pub fn alias(&self) -> Option<&str> {
+    pub(crate) fn alias(&self) -> Option<&str> {
         self.text("alias")
     }
 
@@ -120,20 +120,20 @@ impl Config {
         self.text("compatibilityGroup")
     }
 
-    pub fn is_lenient(&self) -> bool {
+    pub(crate) fn is_lenient(&self) -> bool {
         self.text("compatibilityPolicy") == Some("LENIENT")
     }
 
-    pub fn normalizes(&self) -> bool {
+    pub(crate) fn normalizes(&self) -> bool {
         self.0.get("normalize") == Some(&Value::Bool(true))
     }
 
-    pub fn validates_new_schemas(&self) -> bool {
+    pub(crate) fn validates_new_schemas(&self) -> bool {
         self.0.get("validateNewSchemas") != Some(&Value::Bool(false))
     }
 
     /// Layers the config's defaults, then `own`, then the config's overrides.
-    pub fn applied_to(&self, own: Contract) -> Contract {
+    pub(crate) fn applied_to(&self, own: Contract) -> Contract {
         let contract = |metadata, rule_set| Contract {
             metadata: self
                 .0
@@ -154,14 +154,14 @@ impl Config {
     }
 
     /// The GET response. `level` is the effective level.
-    pub fn to_json(&self, level: Level) -> Value {
+    pub(crate) fn to_json(&self, level: Level) -> Value {
         let mut members = self.0.clone();
         members.insert(LEVEL.to_owned(), level.0.into());
         members.into()
     }
 
     /// The PUT response.
-    pub fn to_update_json(&self) -> Value {
+    pub(crate) fn to_update_json(&self) -> Value {
         let mut members = self.0.clone();
         if let Some(level) = members.remove(LEVEL) {
             members.insert(LEVEL_IN_UPDATES.to_owned(), level);
@@ -233,7 +233,7 @@ impl Mode {
         }
     }
 
-    pub fn of_name(name: &str) -> Result<Self, RegistryError> {
+    pub(crate) fn of_name(name: &str) -> Result<Self, RegistryError> {
         let mut modes = Self::ALL.into_iter();
         let found = modes.find(|it| it.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| {

@@ -11,15 +11,15 @@ pub const IMPORTS_MAX: usize = 1_000;
 /// The length of a chain of references.
 pub const REFERENCE_DEPTH_MAX: usize = 100;
 /// Nesting in a schema's text, in a comparison and in a record. It fits a stack of 2 MiB in an unoptimised build.
-pub const DEPTH_MAX: usize = 200;
+pub(crate) const DEPTH_MAX: usize = 200;
 /// The steps of all comparisons for one request.
-pub const COMPARISON_STEPS_MAX: usize = 2_000_000;
+pub(crate) const COMPARISON_STEPS_MAX: usize = 2_000_000;
 /// A comparison stops when it has found this many.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 /// The size of a decoded record's JSON.
 pub const DECODED_BYTES_MAX: usize = 16 << 20;
 /// The digits of an Avro decimal. Converting them takes quadratic time.
-pub const DECIMAL_DIGITS_MAX: usize = 2_000;
+pub(crate) const DECIMAL_DIGITS_MAX: usize = 2_000;
 
 /// What is left of [`COMPARISON_STEPS_MAX`]. A step is work of constant size, such as looking at one field.
 #[derive(Debug)]

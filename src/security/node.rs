@@ -200,7 +200,7 @@ impl NodeSecurity {
     }
 
     /// Whether the configuration asks for anything that [`Self::default`] lacks.
-    pub fn is_needed_by(config: &BrokerConfig) -> bool {
+    pub(crate) fn is_needed_by(config: &BrokerConfig) -> bool {
         let is_secured =
             |name: &str| security_protocol(&config.settings, name) != SecurityProtocol::Plaintext;
         !matches!(Authorizer::from_settings(&config.settings), Ok(None))

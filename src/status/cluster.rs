@@ -34,7 +34,7 @@ pub struct ClusterStatus {
     #[serde(default)]
     pub short_internal_topics: Vec<Shortfall>,
     pub cordoned_brokers: Vec<i32>,
-    pub reassigning_partitions: Vec<String>,
+    pub(crate) reassigning_partitions: Vec<String>,
     /// This node's replicas that are outside their ISR.
     pub own_replicas_out_of_sync: Vec<String>,
     /// The followers that are behind in partitions that this node leads, the furthest first.
@@ -268,7 +268,7 @@ impl ClusterStatus {
         self.brokers.iter().filter(move |it| it.state == state)
     }
 
-    pub fn fenced_controllers(&self) -> impl Iterator<Item = &BrokerStatus> {
+    pub(crate) fn fenced_controllers(&self) -> impl Iterator<Item = &BrokerStatus> {
         let controllers = self.dedicated_controllers.iter();
         controllers.filter(|it| it.state == BrokerState::Fenced)
     }

@@ -9,7 +9,7 @@ use ringmain_base::compact::SortCompact;
 pub const KIND: &str = "missing_records";
 
 /// Commands in the text are enclosed in backticks.
-pub const ACTION: &str = "The node copies them from any replica that has them; start any that is down. \
+pub(crate) const ACTION: &str = "The node copies them from any replica that has them; start any that is down. \
     Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
     Its `--from` takes records from a backup, or from replicas that are damaged elsewhere. \
     If it finds nothing, `ringmain log verify DATA_DIR` names the damaged file. \
@@ -24,7 +24,7 @@ pub struct MissingRecords {
     pub first_offset: i64,
     pub last_offset: i64,
     /// If true, the segment exists, and only some of these offsets may be unreadable.
-    pub is_damaged: bool,
+    pub(crate) is_damaged: bool,
 }
 
 impl MissingRecords {

@@ -42,7 +42,7 @@ pub fn pool_of(pools: &[PoolStatus], core: usize) -> Option<String> {
 }
 
 /// The pools in effect, and the warnings: all, or those about one topic.
-pub fn pools(state: &AdminState, topic: Option<&str>) -> (Vec<PoolStatus>, Vec<Warning>) {
+pub(crate) fn pools(state: &AdminState, topic: Option<&str>) -> (Vec<PoolStatus>, Vec<Warning>) {
     let Some(config) = state.config().filter(|it| it.cluster.has_broker_role) else {
         return Default::default();
     };

@@ -18,7 +18,7 @@ use bytes::{Buf, BufMut};
 use ringmain_base::{Offset, ProducerId};
 
 const VERSION: i16 = 0;
-pub const ABORTED_BYTES: usize = 34;
+pub(crate) const ABORTED_BYTES: usize = 34;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {

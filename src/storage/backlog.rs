@@ -83,9 +83,9 @@ pub struct BacklogSetup {
     pub bytes_max: u64,
     pub file_bytes: u64,
     /// How long a file may hold expired records before its other records are written back regardless of load.
-    pub expired_ms_max: i64,
+    pub(crate) expired_ms_max: i64,
     /// Raises the data directory's format, so that releases without backlog support refuse it. Blocks.
-    pub raise_format: fn(&Path) -> io::Result<()>,
+    pub(crate) raise_format: fn(&Path) -> io::Result<()>,
 }
 
 impl BacklogSetup {
@@ -346,12 +346,12 @@ impl Backlog {
 
     /// Takes over the caller's reference to a file that gets no more commit groups, and holds it until the file is
     /// sealed.
-    pub fn finish_file(&self, file: Arc<BacklogFile>) {
+    pub(crate) fn finish_file(&self, file: Arc<BacklogFile>) {
         self.state().unsealed.push(file);
     }
 
     /// The caller must hold a reference to the file.
-    pub fn new_span(&self, file: &Arc<BacklogFile>, start: u32, end: u32) -> Span {
+    pub(crate) fn new_span(&self, file: &Arc<BacklogFile>, start: u32, end: u32) -> Span {
         file.add_user();
         self.spans.fetch_add(1, Ordering::Relaxed);
         file.span_count.fetch_add(1, Ordering::Relaxed);
@@ -372,7 +372,7 @@ impl Backlog {
     }
 
     /// Releases the parts of `spans` beyond `kept_bytes` of their segment. The log has taken over the parts below.
-    pub fn release_beyond(&self, spans: Vec<Span>, kept_bytes: u32) {
+    pub(crate) fn release_beyond(&self, spans: Vec<Span>, kept_bytes: u32) {
         for span in spans {
             if span.start >= kept_bytes {
                 self.release([span], Release::Expired);
@@ -383,7 +383,7 @@ impl Backlog {
     }
 
     /// Records that some runs of the file no longer belong to any span.
-    pub fn note_unneeded(&self, file: &Arc<BacklogFile>, why: Release) {
+    pub(crate) fn note_unneeded(&self, file: &Arc<BacklogFile>, why: Release) {
         match why {
             Release::Deleted => drop(self.due_through.fetch_max(file.number, Ordering::Relaxed)),
             // A run that was written back counts as expired, because a later deletion would not find its copy in this
@@ -404,7 +404,7 @@ impl Backlog {
     }
 
     /// The number of the oldest file that has users, and that write-back can free.
-    pub fn oldest_in_use(&self) -> Option<u64> {
+    pub(crate) fn oldest_in_use(&self) -> Option<u64> {
         let state = self.state();
         let mut in_use = state.in_use.iter().copied();
         in_use.find(|it| {
@@ -427,7 +427,7 @@ impl Backlog {
         oldest.is_some_and(|it| it <= self.due_through()) || self.state().expired_bytes > 0
     }
 
-    pub fn due_through(&self) -> u64 {
+    pub(crate) fn due_through(&self) -> u64 {
         self.due_through.load(Ordering::Relaxed)
     }
 

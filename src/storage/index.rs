@@ -116,7 +116,7 @@ impl SegmentIndex {
     }
 
     /// Adds the greatest timestamp so far to the time index, as rolling and closing do.
-    pub fn note_time(&mut self) {
+    pub(crate) fn note_time(&mut self) {
         let Some((timestamp, offset)) = self.max_timestamp else {
             return;
         };
@@ -154,17 +154,17 @@ impl SegmentIndex {
         self.max_timestamp
     }
 
-    pub fn first_timestamp(&self) -> Option<TimestampMs> {
+    pub(crate) fn first_timestamp(&self) -> Option<TimestampMs> {
         self.first_timestamp
     }
 
     /// Set when a segment is loaded without a scan of its first batch.
-    pub fn set_first_timestamp(&mut self, timestamp: TimestampMs) {
+    pub(crate) fn set_first_timestamp(&mut self, timestamp: TimestampMs) {
         self.first_timestamp = Some(timestamp);
     }
 
     /// The position of the last entry's batch. A scan that extends the index begins there.
-    pub fn last_position(&self) -> u64 {
+    pub(crate) fn last_position(&self) -> u64 {
         self.offsets.last().map_or(0, |entry| entry.position as u64)
     }
 
@@ -213,7 +213,7 @@ impl SegmentIndex {
 
     /// Removes the last entry and restores the state from just before its batch was indexed, so that a scan from that
     /// batch adds the entry again. Returns the batch's position.
-    pub fn rewind_to_last_entry(&mut self, interval_bytes: u64) -> u64 {
+    pub(crate) fn rewind_to_last_entry(&mut self, interval_bytes: u64) -> u64 {
         let Some(entry) = self.offsets.pop() else {
             self.times.clear();
             self.max_timestamp = None;
@@ -238,7 +238,7 @@ impl SegmentIndex {
     }
 
     /// The `.index` file's bytes, for batches that begin below `position_end`.
-    pub fn encode_offsets(&self, position_end: u64) -> Vec<u8> {
+    pub(crate) fn encode_offsets(&self, position_end: u64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY_BYTES);
         for entry in &self.offsets {
             if entry.position as u64 >= position_end {
@@ -251,7 +251,7 @@ impl SegmentIndex {
     }
 
     /// The `.timeindex` file's bytes, for batches whose last offset is below `offset_end`.
-    pub fn encode_times(&self, offset_end: Offset) -> Vec<u8> {
+    pub(crate) fn encode_times(&self, offset_end: Offset) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.times.len() * TIME_ENTRY_BYTES);
         for entry in &self.times {
             if self.base.plus(i64::from(entry.relative)) >= offset_end {

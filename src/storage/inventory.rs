@@ -101,7 +101,7 @@ impl InventoryEntry {
     }
 
     /// Converts a partition's entry to an empty reference, which says that a segment exists but not what it holds.
-    pub fn to_reference(self) -> Option<Entry> {
+    pub(crate) fn to_reference(self) -> Option<Entry> {
         let RequiredFile::Log(log) = self.file else {
             return None;
         };

@@ -11,12 +11,12 @@
 pub mod aborted;
 pub mod backlog;
 pub mod batch_view;
-pub mod budget;
+mod budget;
 pub mod changed;
 pub mod checkpoint;
 pub mod commit;
 pub mod core_folders;
-pub mod derived;
+mod derived;
 pub mod dir_moves;
 pub mod dropped;
 pub mod error;
@@ -31,7 +31,7 @@ pub mod names;
 pub mod partition_files;
 pub mod salvage;
 pub mod segment_files;
-pub mod tail;
+mod tail;
 pub mod trial;
 pub mod truncation;
 
@@ -44,8 +44,4 @@ pub use commit::spill::{SPILL_FILE, read_spill_file};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
 pub use log::AgeCheck;
-pub use log::{
-    AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES, Log,
-    LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, RecoveryReport,
-    Replacement, Retention, TimestampedOffset,
-};
+pub use log::{AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES, Log, LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, Replacement, Retention, TimestampedOffset};

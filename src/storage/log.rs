@@ -39,7 +39,7 @@ mod gaps;
 mod in_flight;
 mod indexes;
 mod keys;
-pub mod lifecycle;
+pub(crate) mod lifecycle;
 mod locate;
 mod maintenance;
 mod member;
@@ -112,14 +112,14 @@ pub use keys::KEY_BYTES;
 pub use lifecycle::SegmentInfo;
 pub use moving::LogParts;
 pub use reader::{FirstBatch, ReadOutcome};
-pub use recovery::RecoveryReport;
+pub(crate) use recovery::{RecoveryReport};
 pub use refill::CopiedBatches;
 pub use retention::Retention;
 pub use retention::{Age, Expiry};
 pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;
 pub use truncate::Cut;
-pub use write_back::Cursor;
+pub(crate) use write_back::{Cursor};
 pub(crate) use write_back::{Copying, SegmentCopy};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
@@ -821,7 +821,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// What recovery did when the log was opened.
-    pub fn recovery_report(&self) -> &RecoveryReport {
+    pub(crate) fn recovery_report(&self) -> &RecoveryReport {
         &self.inner.report
     }
 

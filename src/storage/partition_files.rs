@@ -18,7 +18,7 @@ pub struct CompactionMark {
     /// Records may be missing below this offset. Everything below it is flushed in complete segments.
     pub gaps_below: Offset,
     /// The first offset that compaction has not processed yet.
-    pub dirty_from: Offset,
+    pub(crate) dirty_from: Offset,
 }
 
 /// A text file is not in Kafka's format.
@@ -33,7 +33,7 @@ pub enum PartitionFileError {
 }
 
 /// Encodes `version: 0` and `topic_id: …`, one per line.
-pub fn encode_partition_metadata(topic_id: TopicId) -> String {
+pub(crate) fn encode_partition_metadata(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}")
 }
 
@@ -111,7 +111,7 @@ pub fn decode_leader_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, Pa
 }
 
 /// Encodes the version and both offsets, one per line.
-pub fn encode_compaction_mark(mark: CompactionMark) -> String {
+pub(crate) fn encode_compaction_mark(mark: CompactionMark) -> String {
     format!("0\n{}\n{}\n", mark.gaps_below, mark.dirty_from)
 }
 
@@ -158,7 +158,7 @@ pub async fn place_partition_metadata<D: Disk>(
 
 /// Replaces `name` in `dir` atomically: writes a temporary file, flushes it, renames it, and flushes the folder.
 /// Durable when it resolves.
-pub async fn replace_file<D: Disk>(
+pub(crate) async fn replace_file<D: Disk>(
     disk: &D,
     dir: &Path,
     name: &str,

@@ -15,12 +15,12 @@ pub struct SegmentFiles<'a, T> {
 }
 
 impl<T> SegmentFiles<'_, T> {
-    pub fn has_indexes(&self, base: Offset) -> bool {
+    pub(crate) fn has_indexes(&self, base: Offset) -> bool {
         self.offset_indexes.contains(&base) && self.time_indexes.contains(&base)
     }
 
     /// The bases of the indexes without a segment.
-    pub fn orphan_indexes(&self) -> Vec<Offset> {
+    pub(crate) fn orphan_indexes(&self) -> Vec<Offset> {
         let bases = self.offset_indexes.union(self.time_indexes).copied();
         bases.filter(|it| !self.logs.contains_key(it)).collect()
     }
@@ -56,7 +56,7 @@ impl<T> SegmentFiles<'_, T> {
     }
 
     /// Compaction removes the indexes of the segments that it merges.
-    pub fn may_be_superseded(&self, base: Offset) -> bool {
+    pub(crate) fn may_be_superseded(&self, base: Offset) -> bool {
         base < self.gaps_below && !self.has_indexes(base)
     }
 

@@ -90,7 +90,7 @@ impl Chunk {
 
     /// Records that the batches up to position `end` in the segment file are written. The chunk may be evicted once all
     /// its batches are.
-    pub fn mark_written(&self, end: u64) {
+    pub(crate) fn mark_written(&self, end: u64) {
         self.written_end.set(end);
     }
 

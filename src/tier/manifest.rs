@@ -67,7 +67,7 @@ pub struct BatchRange {
     pub end: Offset,
     pub max_timestamp: i64,
     /// The CRC-32C of the header bytes that the batches' own CRCs do not cover, and of those CRCs.
-    pub checksum: u32,
+    pub(crate) checksum: u32,
 }
 
 fn encode(magic: &[u8; 4], value: &impl Serialize) -> Bytes {
@@ -244,7 +244,7 @@ impl Cursor {
 
     /// The end position of a read from this cursor that should include about `bytes` from `offset` on. If all batches
     /// have one size, the read ends after a batch header, which gives the size of the next read.
-    pub fn part_end(&self, range: &BatchRange, offset: Offset, bytes: u64) -> u64 {
+    pub(crate) fn part_end(&self, range: &BatchRange, offset: Offset, bytes: u64) -> u64 {
         let rest_bytes = range.span().end - self.position;
         let distance = |to: Offset| to.0.abs_diff(self.offset.0) as f64;
         let skipped_bytes = (rest_bytes as f64 * distance(offset) / distance(range.end)) as u64;
@@ -334,12 +334,12 @@ impl Batches {
     }
 
     /// The bytes after the last batch, which are not verified.
-    pub fn remainder(&self) -> &[u8] {
+    pub(crate) fn remainder(&self) -> &[u8] {
         &self.bytes[self.ends.last().map_or(0, |it| it.1)..]
     }
 
     /// At the batch that contains `offset`, or at the end.
-    pub fn cursor_at(&self, offset: Offset) -> Cursor {
+    pub(crate) fn cursor_at(&self, offset: Offset) -> Cursor {
         let (earlier, later) = self
             .ends
             .split_at(self.ends.partition_point(|it| it.0 <= offset));

@@ -107,7 +107,7 @@ pub struct Sighting {
     /// `None` if it is damaged or denied, or was deleted after its listing.
     pub heartbeat: Option<Heartbeat>,
     /// Whether reading is denied, for example after the heartbeat's KMS key was disabled.
-    pub is_denied: bool,
+    pub(crate) is_denied: bool,
     /// `None` if it was deleted.
     pub modified_ms: Option<i64>,
     /// Whether the writer is known to rotate to a new key when one is refused, which release 0.3.0 does not do.

@@ -112,7 +112,7 @@ pub struct HotKey {
 pub struct PartitionCount {
     pub partition: i32,
     pub from_offset: i64,
-    pub until_offset: i64,
+    pub(crate) until_offset: i64,
 }
 
 impl Report {

@@ -25,7 +25,7 @@ pub struct Finding {
     pub what: String,
     /// False if nothing is lost, or the next start repairs it.
     #[serde(skip)]
-    pub is_damage: bool,
+    pub(crate) is_damage: bool,
 }
 
 /// What follows the last valid batch of a segment.

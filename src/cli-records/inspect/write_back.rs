@@ -37,7 +37,7 @@ use ringmain_storage::backlog::{BACKLOG_DIR, CoreBacklog};
 #[derive(Debug, Serialize)]
 pub struct Written {
     pub written_bytes: u64,
-    pub removed_files: u64,
+    pub(crate) removed_files: u64,
 }
 
 pub fn run(dir: &Path, progress: fn() -> ProgressBar) -> Result<Written, Failure> {

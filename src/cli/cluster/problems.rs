@@ -13,12 +13,12 @@ use ringmain_status::problems::{Commands, Nodes, Observer, Outage, Problem};
 
 #[derive(Debug)]
 pub(super) struct Entry<'a> {
-    pub severity: Severity,
-    pub summary: String,
+    pub(crate) severity: Severity,
+    pub(crate) summary: String,
     /// The most common first.
-    pub causes: Vec<Cause<'a>>,
+    pub(crate) causes: Vec<Cause<'a>>,
     /// Empty if the summary or the causes already state the action.
-    pub action: String,
+    pub(crate) action: String,
 }
 
 #[derive(Debug)]

@@ -26,7 +26,7 @@ const NOTICE: &str = "The archive has no records, and secrets are removed. It do
 pub struct Part {
     pub path: String,
     /// The content, or the reason why it is missing.
-    pub content: Result<Content, String>,
+    pub(crate) content: Result<Content, String>,
     /// Describes what was omitted during collection.
     pub cut: Option<String>,
 }

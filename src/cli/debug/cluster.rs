@@ -214,8 +214,8 @@ pub struct AdminSettings {
 pub struct LocalAdmin {
     pub id: Option<i64>,
     /// `HOST:PORT`
-    pub advertised: Option<String>,
-    pub settings: AdminSettings,
+    pub(crate) advertised: Option<String>,
+    pub(crate) settings: AdminSettings,
 }
 
 impl LocalAdmin {

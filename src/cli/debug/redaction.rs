@@ -110,12 +110,12 @@ impl Secrets {
     }
 
     /// A setting's value as a bundle shows it.
-    pub fn shown_value<'a>(&mut self, key: &str, value: &'a str) -> &'a str {
+    pub(crate) fn shown_value<'a>(&mut self, key: &str, value: &'a str) -> &'a str {
         public_value(key, value).unwrap_or_else(|| self.hide(key, value))
     }
 
     /// `KEY=VALUE` as a bundle shows it.
-    pub fn shown_line(&mut self, written: &Written) -> String {
+    pub(crate) fn shown_line(&mut self, written: &Written) -> String {
         let Written { key, value, .. } = written;
         if !written.has_public_key() {
             // Redact the quoted key however short it is.
@@ -133,13 +133,13 @@ impl Secrets {
         format!("{key}={value}")
     }
 
-    pub fn add_client(&mut self, properties: &ClientProperties) {
+    pub(crate) fn add_client(&mut self, properties: &ClientProperties) {
         for setting in table::broker_settings().filter(|it| is_secret_setting(it)) {
             self.add_certain(properties.get(setting.name).unwrap_or_default());
         }
     }
 
-    pub fn add_environment(&mut self, variables: impl Iterator<Item = (OsString, OsString)>) {
+    pub(crate) fn add_environment(&mut self, variables: impl Iterator<Item = (OsString, OsString)>) {
         for (name, value) in variables {
             let name = name.to_string_lossy().to_uppercase();
             if SECRET_VARIABLES.iter().any(|it| name.contains(it)) {
@@ -201,7 +201,7 @@ impl Secrets {
         texts.map(str::to_owned).collect()
     }
 
-    pub fn redactor(&self) -> Result<Redactor, Failure> {
+    pub(crate) fn redactor(&self) -> Result<Redactor, Failure> {
         let finder = |texts: &BTreeSet<String>| {
             AhoCorasick::builder()
                 .ascii_case_insensitive(true)

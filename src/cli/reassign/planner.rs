@@ -27,10 +27,10 @@ pub struct Layout {
 pub struct Node {
     /// Nodes without a rack count as one rack.
     pub rack: Option<String>,
-    pub is_up: bool,
-    pub is_cordoned: bool,
+    pub(crate) is_up: bool,
+    pub(crate) is_cordoned: bool,
     /// All the node's disks are full or cordoned, so the controller would reject a move to it.
-    pub is_full: bool,
+    pub(crate) is_full: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -38,10 +38,10 @@ pub struct Partition {
     pub name: TopicPartition,
     /// The preferred leader comes first. During a reassignment, the target replicas.
     pub replicas: Vec<i32>,
-    pub in_sync: Vec<i32>,
+    pub(crate) in_sync: Vec<i32>,
     pub leader: Option<i32>,
-    pub size_bytes: u64,
-    pub is_moving: bool,
+    pub(crate) size_bytes: u64,
+    pub(crate) is_moving: bool,
 }
 
 impl Node {
@@ -55,7 +55,7 @@ impl Partition {
         format!("{}-{}", self.name.0, self.name.1)
     }
 
-    pub fn check_leader(&self) -> Result<(), String> {
+    pub(crate) fn check_leader(&self) -> Result<(), String> {
         self.leader.map(drop).ok_or_else(|| {
             format!("{} has no leader to copy from, so its last copy could be lost; start its nodes ({}), or delete the topic", self.label(), joined(&self.replicas))
         })

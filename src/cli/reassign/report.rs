@@ -58,10 +58,10 @@ pub struct Report {
     moves: Vec<Move>,
     copy_bytes: u64,
     nodes: Vec<NodeChange>,
-    pub already_running: usize,
-    pub leaders_elected: usize,
+    pub(crate) already_running: usize,
+    pub(crate) leaders_elected: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub next_steps: Vec<String>,
+    pub(crate) next_steps: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -125,7 +125,7 @@ impl Report {
         }
     }
 
-    pub fn print(&self, as_json: bool) -> Result<(), Failure> {
+    pub(crate) fn print(&self, as_json: bool) -> Result<(), Failure> {
         if as_json {
             return print_json(self);
         }

@@ -11,7 +11,7 @@ use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
 pub struct Snapshot {
     /// The layout as it will be after the running reassignments.
     pub layout: Layout,
-    pub running: Reassignments,
+    pub(crate) running: Reassignments,
 }
 
 impl Snapshot {
@@ -31,7 +31,7 @@ impl Snapshot {
     }
 
     /// Includes a replica that is still being removed.
-    pub fn has_replica(&self, partition: &Partition, node: i32) -> bool {
+    pub(crate) fn has_replica(&self, partition: &Partition, node: i32) -> bool {
         partition.replicas.contains(&node)
             || self
                 .running

@@ -16,7 +16,7 @@ const SETTING: &str = "ringmain.reassignment.throttled.rate";
 pub struct Rate(Option<u64>);
 
 impl Rate {
-    pub fn bytes_per_second(self) -> Option<u64> {
+    pub(crate) fn bytes_per_second(self) -> Option<u64> {
         self.0
     }
 }

@@ -23,13 +23,13 @@ pub struct Plan {
     /// Fitted to the host.
     pub config: BrokerConfig,
     /// The settings from the file and the command line.
-    pub configured: Entries,
+    pub(crate) configured: Entries,
     pub host: Host,
     /// Each shard's core number.
-    pub shards: Vec<usize>,
+    pub(crate) shards: Vec<usize>,
     /// Never empty.
-    pub directories: Vec<Directory>,
-    pub io_uring: Result<(), ProbeError>,
+    pub(crate) directories: Vec<Directory>,
+    pub(crate) io_uring: Result<(), ProbeError>,
 }
 
 #[derive(Debug)]

@@ -54,10 +54,10 @@ impl fmt::Display for Setting {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub level: Level,
-    pub found: String,
+    pub(crate) found: String,
     pub wanted: String,
     /// The fix; ignored if the level is `Ok`.
-    pub remedy: Remedy,
+    pub(crate) remedy: Remedy,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Verdict {
         }
     }
 
-    pub fn unless(mut self, is_good: bool, level: Level) -> Self {
+    pub(crate) fn unless(mut self, is_good: bool, level: Level) -> Self {
         if !is_good {
             self.level = self.level.max(level);
         }
@@ -95,7 +95,7 @@ impl Verdict {
         self.set_all(vec![setting])
     }
 
-    pub fn set_all(mut self, settings: Vec<Setting>) -> Self {
+    pub(crate) fn set_all(mut self, settings: Vec<Setting>) -> Self {
         self.remedy = Remedy::Settings(settings);
         self
     }
@@ -110,19 +110,19 @@ impl Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     #[serde(flatten)]
-    pub point: Point,
+    pub(crate) point: Point,
     /// The data directory that the finding is about.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub directory: Option<String>,
+    pub(crate) directory: Option<String>,
     pub level: Level,
-    pub found: String,
+    pub(crate) found: String,
     /// `None` if the state could not be read.
-    pub should_be: Option<String>,
+    pub(crate) should_be: Option<String>,
     /// The commands that fix the finding, if it needs a fix.
-    pub commands: Vec<String>,
+    pub(crate) commands: Vec<String>,
     /// The subset of the commands that `tune apply` executes itself.
     #[serde(skip)]
-    pub settings: Vec<Setting>,
+    pub(crate) settings: Vec<Setting>,
 }
 
 impl Finding {

@@ -43,7 +43,7 @@ impl Machine {
     }
 
     /// The names in a folder, sorted.
-    pub fn list(&self, path: &str) -> Result<Vec<String>, Unseen> {
+    pub(crate) fn list(&self, path: &str) -> Result<Vec<String>, Unseen> {
         let entries =
             std::fs::read_dir(self.rooted_path(path)).map_err(|error| unseen(path, &error))?;
         let mut names: Vec<String> = entries
@@ -62,7 +62,7 @@ impl Machine {
     }
 
     /// Returns the resolved path and its ancestors, nearest first.
-    pub fn ancestors(&self, path: &str) -> Vec<String> {
+    pub(crate) fn ancestors(&self, path: &str) -> Vec<String> {
         let (Ok(root), Ok(rooted_path)) = (
             self.root.canonicalize(),
             self.rooted_path(path).canonicalize(),

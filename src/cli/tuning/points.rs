@@ -7,8 +7,8 @@ pub struct Point {
     /// Scripts select checks by this id, so it must never change.
     #[serde(rename = "point")]
     pub id: &'static str,
-    pub title: &'static str,
-    pub why: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) why: &'static str,
 }
 
 const fn point(id: &'static str, title: &'static str, why: &'static str) -> Point {

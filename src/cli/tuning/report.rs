@@ -11,8 +11,8 @@ use ringmain_command::Failure;
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// Whether the broker can start here and loses no acknowledged records.
-    pub is_fit: bool,
-    pub points: Vec<Finding>,
+    pub(crate) is_fit: bool,
+    pub(crate) points: Vec<Finding>,
 }
 
 impl Report {

@@ -29,15 +29,15 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 pub struct Host {
     /// The cores of `ringmain.cores`, ascending.
     pub cores: Vec<usize>,
-    pub cpu_quota: Option<f64>,
+    pub(crate) cpu_quota: Option<f64>,
     /// The machine's memory, or the cgroup's limit if that is lower.
     pub memory_bytes: Option<u64>,
     /// The space on the data directory's file system; with several, the one with the least capacity for commit logs.
     pub space: Option<Space>,
     /// The sizes of the commit logs that exist, by shard.
-    pub commit_logs: Vec<u64>,
+    pub(crate) commit_logs: Vec<u64>,
     /// The data directories in which fsync makes nothing durable, and why.
-    pub not_durable: Vec<(PathBuf, &'static str)>,
+    pub(crate) not_durable: Vec<(PathBuf, &'static str)>,
 }
 
 /// One data directory's part of [`Host`].
@@ -90,7 +90,7 @@ pub struct Fitted {
 }
 
 impl Host {
-    pub fn inspect(config: &BrokerConfig) -> Result<Self, Failure> {
+    pub(crate) fn inspect(config: &BrokerConfig) -> Result<Self, Failure> {
         let limits = CgroupLimits::read(Path::new("/"));
         let installed = Meminfo::from_file("/proc/meminfo")
             .ok()
@@ -125,7 +125,7 @@ impl Host {
 
     /// # Errors
     /// Fails if the explicit settings do not fit into `ringmain.memory.bytes`, or name a core without a shard.
-    pub fn fit(&self, config: &BrokerConfig) -> Result<Fitted, Failure> {
+    pub(crate) fn fit(&self, config: &BrokerConfig) -> Result<Fitted, Failure> {
         let mut derived = Entries::new();
         let memory_bytes = config.memory_bytes.or(self.memory_bytes);
         let allowed = self.shards_max(memory_bytes);

@@ -16,7 +16,7 @@ pub struct Device {
     pub name: String,
     /// The NUMA node; `None` if the firmware reports none, as in most virtual machines.
     pub node: Option<usize>,
-    pub interrupts: Vec<Interrupt>,
+    pub(crate) interrupts: Vec<Interrupt>,
 }
 
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ impl Device {
     }
 
     /// The cores that handle any of its interrupts, ascending.
-    pub fn interrupted_cores(&self) -> Vec<usize> {
+    pub(crate) fn interrupted_cores(&self) -> Vec<usize> {
         let cores = self.interrupts.iter().flat_map(|it| &it.cores);
         let cores: BTreeSet<usize> = cores.copied().collect_compact();
         cores.into_iter().collect()
@@ -77,7 +77,7 @@ impl Interrupt {
 /// The broker's cores, and the NUMA nodes of its devices, where those cores should be.
 #[derive(Debug)]
 pub struct Placement<'a> {
-    pub topology: Cores,
+    pub(crate) topology: Cores,
     pub cores: &'a [usize],
     device_nodes: BTreeSet<usize>,
 }
@@ -107,7 +107,7 @@ impl<'a> Placement<'a> {
         }
     }
 
-    pub fn sibling_threads(&self) -> Verdict {
+    pub(crate) fn sibling_threads(&self) -> Verdict {
         let Self {
             topology, cores, ..
         } = self;
@@ -138,7 +138,7 @@ impl<'a> Placement<'a> {
             .run(serve_on(&better))
     }
 
-    pub fn core_nodes(&self) -> Verdict {
+    pub(crate) fn core_nodes(&self) -> Verdict {
         let Self {
             topology, cores, ..
         } = self;
@@ -161,7 +161,7 @@ impl<'a> Placement<'a> {
     }
 
     /// `devices` are the disks of one directory, or all interfaces. The broker needs cores near one of them.
-    pub fn device_nodes(&self, devices: &[&Device]) -> Result<Verdict, Unseen> {
+    pub(crate) fn device_nodes(&self, devices: &[&Device]) -> Result<Verdict, Unseen> {
         let Self {
             topology, cores, ..
         } = self;
@@ -201,7 +201,7 @@ impl<'a> Placement<'a> {
     }
 
     /// The cores that should handle a device's interrupts: near it, and not the broker's if there are enough others.
-    pub fn interrupt_cores(&self, device: &Device) -> Vec<usize> {
+    pub(crate) fn interrupt_cores(&self, device: &Device) -> Vec<usize> {
         /// One spare core handles the interrupts for at most this many of the broker's.
         const CORES_PER_SPARE_MAX: usize = 8;
         let mut near = self.topology.cores_on(device.node);

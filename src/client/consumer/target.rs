@@ -63,7 +63,7 @@ impl Target {
         })
     }
 
-    pub fn fetch_topic(&self, ranges: &[PartitionRange]) -> FetchTopic {
+    pub(crate) fn fetch_topic(&self, ranges: &[PartitionRange]) -> FetchTopic {
         let partitions = ranges.iter().map(|range| {
             let epoch = self.epochs.get(&range.partition);
             FetchPartition::default()

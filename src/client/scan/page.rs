@@ -17,7 +17,7 @@ const HEADER_OVERHEAD_BYTES: usize = 48;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     /// False for a record in one of its partition's guaranteed slots in the page.
-    pub is_optional: bool,
+    pub(crate) is_optional: bool,
     /// Timestamp, offset and partition.
     pub order: (i64, i64, i32),
 }
@@ -135,7 +135,7 @@ impl Page {
         self.records.is_empty()
     }
 
-    pub fn admits(&self, rank: Rank) -> bool {
+    pub(crate) fn admits(&self, rank: Rank) -> bool {
         self.cutoff.is_none_or(|cutoff| rank < cutoff)
     }
 
@@ -153,7 +153,7 @@ impl Page {
     }
 
     /// Makes a record optional, if the page has it.
-    pub fn demote(&mut self, rank: Rank) {
+    pub(crate) fn demote(&mut self, rank: Rank) {
         let Some(record) = self.records.remove(&rank) else {
             return;
         };
@@ -186,12 +186,12 @@ impl Page {
         }
     }
 
-    pub fn first_dropped(&self, partition: i32) -> Option<i64> {
+    pub(crate) fn first_dropped(&self, partition: i32) -> Option<i64> {
         self.dropped.get(&partition).copied()
     }
 
     /// Sorted by [`Rank::order`].
-    pub fn into_records(self) -> Vec<ScannedRecord> {
+    pub(crate) fn into_records(self) -> Vec<ScannedRecord> {
         let mut records = Vec::from_iter(self.records);
         records.sort_by_key(|(rank, _)| rank.order);
         records.into_iter().map(|(_, record)| record).collect()

@@ -53,7 +53,7 @@ pub struct Fetched {
     /// Producer id and first offset of each aborted transaction that the records touch.
     pub aborted: Vec<(i64, i64)>,
     /// The size of all records in the node's response, those of other partitions included.
-    pub response_bytes: usize,
+    pub(crate) response_bytes: usize,
 }
 
 impl Survey<'_> {

@@ -65,7 +65,7 @@ impl PartitionDraft {
     }
 
     /// Replicas that leave an ISR below its minimum become eligible. A leader that leaves the ISR loses leadership.
-    pub fn set_isr(&mut self, is_member: impl Fn(NodeId) -> bool) {
+    pub(crate) fn set_isr(&mut self, is_member: impl Fn(NodeId) -> bool) {
         let replicas = self.partition.replicas.iter().copied();
         let isr: Vec<NodeId> = replicas.clone().filter(|node| is_member(*node)).collect();
         if isr.len() >= self.min_in_sync() {
@@ -88,7 +88,7 @@ impl PartitionDraft {
     }
 
     /// For a replica outside the ISR that has lost its log.
-    pub fn disqualify(&mut self, node: NodeId) {
+    pub(crate) fn disqualify(&mut self, node: NodeId) {
         self.replica_states.eligible.retain(|it| *it != node);
         self.replica_states.crashed.retain(|it| *it != node);
         if self.partition.replicas.contains(&node) && !self.replica_states.emptied.contains(&node) {
@@ -96,7 +96,7 @@ impl PartitionDraft {
         }
     }
 
-    pub fn mark_crashed(&mut self, node: NodeId) {
+    pub(crate) fn mark_crashed(&mut self, node: NodeId) {
         if self.replica_states.eligible.contains(&node)
             && !self.replica_states.crashed.contains(&node)
         {
@@ -130,7 +130,7 @@ impl PartitionDraft {
     }
 
     /// Keeps the leader.
-    pub fn begin_epoch_after(&mut self, epoch: LeaderEpoch) {
+    pub(crate) fn begin_epoch_after(&mut self, epoch: LeaderEpoch) {
         self.former_epoch = self.former_epoch.max(epoch);
         self.set_leader(self.partition.leader);
     }

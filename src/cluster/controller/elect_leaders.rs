@@ -30,7 +30,7 @@ pub enum ElectionResult {
 pub type ElectionResults = BTreeMap<PartitionKey, ElectionResult>;
 
 /// `None` selects all partitions.
-pub fn decide(
+pub(crate) fn decide(
     image: &MetadataImage,
     kind: ElectionType,
     wanted: Option<&BTreeSet<PartitionKey>>,
@@ -58,7 +58,7 @@ pub fn decide(
 
 /// For replicas that are about to restart empty. If such a replica is its partition's only one, this counts as an
 /// unclean election: the new epoch shows consumers and coordinators that its offsets are being reused.
-pub fn give_up_sole_replicas(image: &MetadataImage, keys: &[PartitionKey]) -> Drafts {
+pub(crate) fn give_up_sole_replicas(image: &MetadataImage, keys: &[PartitionKey]) -> Drafts {
     let mut drafts = Drafts::default();
     for &key in keys {
         if let Some((topic, partition)) = image.partition(key)

@@ -31,10 +31,10 @@ pub(super) struct Failover<'a> {
     pub settled: Option<&'a MetadataImage>,
     pub sessions: &'a Sessions,
     /// The nodes that register in this decision.
-    pub restarts: &'a BTreeMap<NodeId, Restart>,
+    pub(crate) restarts: &'a BTreeMap<NodeId, Restart>,
     /// The nodes that were restored from a copy. Their logs may be older than the metadata says.
     pub restored: &'a BTreeSet<NodeId>,
-    pub deadlines: &'a mut Deadlines,
+    pub(crate) deadlines: &'a mut Deadlines,
     pub now: Duration,
 }
 

@@ -67,7 +67,7 @@ pub type LinkReply = Vec<(String, String)>;
 
 type Decided<T> = Result<T, ControllerError>;
 
-pub fn decide(
+pub(crate) fn decide(
     image: &MetadataImage,
     name: &str,
     command: &LinkCommand,

@@ -47,7 +47,7 @@ pub mod tiers;
 pub(crate) mod topics;
 pub(crate) mod unregister;
 
-pub use assign::check_replicas;
+pub(crate) use assign::{check_replicas};
 pub use configs::{ConfigChange, ConfigEdit, ConfigResource, ConfigResult};
 pub use error::{ControllerError, ControllerErrorKind};
 pub use features::{FeatureChange, FeatureUpdate};
@@ -59,7 +59,7 @@ pub use topics::{
 };
 
 /// The ids of one block given to a producer-id cache (Kafka's `PRODUCER_ID_BLOCK_SIZE`).
-pub const PRODUCER_ID_BLOCK_COUNT: i64 = 1000;
+pub(crate) const PRODUCER_ID_BLOCK_COUNT: i64 = 1000;
 
 /// The maximum number of partitions that one request may create. More fail with POLICY_VIOLATION, as in Kafka
 /// (`MAX_PARTITIONS_PER_BATCH`).

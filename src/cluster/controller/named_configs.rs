@@ -20,7 +20,7 @@ pub type NamedEdits = BTreeMap<String, ConfigEdit>;
 /// The names whose edit was refused.
 pub type NamedRefusals = BTreeMap<String, ControllerError>;
 
-pub fn decide(
+pub(crate) fn decide(
     image: &MetadataImage,
     kind: Named,
     edits: NamedEdits,

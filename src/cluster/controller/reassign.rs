@@ -26,7 +26,7 @@ pub enum ReassignError {
 
 pub type ReassignErrors = BTreeMap<PartitionKey, ReassignError>;
 
-pub fn decide(image: &MetadataImage, request: &Reassignments) -> (Drafts, ReassignErrors) {
+pub(crate) fn decide(image: &MetadataImage, request: &Reassignments) -> (Drafts, ReassignErrors) {
     let (mut drafts, mut errors) = (Drafts::default(), ReassignErrors::new());
     for (&key, target) in &request.targets {
         match reassign(

@@ -51,7 +51,7 @@ impl BrokerIdentity {
 /// The settings in a broker's file that decisions depend on. A dedicated controller's own file seldom has them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerDefaults {
-    pub elections: Overrides,
+    pub(crate) elections: Overrides,
     pub internal_topics: InternalTopics,
 }
 
@@ -65,7 +65,7 @@ pub struct RegistrationRequest {
     pub metadata_levels: VersionRange,
     /// The registration in the sender's image. Only that one is replaced, so a delayed request cannot displace a later
     /// process.
-    pub replaces: Option<BrokerEpoch>,
+    pub(crate) replaces: Option<BrokerEpoch>,
     /// The registration whose probe the sender has received.
     pub probed: Option<BrokerEpoch>,
     pub report: ReplicaReport,

@@ -18,8 +18,8 @@ pub struct Heartbeat {
     /// Rises with each heartbeat, so that a late one is ignored.
     pub sequence: u64,
     /// The version of the image that all of the node's shards have.
-    pub published_version: i64,
-    pub wants_shutdown: bool,
+    pub(crate) published_version: i64,
+    pub(crate) wants_shutdown: bool,
     pub report: ReplicaReport,
     /// As in the registration request, which a controller of an earlier release may have accepted.
     #[serde(deserialize_with = "trailing")]

@@ -57,7 +57,7 @@ pub struct RestoredTopic {
     pub states: Vec<(PartitionIndex, TierState)>,
 }
 
-pub fn decide(
+pub(crate) fn decide(
     image: &MetadataImage,
     request: &TierRequest,
     context: &mut ControllerContext,

@@ -18,7 +18,7 @@ use ringmain_storage::log_manager::PartitionKey;
 
 pub const NO_LEADER: NodeId = NodeId(-1);
 
-pub const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub(crate) const MIN_IN_SYNC: &str = "min.insync.replicas";
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 pub(crate) const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 
@@ -68,7 +68,7 @@ pub struct ReplicaStates {
     /// The ELR (KIP-966): the high watermark has not moved since they left the ISR.
     pub eligible: Vec<NodeId>,
     /// The eligible replicas that have restarted after an unclean shutdown.
-    pub crashed: Vec<NodeId>,
+    pub(crate) crashed: Vec<NodeId>,
     /// The replicas that could not be opened or are damaged, or whose disk has failed or rejects appends.
     pub offline: Vec<NodeId>,
     /// The replicas that are new or have lost their log, and have not been in sync since. An unclean election picks
@@ -107,7 +107,7 @@ impl ReplicaStates {
         self.offline.contains(&node) && self.emptied.contains(&node)
     }
 
-    pub fn clear_eligible(&mut self) {
+    pub(crate) fn clear_eligible(&mut self) {
         self.eligible.clear();
         self.crashed.clear();
     }
@@ -167,7 +167,7 @@ impl MetadataImage {
     }
 
     /// Such a broker gets no new replicas, even from an explicit assignment.
-    pub fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
+    pub(crate) fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, ALL_DIRS_CORDONED)
     }
 
@@ -234,7 +234,7 @@ impl MetadataImage {
     }
 
     /// Whether a crash may cost a replica records that it has acknowledged.
-    pub fn has_relaxed_flushing(&self, topic: &TopicImage) -> bool {
+    pub(crate) fn has_relaxed_flushing(&self, topic: &TopicImage) -> bool {
         self.election_setting(topic, "flush.messages", FLUSH_MESSAGES)
             .is_some_and(|text| text.parse() != Ok(1_u64))
     }

@@ -106,7 +106,7 @@ pub enum TierChange {
 }
 
 impl TierChange {
-    pub fn into_entry(self) -> MetadataEntry {
+    pub(crate) fn into_entry(self) -> MetadataEntry {
         MetadataEntry::Tier(Box::new(self))
     }
 }

@@ -9,7 +9,7 @@ use ringmain_config::pools::pool_of_topic;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Topics {
-    pub by_name: SharedMap<Arc<str>, Arc<TopicImage>>,
+    pub(crate) by_name: SharedMap<Arc<str>, Arc<TopicImage>>,
     pub by_id: SharedMap<TopicId, Arc<TopicImage>>,
     pub count: usize,
     pub partition_count: usize,

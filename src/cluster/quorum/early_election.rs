@@ -20,7 +20,7 @@ pub(super) struct EarlyElection {
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Called when nothing listens at `address`. The caller must call [`Quorum::poll`] afterwards.
-    pub fn handle_connection_refused(&mut self, address: &Endpoint) {
+    pub(crate) fn handle_connection_refused(&mut self, address: &Endpoint) {
         for peer in self.peers.values_mut().filter(|it| it.address == *address) {
             peer.refused_at = Some(self.now);
         }
@@ -41,7 +41,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// The listeners that have recently refused a connection, and whose nodes have sent nothing since.
-    pub fn closed_listeners(&self) -> impl Iterator<Item = &Endpoint> {
+    pub(crate) fn closed_listeners(&self) -> impl Iterator<Item = &Endpoint> {
         let is_recent = move |at| self.now <= at + self.settings.cluster.election_timeout;
         let peers = self.peers.values();
         peers

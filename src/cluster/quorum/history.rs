@@ -74,12 +74,12 @@ impl History {
         self.0.last().map(|it| (it.last_index, it.term))
     }
 
-    pub fn last_terms(&self, count: usize) -> Self {
+    pub(crate) fn last_terms(&self, count: usize) -> Self {
         Self(self.0[self.0.len().saturating_sub(count)..].to_vec())
     }
 
     /// Whether no single log can hold the entries of both.
-    pub fn conflicts_with(&self, other: &Self) -> bool {
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         let overlaps = |theirs: &Term| {
             let earlier = &self.0[..self.0.partition_point(|it| it.term < theirs.term)];
             let later = &self.0[self.0.partition_point(|it| it.term <= theirs.term)..];
@@ -94,7 +94,7 @@ impl History {
     }
 
     /// Whether both have a term that different leaders wrote. Entries need not be committed to show that.
-    pub fn has_other_leader_than(&self, other: &Self) -> bool {
+    pub(crate) fn has_other_leader_than(&self, other: &Self) -> bool {
         other.0.iter().any(|theirs| {
             let found = self.0.binary_search_by_key(&theirs.term, |it| it.term);
             found.is_ok_and(|at| {

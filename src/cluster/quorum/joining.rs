@@ -143,7 +143,7 @@ impl<F: MetadataFiles> Quorum<F> {
         })
     }
 
-    pub fn set_reachability(&mut self, to: Destination, failure: Option<String>) {
+    pub(crate) fn set_reachability(&mut self, to: Destination, failure: Option<String>) {
         match failure {
             Some(cause) => self.joining.dial_failures.insert(to, cause),
             None => self.joining.dial_failures.remove(&to),
@@ -157,7 +157,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// A node may receive the leader's messages and still be unable to send to it.
-    pub fn failure_at_leader(&self) -> Option<String> {
+    pub(crate) fn failure_at_leader(&self) -> Option<String> {
         let (node, address) = self.leader_node().zip(self.leader_address())?;
         let to = Destination::of(node, address.clone());
         let cause = self.joining.dial_failures.get(&to)?;

@@ -9,7 +9,7 @@ use ringmain_base::versions::VersionRange;
 impl<F: MetadataFiles> Quorum<F> {
     /// A higher level that all registered nodes support, including stopped ones. `None` while a voter has yet to
     /// register.
-    pub fn next_metadata_level(&self) -> Option<u16> {
+    pub(crate) fn next_metadata_level(&self) -> Option<u16> {
         let (image, membership) = (self.image(), &self.state().membership);
         let voters = membership.voters.iter().filter_map(|id| self.node_of(*id));
         let mut nodes = voters.chain(image.nodes());

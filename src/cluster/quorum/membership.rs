@@ -17,7 +17,7 @@ const DEPARTURE_TIMEOUTS: u32 = 10;
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Transfers leadership to the most up-to-date voter that `may_lead`. Returns false if there is none.
-    pub fn transfer_leadership(&mut self, may_lead: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn transfer_leadership(&mut self, may_lead: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.state().membership.voters.iter().copied();
         let successor = voters
             .filter(|id| {

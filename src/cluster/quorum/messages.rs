@@ -26,7 +26,7 @@ pub(super) struct Sender {
     pub id: RaftId,
     pub node: NodeId,
     pub address: Endpoint,
-    pub metadata_level: u16,
+    pub(crate) metadata_level: u16,
     /// `None` until it has joined a cluster.
     pub cluster_id: Option<String>,
 }
@@ -82,7 +82,7 @@ pub(super) enum Body {
 pub(super) struct Refusal {
     pub reason: String,
     /// Set if a formed quorum knows that the joining node is misconfigured.
-    pub is_final: bool,
+    pub(crate) is_final: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -60,7 +60,8 @@ pub use directory::{check_metadata_exists, is_single_node};
 pub use messages::Message;
 pub(crate) use proposals::Outcome;
 pub use recovery::Survivor;
-pub use requests::{MemberDescription, QuorumDescription, QuorumRequest, QuorumResponse};
+pub use requests::{MemberDescription, QuorumDescription, QuorumRequest};
+pub(crate) use requests::{QuorumResponse};
 pub(crate) use voters::VOTER_CHECK_TIMEOUTS;
 
 const TICKS_PER_ELECTION: usize = 10;
@@ -303,7 +304,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// The caller must call [`Quorum::poll`] afterwards.
-    pub fn handle_message(&mut self, message: Message) -> Result<(), QuorumError> {
+    pub(crate) fn handle_message(&mut self, message: Message) -> Result<(), QuorumError> {
         if !self.check_history(&message)? {
             return Ok(());
         }
@@ -427,7 +428,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Must be called before the process exits.
-    pub fn flush_seal(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn flush_seal(&mut self) -> Result<(), StoreError> {
         (self.stored.as_mut()).map_or(Ok(()), |it| it.file.flush_seal())
     }
 
@@ -441,13 +442,13 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// The term in which this node leads a formed quorum, once it has applied all entries of earlier terms.
-    pub fn controller_term(&self) -> Option<u64> {
+    pub(crate) fn controller_term(&self) -> Option<u64> {
         let term = self.raft.raft.term;
         (self.is_leader() && self.is_formed() && self.state().term == term).then_some(term)
     }
 
     /// The controller listener of the leader, if that is another node.
-    pub fn leader_address(&self) -> Option<&Endpoint> {
+    pub(crate) fn leader_address(&self) -> Option<&Endpoint> {
         self.address_of(self.leader()?)
             .filter(|_| !self.is_leader())
     }
@@ -470,7 +471,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    pub fn leader_node(&self) -> Option<NodeId> {
+    pub(crate) fn leader_node(&self) -> Option<NodeId> {
         self.node_of(self.leader()?)
     }
 

@@ -69,7 +69,7 @@ impl Proposals {
 impl<F: MetadataFiles> Quorum<F> {
     /// Proposes entries that were decided on the current image, in place of any earlier proposal. Without entries it is a
     /// barrier: it is applied only if that image is the newest of the cluster.
-    pub fn propose(&mut self, entries: &[MetadataEntry]) {
+    pub(crate) fn propose(&mut self, entries: &[MetadataEntry]) {
         self.withdraw();
         if entries.is_empty() && !self.is_clustered() {
             self.proposals.outcome = Some(Outcome::Applied);
@@ -105,11 +105,11 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Stops sending the proposal. It may still take effect.
-    pub fn withdraw(&mut self) {
+    pub(crate) fn withdraw(&mut self) {
         (self.proposals.own, self.proposals.outcome) = (None, None);
     }
 
-    pub fn take_outcome(&mut self) -> Option<Outcome> {
+    pub(crate) fn take_outcome(&mut self) -> Option<Outcome> {
         self.proposals.outcome.take()
     }
 

@@ -24,7 +24,7 @@ pub enum QuorumRequest {
 }
 
 /// The quorum after the request, or why the request is refused.
-pub type QuorumResponse = Result<QuorumDescription, String>;
+pub(crate) type QuorumResponse = Result<QuorumDescription, String>;
 
 /// Offsets count Raft entries.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Returns the responses with their call ids. A retried call may get several.
-    pub fn take_responses(&mut self) -> Vec<(u64, QuorumResponse)> {
+    pub(crate) fn take_responses(&mut self) -> Vec<(u64, QuorumResponse)> {
         std::mem::take(&mut self.responses)
     }
 

@@ -38,7 +38,7 @@ pub(super) struct State {
 pub(super) struct Recovery {
     pub count: u32,
     /// These nodes become voters again when they have joined.
-    pub former_voters: BTreeSet<NodeId>,
+    pub(crate) former_voters: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub(super) struct Membership {
     pub nodes: BTreeMap<RaftId, NodeId>,
     pub voters: BTreeSet<RaftId>,
     /// The former voters during a joint change.
-    pub outgoing: BTreeSet<RaftId>,
+    pub(crate) outgoing: BTreeSet<RaftId>,
 }
 
 /// Entries that were decided on one version of the image. On any other version they have no effect.
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// A quorum of one.
-    pub fn founded(id: RaftId, node: NodeId, image: MetadataImage) -> Self {
+    pub(crate) fn founded(id: RaftId, node: NodeId, image: MetadataImage) -> Self {
         Self {
             index: 1,
             term: 1,
@@ -189,7 +189,7 @@ impl State {
     }
 
     /// The metadata level that an encoded state names first, even if its other entries are unknown.
-    pub fn level_in(bytes: &[u8]) -> Option<u16> {
+    pub(crate) fn level_in(bytes: &[u8]) -> Option<u16> {
         let stored: StoredState = postcard::from_bytes(bytes).ok()?;
         let entries = serde_json::Deserializer::from_str(stored.entries.strip_prefix('[')?);
         match entries.into_iter().next()? {
@@ -233,7 +233,7 @@ impl State {
 }
 
 impl Membership {
-    pub fn of_one(id: RaftId, node: NodeId) -> Self {
+    pub(crate) fn of_one(id: RaftId, node: NodeId) -> Self {
         Self {
             nodes: [(id, node)].into(),
             voters: [id].into(),
@@ -257,14 +257,14 @@ impl Membership {
             .map(|(id, node)| (*id, *node))
     }
 
-    pub fn voter_of(&self, node: NodeId) -> Option<RaftId> {
+    pub(crate) fn voter_of(&self, node: NodeId) -> Option<RaftId> {
         self.voters
             .iter()
             .copied()
             .find(|id| self.nodes.get(id) == Some(&node))
     }
 
-    pub fn conf_state(&self) -> ConfState {
+    pub(crate) fn conf_state(&self) -> ConfState {
         ConfState {
             voters: self.voters.iter().copied().collect(),
             voters_outgoing: self.outgoing.iter().copied().collect(),
@@ -287,7 +287,7 @@ impl Membership {
 }
 
 impl MembershipChange {
-    pub fn to_raft(&self) -> ConfChangeV2 {
+    pub(crate) fn to_raft(&self) -> ConfChangeV2 {
         let single = |change_type, id: &RaftId| ConfChangeSingle {
             change_type,
             node_id: *id,

@@ -28,7 +28,7 @@ pub const FRAME_HEADER_BYTES: usize = 22;
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The largest batch that may be appended; a larger change is rejected before anything is written. It is half a frame,
 /// so that a topic that was built by several changes fits one frame of a snapshot.
-pub const BATCH_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+pub(crate) const BATCH_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 const CLUSTER_ID_BYTES_MAX: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +128,7 @@ pub struct Frame {
 #[error("the change takes {len} bytes of metadata, and one may take {len_max}: make it in parts")]
 pub struct FrameTooLarge {
     pub len: usize,
-    pub len_max: usize,
+    pub(crate) len_max: usize,
 }
 
 /// Encodes a frame of at most `len_max` bytes. `len_max` must not exceed [`FRAME_BYTES_MAX`].

@@ -35,7 +35,8 @@ mod recovery;
 mod writer;
 
 pub use files::{MetadataFile, MetadataFiles, RealFiles};
-pub use frame::{BATCH_BYTES_MAX, Damage};
+pub use frame::{Damage};
+pub(crate) use frame::{BATCH_BYTES_MAX};
 #[cfg(any(test, fuzzing))]
 pub use writer::LocalMetadataStore;
 
@@ -106,7 +107,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether the change was rejected without any effect, so that the metadata store remains usable.
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Self::DiskFull { .. } | Self::TooLarge(_))
     }
 }

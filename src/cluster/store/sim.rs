@@ -192,7 +192,7 @@ impl SimFiles {
     }
 
     /// Lets a test read or change a file's contents directly.
-    pub fn with_contents<T>(&self, path: &Path, look: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    pub(crate) fn with_contents<T>(&self, path: &Path, look: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut state = self.0.borrow_mut();
         let inode = state.inode_of(path).unwrap();
         let inode = &mut state.inodes[inode];

@@ -96,7 +96,7 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
         Ok(self.log.next_offset)
     }
 
-    pub fn is_snapshot_due(&self) -> bool {
+    pub(crate) fn is_snapshot_due(&self) -> bool {
         let records = self.log.next_offset.abs_diff(self.log.base_offset);
         let bytes_max = self.policy.log_bytes_max.max(self.last_snapshot_bytes);
         records > 0 && (records >= self.policy.records_max || self.log.end_position >= bytes_max)

@@ -33,11 +33,11 @@ use super::validator::Validator;
 use super::value::{InvalidValue, Kind, Value};
 use ringmain_base::compact::CollectCompact;
 
-pub use removed::removed;
+pub(crate) use removed::{removed};
 
 /// Kafka's three levels of importance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Importance {
+pub(crate) enum Importance {
     High,
     Medium,
     Low,
@@ -73,8 +73,8 @@ pub struct Setting {
     pub kind: Kind,
     /// The default as Kafka prints it; `None` is Kafka's null.
     pub default: Option<&'static str>,
-    pub validator: Validator,
-    pub importance: Importance,
+    pub(crate) validator: Validator,
+    pub(crate) importance: Importance,
     pub update: UpdateMode,
     pub support: Support,
     pub(super) summary: &'static str,
@@ -166,7 +166,7 @@ macro_rules! default_text {
 pub(crate) use {default_text, settings};
 
 /// Every topic setting, by name.
-pub fn topic_settings() -> impl Iterator<Item = &'static Setting> {
+pub(crate) fn topic_settings() -> impl Iterator<Item = &'static Setting> {
     TOPIC_INDEX.values().copied()
 }
 
@@ -204,7 +204,7 @@ pub(super) fn is_internal(name: &str) -> bool {
 /// A broker setting that gives the default of a topic setting, with the factor from its unit to
 /// the topic setting's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Synonym {
+pub(crate) struct Synonym {
     pub name: &'static str,
     pub factor: i64,
 }
@@ -214,7 +214,7 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// Returns the broker synonyms of a topic setting, highest precedence first (Kafka's `ServerTopicConfigSynonyms`).
 /// Empty for settings that exist only on topics.
-pub fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
+pub(crate) fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
     macro_rules! synonyms {
         ($($name:literal $(* $factor:expr)?),+) => {
             const { &[$(Synonym { name: $name, factor: 1 $(* $factor)? }),+] }
@@ -263,7 +263,7 @@ pub fn topic_synonyms(topic_setting: &str) -> &'static [Synonym] {
 }
 
 /// Returns a broker setting and its synonyms, highest precedence first (Kafka's `brokerConfigSynonyms`).
-pub fn broker_synonyms(name: &'static str) -> Vec<&'static str> {
+pub(crate) fn broker_synonyms(name: &'static str) -> Vec<&'static str> {
     let family: &[&'static str] = match name {
         "log.roll.ms" | "log.roll.hours" => &["log.roll.ms", "log.roll.hours"],
         "log.roll.jitter.ms" | "log.roll.jitter.hours" => {
@@ -282,7 +282,7 @@ pub fn broker_synonyms(name: &'static str) -> Vec<&'static str> {
 
 /// Suggests a broker setting for `unknown`: the broker synonym if `unknown` is a topic setting, or else the nearest
 /// name by edit distance, if one is close enough.
-pub fn nearest_broker_setting(unknown: &str) -> Option<&'static str> {
+pub(crate) fn nearest_broker_setting(unknown: &str) -> Option<&'static str> {
     if let Some(synonym) = topic_synonyms(unknown).first() {
         return Some(synonym.name);
     }
@@ -290,7 +290,7 @@ pub fn nearest_broker_setting(unknown: &str) -> Option<&'static str> {
 }
 
 /// The known topic setting that `unknown` was probably meant to be.
-pub fn nearest_topic_setting(unknown: &str) -> Option<&'static str> {
+pub(crate) fn nearest_topic_setting(unknown: &str) -> Option<&'static str> {
     let by_broker_name = topic_settings().find(|setting| {
         topic_synonyms(setting.name)
             .iter()

@@ -1,7 +1,7 @@
 //! Settings that older Kafka files still hold and that Kafka 4 no longer knows.
 
 /// Returns advice for a setting that Kafka 4 removed; `None` for any other name.
-pub fn removed(name: &str) -> Option<&'static str> {
+pub(crate) fn removed(name: &str) -> Option<&'static str> {
     let advice = match name {
         _ if name.starts_with("zookeeper.") => {
             "ZooKeeper is gone since Kafka 4.0; nodes keep the metadata themselves, and one without \

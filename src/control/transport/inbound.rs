@@ -45,7 +45,7 @@ pub struct KafkaClient {
 }
 
 /// Runs until it is dropped. A listener with TLS needs `thread`.
-pub async fn accept<M: DeserializeOwned + Send + 'static>(
+pub(crate) async fn accept<M: DeserializeOwned + Send + 'static>(
     listener: TcpListener,
     events: mpsc::Sender<PeerEvent<M>>,
     own: watch::Receiver<Greeting>,

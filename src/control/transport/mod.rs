@@ -20,10 +20,11 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-pub use inbound::{KafkaClient, accept};
+pub use inbound::{KafkaClient};
+pub(crate) use inbound::{accept};
 pub(crate) use outbound::Outbound;
 pub(crate) use reverse::Controllers;
-pub use reverse::ReverseConnection;
+pub(crate) use reverse::{ReverseConnection};
 use ringmain_cluster::addressing::Destination;
 use ringmain_config::Endpoint;
 use ringmain_observability::rate_limit::RateLimit;
@@ -39,7 +40,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 type LogLimit = RateLimit<1, 30>;
 
 #[derive(Debug, PartialEq)]
-pub enum PeerEvent<M> {
+pub(crate) enum PeerEvent<M> {
     Message(M),
     /// Nothing listens at this address.
     Refused(Endpoint),

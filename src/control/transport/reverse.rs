@@ -42,7 +42,7 @@ const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CONNECT_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The controller's end of a reverse connection.
-pub struct ReverseConnection {
+pub(crate) struct ReverseConnection {
     pub(super) to: Destination,
     pub(super) stream: Stream,
 }

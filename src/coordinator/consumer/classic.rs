@@ -220,7 +220,7 @@ impl ConsumerGroup {
     }
 
     /// Returns one result for each leaving member.
-    pub fn classic_leave(
+    pub(crate) fn classic_leave(
         &mut self,
         context: &mut EventContext<'_>,
         _: &dyn Topics,
@@ -250,7 +250,7 @@ impl ConsumerGroup {
     }
 
     /// Converts the group to a classic group. Returns `None` while any member uses the consumer protocol.
-    pub fn as_classic(&self, now: TimestampMs, topics: &dyn Topics) -> Option<GroupMetadata> {
+    pub(crate) fn as_classic(&self, now: TimestampMs, topics: &dyn Topics) -> Option<GroupMetadata> {
         if self.census.classic_members < self.members.len() {
             return None;
         }
@@ -312,7 +312,7 @@ pub fn with_ids(topics: &dyn Topics, partitions: &NamedPartitions) -> Partitions
 }
 
 /// Converts a classic group's member to a consumer group's member, whose target is its current assignment.
-pub fn member_of_classic(
+pub(crate) fn member_of_classic(
     topics: &dyn Topics,
     member: &members::Member,
     protocol: Option<&Text>,

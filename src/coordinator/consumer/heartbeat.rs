@@ -287,7 +287,7 @@ impl ConsumerGroup {
     }
 
     /// Handles a member that did not complete its rebalance step within the rebalance timeout.
-    pub fn step_timeout(&mut self, context: &mut EventContext<'_>, _: &dyn Topics, id: &Text) {
+    pub(crate) fn step_timeout(&mut self, context: &mut EventContext<'_>, _: &dyn Topics, id: &Text) {
         let is_late = |member: &Member| {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
         };
@@ -321,7 +321,7 @@ pub(super) fn wanted(subscription: &Subscription) -> Option<&Text> {
 
 impl ConsumerHeartbeat {
     /// Checks that the request's pattern, if any, is a valid regular expression.
-    pub fn check_pattern(&self) -> Result<(), GroupError> {
+    pub(crate) fn check_pattern(&self) -> Result<(), GroupError> {
         match self.pattern.as_deref() {
             None | Some("") => Ok(()),
             Some(pattern) => Pattern::compile(pattern, Subject::TopicName)

@@ -23,7 +23,7 @@ mod rights;
 pub mod state;
 mod subscription_counts;
 mod targets;
-pub mod views;
+pub(crate) mod views;
 
 use super::Text;
 use super::embedded::NamedPartitions;
@@ -72,7 +72,7 @@ fn named(topics: &dyn Topics, partitions: &Partitions) -> NamedPartitions {
 }
 
 /// The topics before the runtime has provided any.
-pub struct NoTopics;
+pub(crate) struct NoTopics;
 
 impl Topics for NoTopics {
     fn version(&self) -> i64 {

@@ -45,11 +45,11 @@ impl Partitions {
             .collect()
     }
 
-    pub fn is_subset_of(&self, other: &Self) -> bool {
+    pub(crate) fn is_subset_of(&self, other: &Self) -> bool {
         self.iter().all(|(topic, it)| other.contains(topic, it))
     }
 
-    pub fn is_disjoint_from(&self, other: &Self) -> bool {
+    pub(crate) fn is_disjoint_from(&self, other: &Self) -> bool {
         !self.iter().any(|(topic, it)| other.contains(topic, it))
     }
 }

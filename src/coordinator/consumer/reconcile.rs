@@ -31,11 +31,11 @@ pub struct Current {
     pub phase: Phase,
     pub assigned: Partitions,
     /// The partitions pending revocation.
-    pub revoking: Partitions,
+    pub(crate) revoking: Partitions,
 }
 
 impl Current {
-    pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
+    pub(crate) fn is_reconciled_to(&self, target_epoch: i32) -> bool {
         self.phase == Phase::Stable && self.epoch == target_epoch
     }
 

@@ -39,7 +39,7 @@ pub enum ConsumerRecord {
 pub struct GroupEpoch {
     pub epoch: i32,
     /// A hash of the subscribed topics, to detect changes.
-    pub topics_hash: i64,
+    pub(crate) topics_hash: i64,
 }
 
 /// A member's subscription and metadata.
@@ -72,7 +72,7 @@ pub struct Matches {
     pub topics: Vec<Text>,
     /// The version of the cluster's metadata.
     pub version: i64,
-    pub matched_at: TimestampMs,
+    pub(crate) matched_at: TimestampMs,
 }
 
 /// The member epoch in which a member got a partition (KIP-1251).
@@ -95,7 +95,7 @@ const VERSION: i16 = 0;
 
 impl ConsumerRecord {
     /// The key types of these records.
-    pub const KEYS: [i16; 6] = [
+    pub(crate) const KEYS: [i16; 6] = [
         EPOCH_KEY,
         SUBSCRIPTION_KEY,
         TARGET_EPOCH_KEY,
@@ -104,7 +104,7 @@ impl ConsumerRecord {
         PATTERN_KEY,
     ];
 
-    pub fn is_tombstone(&self) -> bool {
+    pub(crate) fn is_tombstone(&self) -> bool {
         match self {
             Self::Epoch(value) => value.is_none(),
             Self::Subscription(_, value) => value.is_none(),

@@ -15,12 +15,12 @@ use crate::notices::Rebalance;
 use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
 
 /// A member's memory overhead, excluding its strings and partitions.
-pub const MEMBER_OVERHEAD_BYTES: usize = 700;
+pub(crate) const MEMBER_OVERHEAD_BYTES: usize = 700;
 /// The size of an entry in `owners`.
 const OWNED_BYTES: usize = 68;
 
 /// A string's size in memory.
-pub fn text_bytes(text: &Text) -> usize {
+pub(crate) fn text_bytes(text: &Text) -> usize {
     16 + text.len()
 }
 
@@ -101,7 +101,7 @@ impl Member {
 
 impl ConsumerGroup {
     /// Whether the log has no record of the group.
-    pub fn has_no_state(&self) -> bool {
+    pub(crate) fn has_no_state(&self) -> bool {
         self.epoch.epoch == 0 && self.members.is_empty()
     }
 
@@ -118,7 +118,7 @@ impl ConsumerGroup {
     }
 
     /// The size of a member's subscription in memory; 0 for an unknown member.
-    pub fn member_bytes(&self, id: &str) -> usize {
+    pub(crate) fn member_bytes(&self, id: &str) -> usize {
         self.members.get(id).map_or(0, Member::bytes)
     }
 

@@ -46,7 +46,7 @@ impl ConsumerGroup {
     }
 
     /// The topics that any member subscribes to.
-    pub fn subscribed_topics(&self) -> BTreeSet<&str> {
+    pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
         self.subscribed_names()
             .into_iter()
             .map(|it| &**it)
@@ -76,7 +76,7 @@ impl ConsumerGroup {
     }
 
     /// Checks whether a member, or a client without group management, may commit now.
-    pub fn check_commit(&self, membership: &Membership) -> Result<(), GroupError> {
+    pub(crate) fn check_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         if membership.generation < 0 && self.members.is_empty() {
             return Ok(());
         }
@@ -84,7 +84,7 @@ impl ConsumerGroup {
     }
 
     /// Like [`Self::check_commit`], for a transactional commit. Old producers send no member id.
-    pub fn check_transactional_commit(&self, membership: &Membership) -> Result<(), GroupError> {
+    pub(crate) fn check_transactional_commit(&self, membership: &Membership) -> Result<(), GroupError> {
         let Membership {
             generation,
             member,
@@ -114,7 +114,7 @@ impl ConsumerGroup {
             })
     }
 
-    pub fn check_member(&self, id: &str, epoch: i32) -> Result<(), GroupError> {
+    pub(crate) fn check_member(&self, id: &str, epoch: i32) -> Result<(), GroupError> {
         let member = self.members.get(id).ok_or(GroupError::UnknownMember)?;
         match (epoch == member.current.epoch, &member.subscription.classic) {
             (true, _) => Ok(()),

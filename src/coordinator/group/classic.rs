@@ -47,7 +47,7 @@ pub(super) struct FirstRebalance {
 }
 
 #[derive(Debug)]
-pub struct ClassicGroup {
+pub(crate) struct ClassicGroup {
     pub(super) state: State,
     pub(super) generation: i32,
     pub(super) protocol_type: Option<Text>,

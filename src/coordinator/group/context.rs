@@ -34,7 +34,7 @@ impl EventContext<'_> {
         });
     }
 
-    pub fn store_consumer(&mut self, record: ConsumerRecord) {
+    pub(crate) fn store_consumer(&mut self, record: ConsumerRecord) {
         self.decision.records.push(Record::Consumer {
             group: self.group.clone(),
             record,
@@ -42,11 +42,11 @@ impl EventContext<'_> {
     }
 
     /// Starts or restarts a member's session timer.
-    pub fn set_session_timer(&mut self, member: &Text, timeout_ms: i32) {
+    pub(crate) fn set_session_timer(&mut self, member: &Text, timeout_ms: i32) {
         self.set(self.session_timer(member), timeout_ms);
     }
 
-    pub fn cancel_session_timer(&mut self, member: &Text) {
+    pub(crate) fn cancel_session_timer(&mut self, member: &Text) {
         self.cancel(self.session_timer(member));
     }
 
@@ -57,32 +57,32 @@ impl EventContext<'_> {
         }
     }
 
-    pub fn set_join_timer(&mut self, timeout_ms: i32) {
+    pub(crate) fn set_join_timer(&mut self, timeout_ms: i32) {
         let group = self.group.clone();
         self.set(Timer::Join { group }, timeout_ms);
     }
 
-    pub fn cancel_join_timer(&mut self) {
+    pub(crate) fn cancel_join_timer(&mut self) {
         let group = self.group.clone();
         self.cancel(Timer::Join { group });
     }
 
-    pub fn set_sync_timer(&mut self, timeout_ms: i32) {
+    pub(crate) fn set_sync_timer(&mut self, timeout_ms: i32) {
         let group = self.group.clone();
         self.set(Timer::Sync { group }, timeout_ms);
     }
 
-    pub fn cancel_sync_timer(&mut self) {
+    pub(crate) fn cancel_sync_timer(&mut self) {
         let group = self.group.clone();
         self.cancel(Timer::Sync { group });
     }
 
     /// Starts the timer for a member's next rebalance step.
-    pub fn set_step_timer(&mut self, member: &Text, timeout_ms: i32) {
+    pub(crate) fn set_step_timer(&mut self, member: &Text, timeout_ms: i32) {
         self.set(self.step_timer(member), timeout_ms);
     }
 
-    pub fn cancel_step_timer(&mut self, member: &Text) {
+    pub(crate) fn cancel_step_timer(&mut self, member: &Text) {
         self.cancel(self.step_timer(member));
     }
 

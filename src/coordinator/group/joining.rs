@@ -10,7 +10,7 @@ use ringmain_base::limits::MEMBER_ID_PREFIX_BYTES_MAX;
 
 impl JoinRequest {
     /// The id that a new member gets.
-    pub fn fresh_id(&self) -> Text {
+    pub(crate) fn fresh_id(&self) -> Text {
         let prefix = self.instance.as_ref().unwrap_or(&self.client_id);
         let prefix = &prefix[..prefix.floor_char_boundary(MEMBER_ID_PREFIX_BYTES_MAX)];
         format!("{prefix}-{}", self.new_id).into()

@@ -14,7 +14,7 @@ const EXPECTED_OVERHEAD_BYTES: usize = 200;
 
 /// Pending members: ids that were given to clients that have not joined with them yet (KIP-394).
 #[derive(Debug, Default)]
-pub struct PendingMembers {
+pub(crate) struct PendingMembers {
     ids: BTreeSet<Text>,
     bytes: usize,
 }
@@ -73,7 +73,7 @@ pub struct Member {
     protocols: Vec<Protocol>,
     assignment: Bytes,
     joining: Option<Caller>,
-    pub syncing: Option<Caller>,
+    pub(crate) syncing: Option<Caller>,
 }
 
 impl Member {
@@ -113,7 +113,7 @@ impl Member {
         }
     }
 
-    pub fn is_joining(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         self.joining.is_some()
     }
 
@@ -127,12 +127,12 @@ impl Member {
     }
 
     /// Whether a request's protocols equal the member's.
-    pub fn has_same_protocols(&self, protocols: &[Protocol]) -> bool {
+    pub(crate) fn has_same_protocols(&self, protocols: &[Protocol]) -> bool {
         self.protocols == distinct(protocols)
     }
 
     /// The member's metadata for a protocol.
-    pub fn said(&self, protocol: &Text) -> Option<&Bytes> {
+    pub(crate) fn said(&self, protocol: &Text) -> Option<&Bytes> {
         let mut protocols = self.protocols.iter();
         let found = protocols.find(|said| said.name == *protocol);
         found.map(|said| &said.metadata)
@@ -145,7 +145,7 @@ impl Member {
     }
 
     /// Gives the member a new id, without pending requests.
-    pub fn replace_id(&mut self, id: Text) {
+    pub(crate) fn replace_id(&mut self, id: Text) {
         self.id = id;
         self.joining = None;
         self.syncing = None;
@@ -164,7 +164,7 @@ impl Member {
 }
 
 /// The protocols' size in memory.
-pub fn protocols_bytes(protocols: &[Protocol]) -> usize {
+pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> usize {
     let one = |protocol: &Protocol| {
         PROTOCOL_OVERHEAD_BYTES + protocol.name.len() + protocol.metadata.len()
     };
@@ -180,7 +180,7 @@ fn distinct(protocols: &[Protocol]) -> Vec<Protocol> {
 
 /// All members, by id. The counts change only here.
 #[derive(Debug, Default)]
-pub struct Members {
+pub(crate) struct Members {
     by_id: BTreeMap<Text, Member>,
     /// Member ids by instance id.
     instances: BTreeMap<Text, Text>,

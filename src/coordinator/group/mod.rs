@@ -22,7 +22,8 @@ pub mod context;
 pub mod joining;
 pub mod members;
 pub mod syncing;
-pub mod views;
+pub(crate) mod views;
 
-pub use classic::{ClassicGroup, State};
+pub use classic::{State};
+pub(crate) use classic::{ClassicGroup};
 pub use context::EventContext;

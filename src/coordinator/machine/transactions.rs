@@ -27,14 +27,14 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    pub fn began(&mut self, producer: ProducerSession, group: &Text) {
+    pub(crate) fn began(&mut self, producer: ProducerSession, group: &Text) {
         self.open.insert(producer.id, producer.epoch);
         let groups = self.groups.entry(producer.id).or_default();
         groups.insert(group.clone());
     }
 
     /// Drops the id of a deleted group, because the memory budget no longer covers it.
-    pub fn forget_group(&mut self, group: &Text) {
+    pub(crate) fn forget_group(&mut self, group: &Text) {
         for groups in self.groups.values_mut() {
             groups.remove(group);
         }

@@ -159,7 +159,7 @@ impl ShareGroup {
 
     /// The positions of the partitions that were added to the group's topics, and that [`Self::track`] has not stored
     /// yet.
-    pub fn added_positions(
+    pub(crate) fn added_positions(
         &self,
         find: impl Fn(TopicId) -> Option<Topic>,
     ) -> Vec<(PartitionKey, Position)> {
@@ -173,7 +173,7 @@ impl ShareGroup {
         added.positions().collect()
     }
 
-    pub fn has_partition(&self, key: PartitionKey) -> bool {
+    pub(crate) fn has_partition(&self, key: PartitionKey) -> bool {
         self.partitions.contains_key(&key)
     }
 
@@ -182,7 +182,7 @@ impl ShareGroup {
     /// The group knows a topic up to its highest partition with an entry. A new topic gets an empty entry for its last
     /// partition, and `share.auto.offset.reset` applies. Partitions that are added later start at offset 0, as in Kafka,
     /// since producers may find them before the members do.
-    pub fn track(&self, topic: &Topic) -> Vec<ShareRecord> {
+    pub(crate) fn track(&self, topic: &Topic) -> Vec<ShareRecord> {
         let key = |partition| PartitionKey {
             topic_id: topic.id,
             partition,
@@ -210,7 +210,7 @@ impl ShareGroup {
         gone.map(|key| ShareRecord::Partition(*key, None)).collect()
     }
 
-    pub fn check_empty(&self) -> Outcome<()> {
+    pub(crate) fn check_empty(&self) -> Outcome<()> {
         self.members
             .is_empty()
             .then_some(())

@@ -32,7 +32,7 @@ pub struct Stored {
     pub producer: ProducerSession,
     /// The previous producer id, whose epochs ran out; the current id if this producer requested its new epoch itself
     /// (KIP-360); or none.
-    pub previous_id: ProducerId,
+    pub(crate) previous_id: ProducerId,
     /// The producer id that follows when the transaction has ended; or none.
     pub next_id: ProducerId,
     pub timeout_ms: i32,
@@ -42,7 +42,7 @@ pub struct Stored {
     /// The start of the last transaction; [`TimestampMs::NONE`] before the first.
     pub started_at: TimestampMs,
     /// Kafka's `transaction.version` that the client used: 2 if each transaction has its own epoch.
-    pub client_version: i16,
+    pub(crate) client_version: i16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

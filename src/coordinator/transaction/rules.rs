@@ -44,7 +44,7 @@ pub(super) struct Live {
     /// Whether the last producer was reported as fenced, and none has been served since.
     is_fenced: bool,
     /// Lost records may have had higher epochs, which partitions know. So the next producer gets another id.
-    pub is_epoch_uncertain: bool,
+    pub(crate) is_epoch_uncertain: bool,
     /// The requests that wait for the transaction to complete.
     pub waiting: Vec<(Caller, Request)>,
 }
@@ -324,7 +324,7 @@ impl EventContext<'_> {
 
     /// Reports the fencing of the current producer once, although a takeover raises the epoch for the abort and then
     /// again.
-    pub fn note_fencing(&mut self, reason: FencingReason) {
+    pub(crate) fn note_fencing(&mut self, reason: FencingReason) {
         if let Some(stored) = &self.stored
             && !std::mem::replace(&mut self.live.is_fenced, true)
         {
@@ -442,7 +442,7 @@ impl EventContext<'_> {
         self.live.waiting.push((from, request));
     }
 
-    pub fn expire_waiting(&mut self) {
+    pub(crate) fn expire_waiting(&mut self) {
         for (from, request) in std::mem::take(&mut self.live.waiting) {
             let refusal = request.refuse(Error::Concurrent);
             self.decision.outputs.push(Output::Reply(from, refusal));

@@ -2,18 +2,18 @@
 //! reassignments and the quorum use no replica, so they also run on the [controller listener](controller_listener).
 
 pub(crate) mod acls;
-pub mod configs;
+pub(crate) mod configs;
 pub mod controller_listener;
 pub(crate) mod delegation_tokens;
-pub mod elect_leaders;
-pub mod features;
+pub(crate) mod elect_leaders;
+pub(crate) mod features;
 pub mod links;
-pub mod log_dirs;
+pub(crate) mod log_dirs;
 pub(crate) mod mutation_quota;
 pub(crate) mod quorum;
 pub mod quotas;
-pub mod reassignments;
-pub mod security_changes;
+pub(crate) mod reassignments;
+pub(crate) mod security_changes;
 pub mod topics;
 pub(crate) mod unregister_controller;
 pub(crate) mod users;

@@ -67,7 +67,7 @@ impl RequestContext {
     }
 
     /// A denial goes to the audit log.
-    pub fn authorize(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+    pub(crate) fn authorize(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         let is_allowed = self.allows(operation, resource, name);
         if !is_allowed {
             audit::denied(
@@ -112,7 +112,7 @@ impl RequestContext {
     }
 
     /// Removes the items that [`Self::authorize`] denies from a request's list.
-    pub fn take_denied<T>(
+    pub(crate) fn take_denied<T>(
         &self,
         operation: Operation,
         resource: ResourceType,
@@ -131,7 +131,7 @@ impl RequestContext {
     }
 
     /// Clears the bits of an authorized-operations field (KIP-430) that the caller lacks.
-    pub fn restrict_operations(&self, resource: ResourceType, name: &str, bits: &mut i32) {
+    pub(crate) fn restrict_operations(&self, resource: ResourceType, name: &str, bits: &mut i32) {
         use Operation as Op;
         let operations = [
             Op::Read,
@@ -154,7 +154,7 @@ impl RequestContext {
     }
 
     /// Writes a successful administrative change to the audit log.
-    pub fn audit_change(&self, what: std::fmt::Arguments<'_>) {
+    pub(crate) fn audit_change(&self, what: std::fmt::Arguments<'_>) {
         audit::changed(self.caller(), &format!("{:?}", self.api), what);
     }
 }

@@ -21,7 +21,7 @@ pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(utf8::truncate(text).to_owned())
 }
 
-pub fn partition_code(error: &PartitionError) -> ResponseError {
+pub(crate) fn partition_code(error: &PartitionError) -> ResponseError {
     use PartitionError as Error;
     match error {
         Error::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
@@ -123,7 +123,7 @@ fn records_code(error: &RecordsError) -> ResponseError {
     }
 }
 
-pub fn group_code(error: GroupError) -> ResponseError {
+pub(crate) fn group_code(error: GroupError) -> ResponseError {
     match error {
         GroupError::MetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
         GroupError::Loading => ResponseError::CoordinatorLoadInProgress,
@@ -153,7 +153,7 @@ pub fn group_code(error: GroupError) -> ResponseError {
     }
 }
 
-pub fn transaction_code(error: TransactionError) -> ResponseError {
+pub(crate) fn transaction_code(error: TransactionError) -> ResponseError {
     use TransactionError as Error;
     match error {
         Error::Loading => ResponseError::CoordinatorLoadInProgress,
@@ -172,7 +172,7 @@ pub fn transaction_code(error: TransactionError) -> ResponseError {
 
 /// Maps the coordinator's error from a transaction verification to a code for a client that did not call the
 /// coordinator itself. Newer clients can be told to abort (KIP-890).
-pub fn verification_code(error: TransactionError, can_abort: bool) -> ResponseError {
+pub(crate) fn verification_code(error: TransactionError, can_abort: bool) -> ResponseError {
     match error {
         TransactionError::Loading
         | TransactionError::NotAvailable
@@ -192,7 +192,7 @@ pub fn verification_code(error: TransactionError, can_abort: bool) -> ResponseEr
     }
 }
 
-pub fn session_code(error: &SessionError) -> ResponseError {
+pub(crate) fn session_code(error: &SessionError) -> ResponseError {
     match error {
         SessionError::IdNotFound => ResponseError::FetchSessionIdNotFound,
         SessionError::InvalidEpoch => ResponseError::InvalidFetchSessionEpoch,
@@ -200,7 +200,7 @@ pub fn session_code(error: &SessionError) -> ResponseError {
     }
 }
 
-pub fn alter_code(error: &AlterError) -> ResponseError {
+pub(crate) fn alter_code(error: &AlterError) -> ResponseError {
     match error {
         AlterError::InvalidConfig(_) => ResponseError::InvalidConfig,
         AlterError::InvalidRequest(_) => ResponseError::InvalidRequest,

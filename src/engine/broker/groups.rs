@@ -2,7 +2,7 @@
 //! the committed offsets.
 
 pub mod consumers;
-pub mod group_offsets;
+pub(crate) mod group_offsets;
 pub mod members;
 pub(crate) mod topic_ids;
 
@@ -35,7 +35,7 @@ const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 /// The coordinator, or an error code and message.
 type Found = Result<BrokerImage, (ResponseError, &'static str)>;
 
-pub async fn find_coordinator(
+pub(crate) async fn find_coordinator(
     broker: &Broker,
     version: i16,
     request: FindCoordinatorRequest,
@@ -100,7 +100,7 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
     leader.ok_or(unavailable)
 }
 
-pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(crate) async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGroupsResponse {
     let is_wanted = |filter: &[StrBytes], name: &str| {
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
     };
@@ -133,7 +133,7 @@ pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGro
     response.with_groups(listed.collect())
 }
 
-pub async fn describe_groups(
+pub(crate) async fn describe_groups(
     broker: &Broker,
     version: i16,
     request: DescribeGroupsRequest,
@@ -193,7 +193,7 @@ fn unknown_group(id: &GroupId) -> DescribedGroup {
         .with_error_message(Some(text(&message)))
 }
 
-pub async fn delete_groups(broker: &Broker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(crate) async fn delete_groups(broker: &Broker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut seen = BTreeSet::new();
     let mut waiting = Vec::with_capacity(request.groups_names.len());
     for id in request.groups_names {

@@ -8,16 +8,16 @@
 
 pub mod admin;
 mod authorization;
-pub mod context;
+pub(crate) mod context;
 mod cut_off;
-pub mod dispatch;
+pub(crate) mod dispatch;
 pub mod errors;
-pub mod fetch;
+pub(crate) mod fetch;
 pub mod groups;
 mod handover;
-pub mod metadata;
-pub mod offsets;
-pub mod produce;
+pub(crate) mod metadata;
+pub(crate) mod offsets;
+pub(crate) mod produce;
 mod redirects;
 mod share;
 mod telemetry;

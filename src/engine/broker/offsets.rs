@@ -55,7 +55,7 @@ pub(super) async fn call_owners<
         .collect()
 }
 
-pub async fn list_offsets(
+pub(crate) async fn list_offsets(
     broker: &Broker,
     version: i16,
     request: ListOffsetsRequest,

@@ -55,7 +55,7 @@ struct Response {
     buffers: Rc<Buffers>,
 }
 
-pub async fn handle(
+pub(crate) async fn handle(
     broker: &Broker,
     context: &RequestContext,
     header: RequestHeader,

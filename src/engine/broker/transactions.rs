@@ -2,8 +2,8 @@
 //! ListTransactions.
 
 pub mod markers;
-pub mod producer_ids;
-pub mod transactional_offsets;
+pub(crate) mod producer_ids;
+pub(crate) mod transactional_offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +78,7 @@ async fn call_coordinator<T>(
 }
 
 /// Makes the client the producer of its transactional id.
-pub async fn init_producer(
+pub(crate) async fn init_producer(
     broker: &Broker,
     version: i16,
     transactional_id: &TransactionalId,
@@ -101,7 +101,7 @@ pub async fn init_producer(
     session.map_err(|error| code(error, version >= INIT_FENCED_FROM))
 }
 
-pub async fn end_txn(broker: &Broker, version: i16, request: EndTxnRequest) -> EndTxnResponse {
+pub(crate) async fn end_txn(broker: &Broker, version: i16, request: EndTxnRequest) -> EndTxnResponse {
     let bumps_epoch = version >= END_BUMPS_FROM;
     let build = |new_id| {
         Request::End(EndTransaction {
@@ -131,7 +131,7 @@ pub async fn end_txn(broker: &Broker, version: i16, request: EndTxnRequest) -> E
 
 // --- partitions ------------------------------------------------------------------------------
 
-pub async fn add_partitions_to_txn(
+pub(crate) async fn add_partitions_to_txn(
     broker: &Broker,
     version: i16,
     request: AddPartitionsToTxnRequest,
@@ -239,7 +239,7 @@ pub(super) fn topic_results(
 }
 
 /// Adds the group's `__consumer_offsets` partition to the transaction.
-pub async fn add_offsets_to_txn(
+pub(crate) async fn add_offsets_to_txn(
     broker: &Broker,
     version: i16,
     request: AddOffsetsToTxnRequest,
@@ -269,7 +269,7 @@ pub async fn add_offsets_to_txn(
 
 // --- views -----------------------------------------------------------------------------------
 
-pub async fn describe_transactions(
+pub(crate) async fn describe_transactions(
     broker: &Broker,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
@@ -315,7 +315,7 @@ fn described_state(
         .with_topics(topics.collect())
 }
 
-pub async fn list_transactions(
+pub(crate) async fn list_transactions(
     broker: &Broker,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {

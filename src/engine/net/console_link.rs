@@ -22,7 +22,7 @@ pub const PREAMBLE_BYTES: usize = 8;
 pub const REQUEST_BYTES_MAX: usize = 256 << 10;
 /// The maximum size of a request that one schema registry forwards to another, and of its response. A larger one closes
 /// the connection.
-pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
+pub(crate) const FORWARDED_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Hello {

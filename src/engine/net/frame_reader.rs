@@ -88,7 +88,7 @@ impl RequestBudget {
     }
 
     /// Whether requests wait for memory.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.bytes.waiters() > 0 || self.node.is_out_of_bytes()
     }
 }

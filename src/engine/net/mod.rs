@@ -11,26 +11,28 @@
 //! [`Service`](connection::Service).
 
 pub mod admission;
-pub mod connection;
+pub(crate) mod connection;
 pub mod connection_quotas;
 pub mod console_link;
 pub mod dialing;
 pub mod duplex;
-pub mod frame_reader;
+pub(crate) mod frame_reader;
 pub mod handshake_thread;
 pub mod incoming;
 pub mod peer;
 pub mod peer_login;
-pub mod reply;
+pub(crate) mod reply;
 pub(crate) mod request_quotas;
 pub(crate) mod tls;
-pub mod transport;
-pub mod unsent;
+pub(crate) mod transport;
+pub(crate) mod unsent;
 pub(crate) mod usage;
 
-pub use connection::{ConnectionContext, Outcome, Service, Started};
+pub use connection::{ConnectionContext, Outcome};
+pub(crate) use connection::{Service, Started};
 pub use frame_reader::{Frame, FrameError, RequestBudget};
-pub use reply::{Reply, SentBytes};
+pub use reply::{Reply};
+pub(crate) use reply::{SentBytes};
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
 
 /// The network interface behind a listener's address.

@@ -60,7 +60,7 @@ impl<S> Reply<S> {
         self.pieces.iter().all(Extent::is_empty)
     }
 
-    pub fn has_file_ranges(&self) -> bool {
+    pub(crate) fn has_file_ranges(&self) -> bool {
         self.pieces.iter().any(|it| it.file_bytes() > 0)
     }
 

@@ -41,16 +41,16 @@ impl Transport {
     }
 
     /// The socket, if bytes may be spliced into it.
-    pub fn splice_target(&self) -> Option<&Rc<Socket>> {
+    pub(crate) fn splice_target(&self) -> Option<&Rc<Socket>> {
         self.tls.is_none().then_some(&self.socket)
     }
 
-    pub fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.tls.is_some()
     }
 
     /// As [`Socket::read_into`].
-    pub async fn read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
+    pub(crate) async fn read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
         match &self.tls {
             None => self.socket.read_into(buffer, limit).await,
             Some(tls) => tls.read_into(&self.socket, buffer, limit).await,
@@ -78,7 +78,7 @@ impl Transport {
     }
 
     /// As [`Socket::set_low_water`].
-    pub fn set_low_water(&self, bytes: usize) {
+    pub(crate) fn set_low_water(&self, bytes: usize) {
         if let Some(tls) = &self.tls {
             tls.low_water.set(bytes);
         }
@@ -88,7 +88,7 @@ impl Transport {
     }
 
     /// As [`Socket::limit_send_queue`]. Also limits the encrypted bytes that TLS buffers.
-    pub fn limit_send_queue(&self, bytes: usize) {
+    pub(crate) fn limit_send_queue(&self, bytes: usize) {
         self.socket.limit_send_queue(bytes);
         if let Some(tls) = &self.tls {
             tls.limit_send_queue(bytes);
@@ -96,7 +96,7 @@ impl Transport {
     }
 
     /// As [`Socket::write_all_gathered`].
-    pub async fn write_all_gathered(&self, pieces: &[&[u8]]) -> io::Result<()> {
+    pub(crate) async fn write_all_gathered(&self, pieces: &[&[u8]]) -> io::Result<()> {
         match &self.tls {
             None => self.socket.write_all_gathered(pieces).await,
             Some(tls) => tls.write_all_gathered(&self.socket, pieces).await,
@@ -118,7 +118,7 @@ impl Transport {
     }
 
     /// Like [`Self::detach`], but the caller supplies the duplicate of the socket's descriptor.
-    pub fn detach_as(self, descriptor: OwnedFd) -> io::Result<Detached> {
+    pub(crate) fn detach_as(self, descriptor: OwnedFd) -> io::Result<Detached> {
         let tls = self.tls.map(Rc::try_unwrap).transpose();
         let tls = tls.map_err(|_| io::Error::other("the connection is still in use"))?;
         Ok(Detached {

@@ -95,7 +95,7 @@ impl CoreUnsent {
     }
 
     /// The threshold at which the core [is full](Self::is_full).
-    pub fn full_bytes(&self) -> usize {
+    pub(crate) fn full_bytes(&self) -> usize {
         self.bytes_max.get()
             * (UNSENT_REPLY_BYTES_PER_CORE_HARD_MAX / UNSENT_REPLY_BYTES_PER_CORE_MAX)
     }
@@ -176,7 +176,7 @@ impl CoreUnsent {
     }
 
     /// Resolves when [`Self::is_over`] or [`Self::is_full`] changes.
-    pub fn fullness_changed(&self) -> Notified {
+    pub(crate) fn fullness_changed(&self) -> Notified {
         self.fullness_changed.notified()
     }
 }
@@ -255,7 +255,7 @@ impl ConnectionUnsent {
     }
 
     /// Whether another request of any size may start.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.is_within_limit() && !self.core.is_full()
     }
 
@@ -486,7 +486,7 @@ impl ReplyCharge {
         self.is_last.get()
     }
 
-    pub fn is_core_over(&self) -> bool {
+    pub(crate) fn is_core_over(&self) -> bool {
         self.connection.core.is_over()
     }
 

@@ -12,9 +12,9 @@ pub struct ConnectionUsage {
     requests: Cell<u32>,
     bytes_by_owner: RefCell<Vec<u64>>,
     /// The ids of the fetch sessions that the connection has used on this core.
-    pub fetch_sessions: RefCell<Vec<i32>>,
+    pub(crate) fetch_sessions: RefCell<Vec<i32>>,
     /// The service's state from the last sessionless fetch.
-    pub last_fetch: RefCell<Option<Box<dyn Any>>>,
+    pub(crate) last_fetch: RefCell<Option<Box<dyn Any>>>,
     /// The client software from the last ApiVersions request that named it.
     pub software: RefCell<Option<Box<ClientSoftware>>>,
     /// Set once the connection has opened a share session. Dropping it ends those sessions.

@@ -92,7 +92,7 @@ impl Admission {
         self.count >= self.count_max
     }
 
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.count * PRODUCER_STATE_BYTES
     }
 
@@ -101,7 +101,7 @@ impl Admission {
         std::mem::take(&mut self.refused_count)
     }
 
-    pub fn take_evicted_count(&mut self) -> u64 {
+    pub(crate) fn take_evicted_count(&mut self) -> u64 {
         std::mem::take(&mut self.evicted_count)
     }
 
@@ -113,11 +113,11 @@ impl Admission {
     }
 
     /// Subtracts the producers of a partition that has moved to another core.
-    pub fn departed(&mut self, count: usize) {
+    pub(crate) fn departed(&mut self, count: usize) {
         self.count = self.count.saturating_sub(count);
     }
 
-    pub fn should_evict_recovered(&self) -> bool {
+    pub(crate) fn should_evict_recovered(&self) -> bool {
         self.was_exceeded && self.is_full() && !self.is_exhausted
     }
 
@@ -166,11 +166,11 @@ impl Admission {
     }
 
     /// Whether the retry of a refused batch is still expected for the partition.
-    pub fn awaits_retry(&self, key: PartitionKey) -> bool {
+    pub(crate) fn awaits_retry(&self, key: PartitionKey) -> bool {
         self.overflowed_at.is_some() || self.refusals.keys().any(|(other, _)| *other == key)
     }
 
-    pub fn admitted(&mut self, batch: FirstBatch) {
+    pub(crate) fn admitted(&mut self, batch: FirstBatch) {
         self.count += 1;
         self.refusals.remove(&(batch.key, batch.producer.id));
     }

@@ -46,7 +46,7 @@ impl Contacts {
         self.nodes.insert(node, Contact { since, last: now });
     }
 
-    pub fn is_within(&self, node: NodeId, age: Duration, now: Duration) -> bool {
+    pub(crate) fn is_within(&self, node: NodeId, age: Duration, now: Duration) -> bool {
         self.within(node, age, now).is_some()
     }
 

@@ -77,7 +77,7 @@ impl LeaderEpochs {
     /// | the latest | the same | log end |
     /// | between | the largest not above it | where the next one starts |
     /// | smaller than all | the same | where the first one starts |
-    pub fn end_offset_for(&self, requested: LeaderEpoch, log_end: Offset) -> EpochEnd {
+    pub(crate) fn end_offset_for(&self, requested: LeaderEpoch, log_end: Offset) -> EpochEnd {
         if requested == LeaderEpoch::UNKNOWN {
             return EpochEnd::UNKNOWN;
         }
@@ -101,7 +101,7 @@ impl LeaderEpochs {
     }
 
     /// The epoch that an offset was written in; none before the first entry.
-    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let above = self.0.partition_point(|(_, start)| *start <= offset);
         above.checked_sub(1).map(|index| self.0[index].0)
     }
@@ -145,7 +145,7 @@ impl LeaderEpochs {
 
     /// Drops the epochs that ended before `log_start`, and moves the start of the epoch that contains it there. Returns
     /// true if anything changed.
-    pub fn truncate_from_start(&mut self, log_start: Offset) -> bool {
+    pub(crate) fn truncate_from_start(&mut self, log_start: Offset) -> bool {
         let above = self.0.partition_point(|(_, start)| *start <= log_start);
         let Some(kept) = above.checked_sub(1) else {
             return false;
@@ -159,7 +159,7 @@ impl LeaderEpochs {
     }
 
     /// Drops the epochs that begin at or after `log_end`. Returns true if anything changed.
-    pub fn truncate_from_end(&mut self, log_end: Offset) -> bool {
+    pub(crate) fn truncate_from_end(&mut self, log_end: Offset) -> bool {
         let kept = self.0.partition_point(|(_, start)| *start < log_end);
         let changed = kept < self.0.len();
         self.0.truncate(kept);

@@ -47,7 +47,7 @@ pub struct PeerRecords {
 /// How far a log is compacted: see [`ringmain_storage::Log::clean_below`] and [`ringmain_storage::Log::dropped_below`].
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Compacted {
-    pub clean_below: Offset,
+    pub(crate) clean_below: Offset,
     pub dropped_below: Offset,
 }
 

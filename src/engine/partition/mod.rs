@@ -21,14 +21,14 @@ pub mod admission;
 pub mod consumers;
 pub mod cut_off;
 pub mod derived_state;
-pub mod epochs;
-pub mod error;
+pub(crate) mod epochs;
+pub(crate) mod error;
 pub mod fetch_plan;
 #[cfg(any(test, feature = "testing"))]
 pub mod flaws;
 pub mod gap_copy;
 mod leadership;
-pub mod list_offsets;
+pub(crate) mod list_offsets;
 pub mod mirror;
 pub mod producers;
 pub(crate) mod redirection;
@@ -46,8 +46,6 @@ pub use error::{Busy, StorageError};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};
-pub use replica as whole;
-pub use replica::{
-    Cost, Partition, PartitionParts, PartitionRead, PartitionSetup, Produced, ReadInfo,
-};
+pub use replica::{Cost, Partition, PartitionParts, PartitionRead, Produced, ReadInfo};
+pub(crate) use replica::{PartitionSetup};
 pub use state::PartitionState;

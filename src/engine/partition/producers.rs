@@ -34,20 +34,20 @@ pub use snapshot::{Snapshot, SnapshotEntry, read_snapshot, snapshot_transactions
 use verification::Verifications;
 
 /// "No sequence number" on the wire and in a snapshot.
-pub const NO_SEQUENCE: i32 = -1;
+pub(crate) const NO_SEQUENCE: i32 = -1;
 
 /// The sequence number `count` after `sequence`: after 2^31-1 comes 0.
-pub fn sequence_after(sequence: i32, count: i32) -> i32 {
+pub(crate) fn sequence_after(sequence: i32, count: i32) -> i32 {
     wrapped(i64::from(sequence) + i64::from(count))
 }
 
 /// The sequence number `count` before `sequence`.
-pub fn sequence_before(sequence: i32, count: i32) -> i32 {
+pub(crate) fn sequence_before(sequence: i32, count: i32) -> i32 {
     wrapped(i64::from(sequence) - i64::from(count))
 }
 
 /// The last sequence number of a batch of `record_count` records.
-pub fn last_sequence(first_sequence: i32, record_count: i32) -> i32 {
+pub(crate) fn last_sequence(first_sequence: i32, record_count: i32) -> i32 {
     if first_sequence == NO_SEQUENCE {
         return NO_SEQUENCE;
     }
@@ -205,7 +205,7 @@ pub struct ActiveProducer {
     pub epoch: ProducerEpoch,
     pub last_sequence: i32,
     /// The greatest timestamp of its last batch.
-    pub last_timestamp: TimestampMs,
+    pub(crate) last_timestamp: TimestampMs,
     /// The epoch of the coordinator that ended its last transaction; -1 for none.
     pub coordinator_epoch: i32,
     pub transaction_first_offset: Option<Offset>,
@@ -275,17 +275,17 @@ impl ProducerStates {
     }
 
     /// Drops the aborted transactions that end below the new `log_start`.
-    pub fn forget_aborted_below(&mut self, log_start: Offset) {
+    pub(crate) fn forget_aborted_below(&mut self, log_start: Offset) {
         self.transactions.forget_aborted_below(log_start);
     }
 
     /// Drops the aborted transactions that end at these markers, because the log no longer has any of their records.
-    pub fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
+    pub(crate) fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
         self.transactions.forget_aborted(markers);
     }
 
     /// The last offset of each producer's last batch.
-    pub fn last_offsets(&self) -> impl Iterator<Item = Offset> {
+    pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         self.producers.values().map(Producer::last_offset)
     }
 
@@ -396,7 +396,7 @@ impl ProducerStates {
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`.
-    pub fn check_marker(&self, marker: &EndMarker) -> Result<(), PartitionError> {
+    pub(crate) fn check_marker(&self, marker: &EndMarker) -> Result<(), PartitionError> {
         let Some(known) = self.producers.get(&marker.producer.id) else {
             return Ok(());
         };

@@ -160,7 +160,7 @@ where
 
     /// Returns this disk's replicas if it accepts no writes. For nodes with several disks; call it after
     /// [`Self::report`].
-    pub fn unwritable(&self) -> Vec<PartitionKey> {
+    pub(crate) fn unwritable(&self) -> Vec<PartitionKey> {
         if !self.is_disk_full() && !self.logs.storage().is_stalled() {
             return Vec::new();
         }
@@ -173,14 +173,14 @@ where
     }
 
     /// The number of replicas that are offline, damaged, or not yet back in the ISR after a rebuild.
-    pub fn unrepaired_count(&self, report: &ReplicaReport) -> usize {
+    pub(crate) fn unrepaired_count(&self, report: &ReplicaReport) -> usize {
         let copies = self.copies.borrow();
         let reported = report.offline.iter().chain(&report.damaged);
         copies.len() + reported.filter(|key| !copies.contains_key(key)).count()
     }
 
     /// Checks the logs whose files are suspect for missing segments. Returns true if any replica has a gap.
-    pub async fn find_gaps(&self, timestamp: TimestampMs) -> bool {
+    pub(crate) async fn find_gaps(&self, timestamp: TimestampMs) -> bool {
         let mut has_gaps = false;
         for (_, slot) in self.unhealthy() {
             let Slot::Online(replica) = slot else {
@@ -196,7 +196,7 @@ where
     }
 
     /// Verifies the segments in which a read has failed.
-    pub async fn verify_suspects(&self, pace: impl AsyncFn(u64)) {
+    pub(crate) async fn verify_suspects(&self, pace: impl AsyncFn(u64)) {
         for (_, slot) in self.unhealthy() {
             if let Slot::Online(replica) = slot
                 && let Some(offset) = replica.log().take_suspect()
@@ -217,7 +217,7 @@ where
     }
 
     /// Finishes the current scrub pass, including one that began on another core.
-    pub async fn finish_scrub(&self, pace: impl AsyncFn(u64)) {
+    pub(crate) async fn finish_scrub(&self, pace: impl AsyncFn(u64)) {
         let keys: Vec<_> = self.logs.online().into_iter().map(|it| it.0).collect();
         for key in keys {
             while let Some(Slot::Online(replica)) = self.logs.get(key)
@@ -233,7 +233,7 @@ where
     }
 
     /// Whether a damaged copy waits to be compared with the rebuilt replica.
-    pub fn has_copy(&self, key: PartitionKey) -> bool {
+    pub(crate) fn has_copy(&self, key: PartitionKey) -> bool {
         self.copies.borrow().get(&key).is_some_and(Option::is_some)
     }
 
@@ -273,7 +273,7 @@ where
 
     /// Moves the replica's folder aside. Returns true if the caller must reopen the replica, which is then empty. Must
     /// not be cancelled.
-    pub async fn set_aside(&self, key: PartitionKey, topic: &str, now: Duration) -> bool {
+    pub(crate) async fn set_aside(&self, key: PartitionKey, topic: &str, now: Duration) -> bool {
         self.attempted_at.borrow_mut().insert(key, now);
         if let Some(Slot::Online(replica)) = self.logs.get(key) {
             let _lock = replica.lock_edits().await;
@@ -308,7 +308,7 @@ where
 
     /// Deletes the damaged copies that are not needed any more, and returns how many repairs that completes. `image` is
     /// not older than the one given to [`Self::due`].
-    pub async fn release_copies(&self, image: &MetadataImage) -> u64 {
+    pub(crate) async fn release_copies(&self, image: &MetadataImage) -> u64 {
         let (copies, mut repaired) = (self.copies.borrow().clone(), 0);
         for (key, copy) in copies {
             let assigned = image

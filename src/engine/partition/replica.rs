@@ -66,7 +66,7 @@ pub use moving::PartitionParts;
 const MAX_TIMESTAMP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The parameters for opening a partition.
-pub struct PartitionSetup {
+pub(crate) struct PartitionSetup {
     pub dir: PathBuf,
     pub identity: LogIdentity,
     pub node: NodeId,
@@ -119,7 +119,7 @@ pub struct PartitionRead<S> {
     pub extents: Vec<Extent<S>>,
     pub bytes: u64,
     /// Whether a size limit or the end of a file cut the read short.
-    pub has_more: bool,
+    pub(crate) has_more: bool,
     pub info: ReadInfo,
     /// Aborted transactions that have records here, by first offset; for read_committed only.
     pub aborted: Option<Vec<AbortedTransaction>>,
@@ -131,15 +131,15 @@ pub struct CountedRead<S> {
     pub read: PartitionRead<S>,
     pub records: u64,
     /// Whether the records are being loaded from the object store or the backlog.
-    pub is_loading: bool,
+    pub(crate) is_loading: bool,
     /// The monotonic time at which the load began, if a fetch should wait for it even though the fetch has other
     /// records.
-    pub awaited_since: Option<std::time::Duration>,
+    pub(crate) awaited_since: Option<std::time::Duration>,
     /// The size of a first batch that was left out, because the reader has no memory for it.
     pub needed_bytes: usize,
     /// Set if nothing was read because the reader's log diverges from this log after that point. Boxed, since it is
     /// rare.
-    pub diverging_epoch: Option<Box<EpochEnd>>,
+    pub(crate) diverging_epoch: Option<Box<EpochEnd>>,
 }
 
 impl<S> CountedRead<S> {
@@ -337,7 +337,7 @@ impl<D: Disk> Partition<D> {
 
     /// Whether an internal append would currently be refused: the disk is full, the log is closed, or too few replicas
     /// are in sync.
-    pub fn refuses_appends(&self) -> bool {
+    pub(crate) fn refuses_appends(&self) -> bool {
         self.log.refuses_appends() || self.check_in_sync().is_err()
     }
 
@@ -661,7 +661,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether any segment lies entirely below the log start.
-    pub fn has_old_segments(&self) -> bool {
+    pub(crate) fn has_old_segments(&self) -> bool {
         self.log.has_old_segments()
     }
 
@@ -689,7 +689,7 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// The disk has failed. The next startup removes what is left.
-    pub async fn retire(&self) -> std::io::Result<PathBuf> {
+    pub(crate) async fn retire(&self) -> std::io::Result<PathBuf> {
         self.notify_consumers();
         let _lock = self.lock_edits().await;
         self.resign();

@@ -61,7 +61,7 @@ pub struct LogSummary {
     /// Samples of the last batches that the two logs share according to their leader epochs.
     pub samples: Vec<BatchSample>,
     /// Producers whose last write is below this offset have expired.
-    pub producers_expired_below: Offset,
+    pub(crate) producers_expired_below: Offset,
 }
 
 /// The offsets that only the leader decides.
@@ -70,7 +70,7 @@ pub struct Watermarks {
     pub high_watermark: Offset,
     pub log_start: Offset,
     /// All assigned replicas have flushed this far, so compaction may drop tombstones and markers below it.
-    pub removable_below: Offset,
+    pub(crate) removable_below: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,7 +50,7 @@ impl BatchSample {
     }
 
     /// Whether the two claim the same epoch and offset for different batches.
-    pub fn contradicts(&self, other: &Self) -> bool {
+    pub(crate) fn contradicts(&self, other: &Self) -> bool {
         let place = |it: &Self| {
             (
                 it.base_offset,

@@ -86,7 +86,7 @@ pub enum Isolation {
 
 /// What a fetch at a valid offset may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchRange {
+pub(crate) struct FetchRange {
     pub from: Offset,
     /// Exclusive. Below `from` if the requested offset is not visible yet.
     pub until: Offset,
@@ -257,7 +257,7 @@ impl PartitionState {
     }
 
     /// Records a transaction that begins at `first_offset`, which must be above that of every other transaction.
-    pub fn transaction_began(&mut self, first_offset: Offset) {
+    pub(crate) fn transaction_began(&mut self, first_offset: Offset) {
         let last = self.transactions.back();
         assert!(last.is_none_or(|last| last.first_offset < first_offset));
         self.transactions.push_back(Transaction {
@@ -267,7 +267,7 @@ impl PartitionState {
     }
 
     /// Records the marker of the transaction that began at `first_offset`. It takes effect once it is committed.
-    pub fn transaction_ended(&mut self, first_offset: Offset, marker_offset: Offset) {
+    pub(crate) fn transaction_ended(&mut self, first_offset: Offset, marker_offset: Offset) {
         let found = self
             .transactions
             .binary_search_by_key(&first_offset, |one| one.first_offset);
@@ -286,7 +286,7 @@ impl PartitionState {
 
     /// Records that a follower fetches from `fetched` on and has flushed everything below `flushed`. Returns the new
     /// high watermark, if it moved.
-    pub fn follower_progressed(
+    pub(crate) fn follower_progressed(
         &mut self,
         node: NodeId,
         fetched: Offset,
@@ -309,7 +309,7 @@ impl PartitionState {
     ///
     /// # Errors
     /// `OffsetOutOfRange` above the high watermark or below zero.
-    pub fn move_log_start(&mut self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
+    pub(crate) fn move_log_start(&mut self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
         self.log_start = self.log_start.max(self.check_log_start(offset)?);
         self.assert_invariants();
         Ok(self.log_start)
@@ -330,7 +330,7 @@ impl PartitionState {
 
     /// Applies a change of leader, epoch, replicas or ISR. Ignores an epoch older than the current one. Returns the new
     /// high watermark, if it moved: a smaller ISR may raise it.
-    pub fn reassigned(&mut self, assignment: Assignment, now: TimestampMs) -> Option<Offset> {
+    pub(crate) fn reassigned(&mut self, assignment: Assignment, now: TimestampMs) -> Option<Offset> {
         if assignment.leader_epoch < self.assignment.leader_epoch {
             return None;
         }
@@ -424,7 +424,7 @@ impl PartitionState {
     ///
     /// # Errors
     /// `FencedLeaderEpoch` for an older one, `UnknownLeaderEpoch` for a newer one.
-    pub fn check_leader_epoch(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
+    pub(crate) fn check_leader_epoch(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         let current = self.leader_epoch();
         if claimed.0 < 0 || claimed == current {
             Ok(())
@@ -459,7 +459,7 @@ impl PartitionState {
     ///
     /// # Errors
     /// Those of [`check_leadership`](Self::check_leadership), and `OffsetOutOfRange`.
-    pub fn fetch_range(
+    pub(crate) fn fetch_range(
         &self,
         claimed: LeaderEpoch,
         offset: Offset,
@@ -506,7 +506,7 @@ impl PartitionState {
     ///
     /// # Errors
     /// `OffsetNotAvailable`.
-    pub fn check_latest_known(&self, isolation: Isolation) -> Result<(), PartitionError> {
+    pub(crate) fn check_latest_known(&self, isolation: Isolation) -> Result<(), PartitionError> {
         let lags = self.epoch_start > self.high_watermark && !flaw!(LatestBeforeEpochStart);
         if isolation != Isolation::LogEnd && lags {
             return Err(PartitionError::OffsetNotAvailable {

@@ -53,7 +53,7 @@ impl Transactions {
     }
 
     /// The aborted transactions with records in `from..until`, ordered by first offset.
-    pub fn aborted_within(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
+    pub(crate) fn aborted_within(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let ends_before = |one: &AbortedTransaction| one.last_offset < from;
         let first = self.aborted.partition_point(ends_before);
         let mut found = Vec::new();
@@ -70,14 +70,14 @@ impl Transactions {
     }
 
     /// The aborted transactions with markers in `from..until`, ordered by marker offset.
-    pub fn aborted_by_marker(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
+    pub(crate) fn aborted_by_marker(&self, from: Offset, until: Offset) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|one| one.last_offset < from);
         let rest = self.aborted.range(first..).copied();
         rest.take_while(|one| one.last_offset < until).collect()
     }
 
     /// Whether the record of `producer_id` at `offset` belongs to an aborted transaction.
-    pub fn is_aborted(&self, producer_id: ProducerId, offset: Offset) -> bool {
+    pub(crate) fn is_aborted(&self, producer_id: ProducerId, offset: Offset) -> bool {
         let is_its = |one: &AbortedTransaction| one.producer_id == producer_id;
         self.aborted_within(offset, offset.next())
             .iter()
@@ -85,14 +85,14 @@ impl Transactions {
     }
 
     /// Drops the aborted transactions that end below the new `log_start`.
-    pub fn forget_aborted_below(&mut self, log_start: Offset) {
+    pub(crate) fn forget_aborted_below(&mut self, log_start: Offset) {
         let ends_before = |one: &AbortedTransaction| one.last_offset < log_start;
         let gone = self.aborted.partition_point(ends_before);
         self.aborted.drain(..gone);
     }
 
     /// Drops the aborted transactions that end at these markers, because the log no longer has any of their records.
-    pub fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
+    pub(crate) fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
         if !self.aborted.is_empty() {
             self.aborted
                 .retain(|one| !markers.contains(&one.last_offset));
@@ -100,7 +100,7 @@ impl Transactions {
     }
 
     /// Restores the aborted transactions from a snapshot.
-    pub fn restore_aborted(&mut self, aborted: Vec<AbortedTransaction>) {
+    pub(crate) fn restore_aborted(&mut self, aborted: Vec<AbortedTransaction>) {
         self.aborted = aborted.into();
     }
 

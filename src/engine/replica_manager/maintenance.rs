@@ -83,7 +83,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// The periodic work that belongs to no log store.
-    pub fn tick_shared(&self, now: TimestampMs) {
+    pub(crate) fn tick_shared(&self, now: TimestampMs) {
         let metrics = &self.0.metrics;
         ringmain_io::blocks::trim_read_pool();
         self.check_producer_budget(now);
@@ -116,7 +116,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Retries commit log work that failed on a full device. The maintenance task also does this each second.
-    pub fn retry_commit_log(&self) {
+    pub(crate) fn retry_commit_log(&self) {
         for commit_log in self
             .stores()
             .iter()

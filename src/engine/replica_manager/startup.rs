@@ -191,7 +191,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs `work` for each log store. Returns the first error, which names its directory.
-    pub async fn try_each_store<F>(&self, work: impl Fn(Rc<Store<R>>) -> F) -> io::Result<()>
+    pub(crate) async fn try_each_store<F>(&self, work: impl Fn(Rc<Store<R>>) -> F) -> io::Result<()>
     where
         F: Future<Output = io::Result<()>> + 'static,
     {

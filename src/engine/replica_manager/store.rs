@@ -144,7 +144,7 @@ impl<R: Runtime> Store<R> {
     }
 
     /// Called at startup, before the partitions are opened.
-    pub async fn read_producer_expiry(&self) {
+    pub(crate) async fn read_producer_expiry(&self) {
         let saved = self.expired_producers.read(self).await;
         self.saved_expiry.replace(saved);
     }
@@ -158,7 +158,7 @@ impl<R: Runtime> Store<R> {
     }
 
     /// Whether this log store does the work that is needed once per directory.
-    pub fn is_first(&self) -> bool {
+    pub(crate) fn is_first(&self) -> bool {
         self.position == ShardId(0)
     }
 

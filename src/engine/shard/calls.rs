@@ -254,7 +254,7 @@ impl Shard {
     }
 
     /// Returns the owner of each item, and the items of each shard.
-    pub fn split_by_owner<Item>(
+    pub(crate) fn split_by_owner<Item>(
         &self,
         items: Vec<Item>,
         key_of: impl Fn(&Item) -> PartitionKey,

@@ -217,7 +217,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
 
     /// Closes connections that have stalled partway through a large request, while other connections wait for its
     /// memory.
-    pub async fn free_requests(self: Rc<Self>) {
+    pub(crate) async fn free_requests(self: Rc<Self>) {
         const CHECK_INTERVAL: Duration = Duration::from_secs(1);
         /// Short enough that waiting connections get the memory before they time out.
         const SILENCE_MAX: Duration = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX / 2);

@@ -252,7 +252,7 @@ impl Shard {
     }
 
     /// Returns the budget for the request bytes that this core holds.
-    pub fn request_budget(&self) -> &RequestBudget {
+    pub(crate) fn request_budget(&self) -> &RequestBudget {
         &self.request_budget
     }
 
@@ -275,7 +275,7 @@ impl Shard {
     }
 
     /// Opens and closes partitions according to a new metadata image.
-    pub async fn open_partitions(&self, image: &Arc<MetadataImage>) {
+    pub(crate) async fn open_partitions(&self, image: &Arc<MetadataImage>) {
         let former = self.replicas().core_config();
         self.replicas
             .apply(image, &mut [StartupScan::default()])
@@ -306,7 +306,7 @@ impl Shard {
 
     /// Publishes the new image to requests. **Invariant:** all shards have opened their partitions. A producer that
     /// learned of a partition too early would send several batches, of which only the first might be refused.
-    pub fn publish_image(&self, image: &Arc<MetadataImage>) {
+    pub(crate) fn publish_image(&self, image: &Arc<MetadataImage>) {
         let former = self.image.replace(own_copy(image));
         self.recent_changes.borrow_mut().follow(&former, image);
         self.router.routes().forget_deleted(&former, image);
@@ -404,7 +404,7 @@ impl Shard {
     }
 
     /// Sends the request to the coordinator of its transactional id.
-    pub async fn transact(&self, request: transaction::Request) -> transaction::Reply {
+    pub(crate) async fn transact(&self, request: transaction::Request) -> transaction::Reply {
         self.transact_with_topic_ids(request, Vec::new()).await
     }
 

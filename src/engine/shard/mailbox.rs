@@ -38,7 +38,7 @@ pub struct Address {
 
 impl Address {
     /// Control messages (images, stop) come from outside the shards and have their own capacity.
-    pub async fn send_control(&self, request: Request) -> Result<(), Stopping> {
+    pub(crate) async fn send_control(&self, request: Request) -> Result<(), Stopping> {
         self.requests
             .send_async(request)
             .await
@@ -151,7 +151,7 @@ impl Router {
     }
 
     /// Registers a caller, and returns its id and reply receiver.
-    pub fn expect_reply(&self) -> (Caller, OneshotReceiver<Reply>) {
+    pub(crate) fn expect_reply(&self) -> (Caller, OneshotReceiver<Reply>) {
         let (sender, receiver) = oneshot();
         let id = self.next_caller.get();
         self.next_caller.set(id + 1);
@@ -181,7 +181,7 @@ impl Router {
         }
     }
 
-    pub fn parked_count(&self) -> usize {
+    pub(crate) fn parked_count(&self) -> usize {
         Rc::strong_count(&self.waiting_fetches) - 1
     }
 

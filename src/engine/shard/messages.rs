@@ -21,12 +21,12 @@ pub use ringmain_storage::log_manager::PartitionKey;
 pub type ShardDisk = RealDisk;
 /// A segment file handle that can be sent between cores.
 pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
-pub type SharedExtent = Extent<SharedFile>;
+pub(crate) type SharedExtent = Extent<SharedFile>;
 pub type Replicas = ReplicaManager<RealRuntime>;
 
 /// One partition's records of a Produce request.
 #[derive(Debug)]
-pub struct ProduceItem {
+pub(crate) struct ProduceItem {
     pub key: PartitionKey,
     pub records: BytesMut,
     pub produce_version: i16,
@@ -36,7 +36,7 @@ pub struct ProduceItem {
 
 /// One partition of a ListOffsets request.
 #[derive(Debug, Clone, Copy)]
-pub struct ListOffsetsQuery {
+pub(crate) struct ListOffsetsQuery {
     pub key: PartitionKey,
     /// Milliseconds, or one of the special values.
     pub timestamp: i64,
@@ -47,7 +47,7 @@ pub struct ListOffsetsQuery {
 
 /// One partition of an OffsetForLeaderEpoch request.
 #[derive(Debug, Clone, Copy)]
-pub struct EpochEndQuery {
+pub(crate) struct EpochEndQuery {
     pub key: PartitionKey,
     pub current_epoch: LeaderEpoch,
     pub requested_epoch: LeaderEpoch,
@@ -56,7 +56,7 @@ pub struct EpochEndQuery {
 /// A coordinator's reply to a caller on another shard.
 #[derive(Debug)]
 pub struct CoordinatorReply {
-    pub caller_id: u64,
+    pub(crate) caller_id: u64,
     pub reply: Reply,
 }
 

@@ -14,13 +14,13 @@
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the data path.
 
-pub mod calls;
+pub(crate) mod calls;
 pub mod connections;
 pub mod coordinators;
 pub mod core;
 mod handle;
 mod layout;
-pub mod mailbox;
+pub(crate) mod mailbox;
 pub mod messages;
 pub mod mirrors;
 pub(crate) mod offsets;
@@ -30,7 +30,7 @@ pub mod reads;
 pub mod registry_link;
 mod replicas;
 mod replication;
-pub mod runtime;
+pub(crate) mod runtime;
 pub mod share;
 mod snapshots;
 #[cfg(test)]

@@ -34,10 +34,10 @@ const EMPTY_LOOKUPS_MAX: usize = 8;
 #[derive(Clone, Copy)]
 pub struct Read {
     /// If set, any replica serves the read, in sync or not.
-    pub is_debugging: bool,
+    pub(crate) is_debugging: bool,
     pub wanted: Wanted,
     /// No partition loads more than this from the object store for one read.
-    pub response_bytes_max: usize,
+    pub(crate) response_bytes_max: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -58,14 +58,14 @@ pub enum Wanted {
 
 #[derive(Clone)]
 pub struct GrantedRead {
-    pub item: ReadItem,
+    pub(crate) item: ReadItem,
     /// The epoch of the record before the item's offset; negative if the client sends none.
     pub last_fetched_epoch: LeaderEpoch,
-    pub granted_bytes: usize,
+    pub(crate) granted_bytes: usize,
     /// Its first batch is returned even if it exceeds the limits (KIP-74).
     pub at_least_one: bool,
     /// Notified of the partition's first change after the read has begun.
-    pub notifier: Notifier,
+    pub(crate) notifier: Notifier,
 }
 
 impl PartitionCall for Read {

@@ -18,7 +18,7 @@ pub fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String
     hosts
 }
 
-pub fn check_origin(
+pub(crate) fn check_origin(
     hosts: &[String],
     method: &Method,
     path: &str,
@@ -48,7 +48,7 @@ pub fn check_origin(
 }
 
 /// Returns the `Host` header. `server` names the server in the error.
-pub fn check_host<'a>(
+pub(crate) fn check_host<'a>(
     hosts: &[String],
     server: &str,
     headers: &'a HeaderMap,

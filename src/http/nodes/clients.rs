@@ -23,7 +23,7 @@ const CHANGE_RETRY_TIME: Duration = Duration::from_secs(10);
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 
 impl Nodes {
-    pub fn read_as<T>(
+    pub(crate) fn read_as<T>(
         self: &Arc<Self>,
         user: &User,
         call: impl FnOnce(&mut Cluster) -> Result<T, ApiError>,
@@ -41,7 +41,7 @@ impl Nodes {
 
     /// Uses new connections, because after a failure on a stale connection it would be unknown whether the change was
     /// applied.
-    pub fn change_as<T>(
+    pub(crate) fn change_as<T>(
         self: &Arc<Self>,
         user: &User,
         call: impl FnOnce(&mut Cluster) -> Result<T, ApiError>,
@@ -50,7 +50,7 @@ impl Nodes {
     }
 
     /// Returns a single connection without retries.
-    pub fn client_of(
+    pub(crate) fn client_of(
         self: &Arc<Self>,
         node: NodeId,
         user: &User,

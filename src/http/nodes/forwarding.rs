@@ -11,7 +11,7 @@ use ringmain_registry::service::ForwardError;
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl Nodes {
-    pub fn forward(&self, node: NodeId, request: &str) -> Result<String, ForwardError> {
+    pub(crate) fn forward(&self, node: NodeId, request: &str) -> Result<String, ForwardError> {
         let mut stream = match self
             .registry_streams
             .take(&node)

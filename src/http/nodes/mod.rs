@@ -96,7 +96,7 @@ impl Nodes {
         (nodes, link)
     }
 
-    pub fn own_id(&self) -> NodeId {
+    pub(crate) fn own_id(&self) -> NodeId {
         self.own_id
     }
 

@@ -24,7 +24,7 @@ const RESPONSE_TIME_MAX: Duration = Duration::from_secs(5);
 static ROUNDS: Semaphore = Semaphore::const_new(8);
 
 impl Nodes {
-    pub async fn query_all(
+    pub(crate) async fn query_all(
         self: &Arc<Self>,
         query: Query,
     ) -> Vec<(NodeId, Result<QueryResponse, String>)> {

@@ -102,7 +102,7 @@ impl Scheduler {
     }
 
     /// True if the running task should yield. The next one gets a new time slice then.
-    pub fn take_preemption(&self) -> bool {
+    pub(crate) fn take_preemption(&self) -> bool {
         let now = Instant::now();
         let is_due = now - self.slice_start.get() >= self.preempt_period;
         if is_due {
@@ -112,7 +112,7 @@ impl Scheduler {
     }
 
     /// This executor waits only in its ring, which accounts for that time itself.
-    pub fn take_stats(&self) -> RuntimeStats {
+    pub(crate) fn take_stats(&self) -> RuntimeStats {
         let now = Instant::now();
         let elapsed = now - self.stats_start.replace(now);
         RuntimeStats {

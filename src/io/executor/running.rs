@@ -60,7 +60,7 @@ pub struct Named<F> {
 }
 
 /// Names a future after its function.
-pub fn named<F: Future>(future: F) -> Named<F> {
+pub(crate) fn named<F: Future>(future: F) -> Named<F> {
     named_as(
         const { &TaskName::Function(std::any::type_name::<F>) },
         future,
@@ -112,7 +112,7 @@ pub fn task_runs() -> u64 {
 impl Running {
     /// Creates and installs the state for the calling thread's executor. It is never freed, because an executor lives
     /// as long as the process.
-    pub fn of_this_thread() -> &'static Self {
+    pub(crate) fn of_this_thread() -> &'static Self {
         let running = Box::leak(Box::default());
         RUNNING.set(Some(running));
         running

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::*;
 
 /// Longer than anything takes on a loaded machine.
-pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn settings(name: &str, core: usize) -> ExecutorSettings {
     ExecutorSettings {

@@ -63,12 +63,12 @@ impl Drop for RealShared {
 pub(super) struct SharedFile {
     pub descriptor: Arc<Descriptor>,
     /// For a file without direct I/O.
-    pub buffered_syncs: Option<BufferedSyncs>,
+    pub(crate) buffered_syncs: Option<BufferedSyncs>,
     /// For a file with direct I/O whose file system may ignore `RWF_DSYNC`.
     commit_syncs: OnceLock<Option<BufferedSyncs>>,
     /// Opened on first use; `None` if that failed.
     cached: OnceLock<Option<SpliceSource>>,
-    pub has_cached_writes: AtomicBool,
+    pub(crate) has_cached_writes: AtomicBool,
     /// The number of its [`RealShared`] handles.
     handles: AtomicUsize,
     read_alignment: OnceLock<usize>,
@@ -88,14 +88,14 @@ impl SharedFile {
     }
 
     /// `None` if a durable write needs no fsync of its own.
-    pub fn commit_syncs(&self) -> Option<&BufferedSyncs> {
+    pub(crate) fn commit_syncs(&self) -> Option<&BufferedSyncs> {
         let choose = || (!honours_dsync(self.descriptor.as_fd())).then(BufferedSyncs::new);
         (self.buffered_syncs.as_ref()).or_else(|| self.commit_syncs.get_or_init(choose).as_ref())
     }
 
     /// Returns the required alignment of a direct read's position and length. Defaults to a block if the file system
     /// reports none.
-    pub fn read_alignment(&self) -> usize {
+    pub(crate) fn read_alignment(&self) -> usize {
         *self.read_alignment.get_or_init(|| {
             // The inode of an open file is in memory, and no file server is asked.
             let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
@@ -109,7 +109,7 @@ impl SharedFile {
     }
 
     /// Returns the file that is already open under this unique path, or else `self`.
-    pub fn deduplicate(self: Arc<Self>, path: &Path) -> Arc<Self> {
+    pub(crate) fn deduplicate(self: Arc<Self>, path: &Path) -> Arc<Self> {
         let mut open = lock(&UNIQUE);
         if let Some(known) = open.get(path).and_then(Weak::upgrade) {
             return known;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// # Safety
 /// Until the value is dropped or accessed mutably, the pointer and the length stay the same and
 /// valid for reads, wherever the value is moved.
-pub unsafe trait StableBytes: 'static {
+pub(crate) unsafe trait StableBytes: 'static {
     fn stable_bytes(&self) -> (*const u8, usize);
 }
 
@@ -18,7 +18,7 @@ pub unsafe trait StableBytes: 'static {
 ///
 /// # Safety
 /// As [`StableBytes`], valid for writes.
-pub unsafe trait StableBytesMut: StableBytes {
+pub(crate) unsafe trait StableBytesMut: StableBytes {
     fn stable_bytes_mut(&mut self) -> (*mut u8, usize);
 }
 

@@ -14,7 +14,7 @@ use super::Ring;
 /// polling wait.
 ///
 /// One task may wait for each direction.
-pub struct Watch {
+pub(crate) struct Watch {
     ring: Rc<Ring>,
     key: usize,
     watched: Rc<Watched>,

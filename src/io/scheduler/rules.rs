@@ -22,7 +22,7 @@ pub(super) struct Piece {
     pub class: IoClass,
     /// 0 for an fsync. For a deletion, the bytes that it frees.
     pub bytes: usize,
-    pub is_write: bool,
+    pub(crate) is_write: bool,
 }
 
 impl Piece {

@@ -25,7 +25,7 @@ pub struct Latency {
     pub requests: Requests,
     /// If the client reports a latency per broker, the mean of those.
     pub mean_seconds: f64,
-    pub max_seconds: Option<f64>,
+    pub(crate) max_seconds: Option<f64>,
 }
 
 /// The values of one push, for each of [`SOURCES`].

@@ -7,7 +7,7 @@
 //! Calls may wait for a lock or match patterns, so shards make them on a worker thread.
 //! Deliberately absent: the wire formats, which are in `broker::telemetry`.
 
-pub mod cpu_budget;
+pub(crate) mod cpu_budget;
 mod export;
 pub mod instances;
 pub mod latency;

@@ -56,8 +56,8 @@ pub struct Point<'a> {
 pub struct Dropped {
     pub unsupported: u64,
     pub unrequested: u64,
-    pub client_limit: u64,
-    pub node_limit: u64,
+    pub(crate) client_limit: u64,
+    pub(crate) node_limit: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

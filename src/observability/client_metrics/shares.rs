@@ -47,7 +47,7 @@ impl Shares {
 
     /// Returns the least recent instance of the largest source, if that source uses more than `source` would with
     /// `added`.
-    pub fn victim(&self, source: &Source, added: usize) -> Option<InstanceKey> {
+    pub(crate) fn victim(&self, source: &Source, added: usize) -> Option<InstanceKey> {
         let own = self.by_source.get(source).map_or(0, |it| it.amount);
         let (_, largest) = self.by_amount.last().filter(|it| it.0 > own + added)?;
         let (_, key) = self.by_source.get(largest)?.instances.first()?;

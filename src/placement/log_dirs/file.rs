@@ -110,7 +110,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    pub fn has_lines(&self) -> bool {
+    pub(crate) fn has_lines(&self) -> bool {
         self.line_bytes > 0
     }
 

@@ -72,7 +72,7 @@ impl ReplicaDirs {
         self.totals.add(dir);
     }
 
-    pub fn remove_topic(&mut self, topic: TopicId) {
+    pub(crate) fn remove_topic(&mut self, topic: TopicId) {
         let row = self.topics.remove(&topic).unwrap_or_default();
         row.iter()
             .flatten()
@@ -135,7 +135,7 @@ impl ReplicaDirs {
 
     /// The replicas that `image` assigns to the node and that need a directory. A replica that stays assigned keeps its
     /// directory even if that has failed, because in another it would come back empty.
-    pub fn unplaced(
+    pub(crate) fn unplaced(
         &self,
         former: &MetadataImage,
         image: &MetadataImage,

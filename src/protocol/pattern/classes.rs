@@ -68,13 +68,13 @@ impl Parser<'_> {
         Ok(self.leaf(class))
     }
 
-    pub fn dot(&self, matches_newline: bool) -> Hir {
+    pub(crate) fn dot(&self, matches_newline: bool) -> Hir {
         let newline = (!matches_newline).then(|| ClassUnicodeRange::new('\n', '\n'));
         self.leaf(negate_if(true, ClassUnicode::new(newline)))
     }
 
     /// After a backslash outside of brackets.
-    pub fn escape(&mut self) -> Parsed<Hir> {
+    pub(crate) fn escape(&mut self) -> Parsed<Hir> {
         if let Some(class) = self.escaped_class()? {
             return Ok(self.leaf(class));
         }
@@ -83,7 +83,7 @@ impl Parser<'_> {
     }
 
     /// After `[`. Brackets do not nest, and a `]` in the first place is a literal.
-    pub fn brackets(&mut self) -> Parsed<Hir> {
+    pub(crate) fn brackets(&mut self) -> Parsed<Hir> {
         let is_negated = self.skip("^");
         let mut ranges = Vec::new();
         loop {

@@ -63,7 +63,7 @@ pub(super) struct Parser<'a> {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Flags {
-    pub ignores_case: bool,
+    pub(crate) ignores_case: bool,
     is_multiline: bool,
     dot_matches_newline: bool,
 }
@@ -96,7 +96,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The text before `end`; both are consumed.
-    pub fn take_until(&mut self, end: &str) -> Option<&'a str> {
+    pub(crate) fn take_until(&mut self, end: &str) -> Option<&'a str> {
         let (taken, rest) = self.rest.split_once(end)?;
         self.rest = rest;
         Some(taken)

@@ -19,7 +19,7 @@ pub(crate) struct Replica {
     pub next_offset: i64,
     /// The leader epoch of the batch before `next_offset`.
     pub last_epoch: Option<i32>,
-    pub skipped_records: u64,
+    pub(crate) skipped_records: u64,
 }
 
 /// What applying a batch revealed, apart from its changes.
@@ -28,12 +28,12 @@ pub(crate) struct Findings {
     /// The offset and the key of the last record that another registry has written.
     pub foreign: Option<(i64, Vec<u8>)>,
     /// The first offsets whose records were skipped, and why.
-    pub skipped: Vec<(i64, String)>,
+    pub(crate) skipped: Vec<(i64, String)>,
 }
 
 impl Replica {
     /// Whether compaction has removed records between this replica's position and the batch's end. One may have been a tombstone.
-    pub fn has_gap_before_end_of(&self, batch: &BatchContents) -> bool {
+    pub(crate) fn has_gap_before_end_of(&self, batch: &BatchContents) -> bool {
         let header = &batch.header;
         let is_whole =
             i64::from(header.record_count) == header.next_offset().0 - header.base_offset.0;

@@ -16,7 +16,7 @@ impl State {
     }
 
     /// Returns the id that precedes the context's next id.
-    pub fn last_id(&self, context: &str) -> i32 {
+    pub(crate) fn last_id(&self, context: &str) -> i32 {
         let highest = self.context(context).map(|it| it.highest_id);
         highest.filter(|it| *it > 0).unwrap_or(self.skipped_ids)
     }
@@ -40,7 +40,7 @@ impl State {
     }
 
     /// `Some` if the id is retired. The inner value is its former schema's GUID, if known.
-    pub fn retired(&self, context: &str, id: i32) -> Option<Option<Uuid>> {
+    pub(crate) fn retired(&self, context: &str, id: i32) -> Option<Option<Uuid>> {
         self.context(context)?.retired.get(&id).copied()
     }
 

@@ -107,7 +107,7 @@ impl State {
     }
 
     /// `None` if the schema does not parse, or if its fingerprint is not cached and `may_parse` rejects its texts.
-    pub fn fingerprint_of(
+    pub(crate) fn fingerprint_of(
         &self,
         context: &str,
         entry: &Entry,
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// Empty if the schema does not parse.
-    pub fn record_names<'a>(&self, context: &str, entry: &'a Entry) -> &'a [String] {
+    pub(crate) fn record_names<'a>(&self, context: &str, entry: &'a Entry) -> &'a [String] {
         if let Some(known) = entry.record_names.get() {
             return known;
         }

@@ -43,9 +43,9 @@ pub(crate) struct Version {
     pub number: i32,
     pub id: i32,
     /// Soft deletion: the id stays readable.
-    pub is_deleted: bool,
+    pub(crate) is_deleted: bool,
     pub timestamp_ms: i64,
-    pub author: Author,
+    pub(crate) author: Author,
 }
 
 /// Each context has its own ids.
@@ -57,9 +57,9 @@ pub(crate) struct Context {
     /// Permanently deleted ids, with their former schemas' GUIDs.
     retired: HashMap<i32, Option<Uuid>>,
     /// The highest id ever seen.
-    pub highest_id: i32,
+    pub(crate) highest_id: i32,
     /// Whether a `CONTEXT` record names it.
-    pub is_declared: bool,
+    pub(crate) is_declared: bool,
 }
 
 /// A schema with an id. It lives as long as a version has it.
@@ -70,7 +70,7 @@ pub(crate) struct Entry {
     /// The content's size in memory.
     pub size_bytes: usize,
     /// Subjects and version numbers, sorted.
-    pub uses: Vec<(Arc<str>, i32)>,
+    pub(crate) uses: Vec<(Arc<str>, i32)>,
     /// `None` if the schema does not parse.
     fingerprint: OnceLock<Option<Fingerprint>>,
     record_names: OnceLock<Box<[String]>>,
@@ -82,7 +82,7 @@ impl State {
         self.subjects.get(subject).map_or(&[], Vec::as_slice)
     }
 
-    pub fn live_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Version> {
+    pub(crate) fn live_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Version> {
         self.versions(subject).iter().filter(|it| !it.is_deleted)
     }
 
@@ -99,7 +99,7 @@ impl State {
         self.live_versions(subject).next_back()
     }
 
-    pub fn has_subject(&self, subject: &str, with_deleted: bool) -> bool {
+    pub(crate) fn has_subject(&self, subject: &str, with_deleted: bool) -> bool {
         let mut versions = self.versions(subject).iter();
         versions.any(|it| with_deleted || !it.is_deleted)
     }
@@ -125,7 +125,7 @@ impl State {
     }
 
     /// Sorted, so the default context is first.
-    pub fn context_names(&self) -> Vec<&str> {
+    pub(crate) fn context_names(&self) -> Vec<&str> {
         let contexts = self.contexts.iter();
         let in_use = contexts.filter(|(_, it)| it.is_declared || !it.entries.is_empty());
         let mut names: Vec<&str> = in_use.map(|it| &**it.0).chain([DEFAULT_CONTEXT]).collect();
@@ -139,12 +139,12 @@ impl State {
     }
 
     /// `version` must be one of the subject's.
-    pub fn entry_of(&self, subject: &str, version: &Version) -> &Entry {
+    pub(crate) fn entry_of(&self, subject: &str, version: &Version) -> &Entry {
         let entry = self.entry(subject::context_of(subject), version.id);
         entry.expect("replay keeps the id of every version")
     }
 
-    pub fn ids_with_guid(&self, context: &str, guid: Uuid) -> &[i32] {
+    pub(crate) fn ids_with_guid(&self, context: &str, guid: Uuid) -> &[i32] {
         let ids = self
             .context(context)
             .and_then(|it| it.ids_by_guid.get(&guid));
@@ -161,7 +161,7 @@ impl State {
     }
 
     /// Whether `id` identifies, or once identified, different content.
-    pub fn is_id_taken(&self, context: &str, id: i32, content: &Content) -> bool {
+    pub(crate) fn is_id_taken(&self, context: &str, id: i32, content: &Content) -> bool {
         let retired = self.context(context).and_then(|it| it.retired.get(&id));
         match self.entry(context, id) {
             Some(entry) => entry.content != *content,
@@ -170,7 +170,7 @@ impl State {
     }
 
     /// Returns the versions that refer to a subject that `is_wanted` accepts.
-    pub fn referrers(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<Referrer<'_>> {
+    pub(crate) fn referrers(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<Referrer<'_>> {
         let mut referrers = Vec::new();
         for (name, context) in &self.contexts {
             for entry in context.entries.values() {
@@ -190,7 +190,7 @@ impl State {
         referrers
     }
 
-    pub fn own_config(&self, scope: &str) -> Option<&Config> {
+    pub(crate) fn own_config(&self, scope: &str) -> Option<&Config> {
         self.configs.get(scope)
     }
 
@@ -204,17 +204,17 @@ impl State {
     }
 
     /// Each subject that is an alias, with its target.
-    pub fn aliases(&self) -> impl Iterator<Item = (&str, String)> {
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = (&str, String)> {
         let scopes = self.configs.keys();
         scopes.filter_map(|it| Some((&**it, self.alias_target(it)?)))
     }
 
-    pub fn alias_target(&self, subject: &str) -> Option<String> {
+    pub(crate) fn alias_target(&self, subject: &str) -> Option<String> {
         let alias = self.own_config(subject)?.alias()?;
         Some(subject::qualified(subject::context_of(subject), alias))
     }
 
-    pub fn own_mode(&self, scope: &str) -> Option<Mode> {
+    pub(crate) fn own_mode(&self, scope: &str) -> Option<Mode> {
         self.modes.get(scope).copied()
     }
 
@@ -226,12 +226,12 @@ impl State {
         overriding.or(modes.next()).unwrap_or_default()
     }
 
-    pub fn scopes_with_modes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn scopes_with_modes(&self) -> impl Iterator<Item = &str> {
         self.modes.keys().map(String::as_str)
     }
 
     /// Keeps the former state's highest ids after a reload of the same topic, which may have lost records.
-    pub fn inherit_highest_ids(&mut self, former: &Self) {
+    pub(crate) fn inherit_highest_ids(&mut self, former: &Self) {
         for (name, former) in &former.contexts {
             let context = self.contexts.entry(name.clone()).or_default();
             context.highest_id = context.highest_id.max(former.highest_id);

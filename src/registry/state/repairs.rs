@@ -78,7 +78,7 @@ fn is_tracked(key: &Key) -> bool {
 
 impl State {
     /// Returns the records to append, as one batch, before any change. Empty if no repair remains.
-    pub fn repairs(&self) -> Vec<Record> {
+    pub(crate) fn repairs(&self) -> Vec<Record> {
         let mut records = Vec::new();
         for (name, context) in &self.contexts {
             let id = context.highest_id;
@@ -101,7 +101,7 @@ impl State {
     }
 
     /// Whether compaction could let a rejected record replace an accepted one.
-    pub fn has_conflicts(&self) -> bool {
+    pub(crate) fn has_conflicts(&self) -> bool {
         self.repairs.pending.values().any(Option::is_some)
     }
 
@@ -116,7 +116,7 @@ impl State {
     }
 
     /// The record that stores a version again.
-    pub fn rewritten(&self, subject: &str, version: &Version) -> Record {
+    pub(crate) fn rewritten(&self, subject: &str, version: &Version) -> Record {
         let (content, Version { number, id, .. }) =
             (&self.entry_of(subject, version).content, version);
         Record {
@@ -128,7 +128,7 @@ impl State {
         }
     }
 
-    pub fn record_of(&self, key: &Key) -> Option<Record> {
+    pub(crate) fn record_of(&self, key: &Key) -> Option<Record> {
         match key {
             Key::Schema(subject, number) => {
                 Some(self.rewritten(subject, self.version(subject, *number)?))

@@ -20,7 +20,7 @@ pub(crate) struct Stored<'a> {
     pub timestamp_ms: i64,
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
-    pub author: Author,
+    pub(crate) author: Author,
 }
 
 #[cfg(any(test, fuzzing))]

@@ -88,12 +88,12 @@ impl Logical {
             .then_some(Self::Decimal { precision, scale })
     }
 
-    pub fn is_decimal(self) -> bool {
+    pub(crate) fn is_decimal(self) -> bool {
         matches!(self, Self::Decimal { .. } | Self::BigDecimal)
     }
 
     /// `None` for a count that has no such spelling, and is shown as a number.
-    pub fn print_count(self, count: i64) -> Option<String> {
+    pub(crate) fn print_count(self, count: i64) -> Option<String> {
         let Self::Count(clock, unit) = self else {
             return None;
         };
@@ -108,7 +108,7 @@ impl Logical {
     }
 
     /// `None` also if the text is more precise than the unit.
-    pub fn parse_count(self, text: &str) -> Option<i64> {
+    pub(crate) fn parse_count(self, text: &str) -> Option<i64> {
         let Self::Count(clock, unit) = self else {
             return None;
         };
@@ -123,7 +123,7 @@ impl Logical {
         count.filter(|_| nanos % unit as i128 == 0)
     }
 
-    pub fn allows_count(self, count: i64) -> bool {
+    pub(crate) fn allows_count(self, count: i64) -> bool {
         match self {
             Self::Count(Clock::TimeOfDay, unit) => {
                 (0..Unit::Days as i64 / unit as i64).contains(&count)
@@ -165,7 +165,7 @@ impl Logical {
         }
     }
 
-    pub fn allows_bytes(self, bytes: &[u8]) -> bool {
+    pub(crate) fn allows_bytes(self, bytes: &[u8]) -> bool {
         (self.print_bytes(bytes)).is_some_and(|it| self.parse_bytes(&it).is_some())
     }
 }

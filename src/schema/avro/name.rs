@@ -27,11 +27,11 @@ impl Name {
         &self.full
     }
 
-    pub fn simple(&self) -> &str {
+    pub(crate) fn simple(&self) -> &str {
         &self.full[self.simple_start..]
     }
 
-    pub fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         &self.full[..self.simple_start.saturating_sub(1)]
     }
 

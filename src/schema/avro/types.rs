@@ -37,7 +37,7 @@ pub(super) struct Type {
     pub shape: Shape,
     pub named: Option<Box<Named>>,
     pub properties: Members,
-    pub logical: Option<Logical>,
+    pub(crate) logical: Option<Logical>,
 }
 
 impl Type {
@@ -52,7 +52,7 @@ impl Type {
     }
 
     /// What identifies it among the branches of a union.
-    pub fn full_name(&self) -> &str {
+    pub(crate) fn full_name(&self) -> &str {
         match &self.named {
             Some(named) => named.name.full(),
             None => self.kind.name(),
@@ -94,7 +94,7 @@ impl Kind {
         "null", "boolean", "int", "long", "float", "double", "bytes", "string", "array", "map",
         "union", "record", "enum", "fixed",
     ];
-    pub const PRIMITIVES: [Self; 8] = [
+    pub(crate) const PRIMITIVES: [Self; 8] = [
         Self::Null,
         Self::Boolean,
         Self::Int,
@@ -104,20 +104,20 @@ impl Kind {
         Self::Bytes,
         Self::String,
     ];
-    pub const NUMBERS: &[Self] = &[Self::Int, Self::Long, Self::Float, Self::Double];
-    pub const REALS: &[Self] = &[Self::Float, Self::Double];
-    pub const TEXTS: &[Self] = &[Self::Bytes, Self::String, Self::Enum, Self::Fixed];
-    pub const OBJECTS: &[Self] = &[Self::Map, Self::Record];
+    pub(crate) const NUMBERS: &[Self] = &[Self::Int, Self::Long, Self::Float, Self::Double];
+    pub(crate) const REALS: &[Self] = &[Self::Float, Self::Double];
+    pub(crate) const TEXTS: &[Self] = &[Self::Bytes, Self::String, Self::Enum, Self::Fixed];
+    pub(crate) const OBJECTS: &[Self] = &[Self::Map, Self::Record];
 
     pub fn name(self) -> &'static str {
         Self::NAMES[self as usize]
     }
 
-    pub fn is_name(name: &str) -> bool {
+    pub(crate) fn is_name(name: &str) -> bool {
         Self::NAMES.contains(&name)
     }
 
-    pub fn primitive(name: &str) -> Option<Self> {
+    pub(crate) fn primitive(name: &str) -> Option<Self> {
         Self::PRIMITIVES.into_iter().find(|it| it.name() == name)
     }
 }
@@ -154,7 +154,7 @@ impl Record {
 
 pub(super) struct Field {
     pub name: String,
-    pub type_id: TypeId,
+    pub(crate) type_id: TypeId,
     pub doc: Option<String>,
     pub default: Option<Json>,
     /// `None` is ascending.

@@ -68,7 +68,7 @@ pub(super) struct Writer(pub Vec<u8>);
 
 impl Writer {
     /// An empty array or map has only the terminating count.
-    pub fn block_count(&mut self, count: usize) {
+    pub(crate) fn block_count(&mut self, count: usize) {
         if count > 0 {
             self.long(count as i64);
         }

@@ -100,7 +100,7 @@ impl Kind {
         }
     }
 
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
@@ -139,11 +139,11 @@ pub(super) struct Text {
 
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Number {
-    pub is_integer: bool,
+    pub(crate) is_integer: bool,
     pub bounds: Bounds,
     /// The bounds that draft 4 makes exclusive with a boolean.
-    pub exclusive: Vec<Bound>,
-    pub multiple_of: Option<Decimal>,
+    pub(crate) exclusive: Vec<Bound>,
+    pub(crate) multiple_of: Option<Decimal>,
 }
 
 /// Its lists are sorted by name.
@@ -155,12 +155,12 @@ pub(super) struct Object {
     pub patterns: Vec<(String, Id)>,
     pub rest: Rest,
     pub names: Option<Id>,
-    pub dependent_names: Vec<(String, Vec<String>)>,
-    pub dependent_schemas: Vec<(String, Id)>,
+    pub(crate) dependent_names: Vec<(String, Vec<String>)>,
+    pub(crate) dependent_schemas: Vec<(String, Id)>,
 }
 
 impl Object {
-    pub fn requires(&self, name: &str) -> bool {
+    pub(crate) fn requires(&self, name: &str) -> bool {
         contains(&self.required, name)
     }
 }
@@ -170,10 +170,10 @@ pub(super) struct Array {
     pub bounds: Bounds,
     /// The schema of all items, if there is no tuple.
     pub items: Option<Id>,
-    pub tuple: Vec<Id>,
+    pub(crate) tuple: Vec<Id>,
     pub rest: Rest,
     /// False where `additionalItems` has no tuple to follow. Confluent compares it even so.
-    pub is_rest_applied: bool,
+    pub(crate) is_rest_applied: bool,
     pub contains: Option<Id>,
     pub is_unique: bool,
 }
@@ -181,10 +181,10 @@ pub(super) struct Array {
 /// What holds for properties or items that are not listed. `additional` is `None` for `true`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Rest {
-    pub additional: Option<Id>,
+    pub(crate) additional: Option<Id>,
     /// Whether `additional` is written as `true`, which leaves nothing unevaluated.
-    pub is_stated_open: bool,
-    pub unevaluated: Option<Id>,
+    pub(crate) is_stated_open: bool,
+    pub(crate) unevaluated: Option<Id>,
 }
 
 #[derive(PartialEq, Eq, Hash)]

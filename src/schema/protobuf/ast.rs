@@ -74,7 +74,7 @@ pub(super) struct Field {
     pub label: Option<Label>,
     /// Set for `map<…>`, whose values have `type_name`.
     pub key: Option<Scalar>,
-    pub type_name: String,
+    pub(crate) type_name: String,
     pub name: String,
     pub number: i32,
     /// `default` and `json_name` come last.
@@ -178,12 +178,12 @@ pub(super) struct Argument {
 pub(super) struct Setting {
     pub name: String,
     /// Whether the name is in parentheses.
-    pub is_custom: bool,
+    pub(crate) is_custom: bool,
     pub value: Value,
 }
 
 impl Setting {
-    pub fn standard(name: &str, value: Value) -> Self {
+    pub(crate) fn standard(name: &str, value: Value) -> Self {
         Self {
             name: name.to_owned(),
             is_custom: false,
@@ -229,7 +229,7 @@ impl Value {
     }
 
     /// A list's items, or the value alone.
-    pub fn into_items(self) -> Vec<Self> {
+    pub(crate) fn into_items(self) -> Vec<Self> {
         match self {
             Self::List(items) => items,
             other => vec![other],
@@ -314,7 +314,7 @@ impl Scalar {
         Some(Self::NAMES.iter().find(|it| it.1 == name)?.0)
     }
 
-    pub fn of_number(number: i32) -> Option<Self> {
+    pub(crate) fn of_number(number: i32) -> Option<Self> {
         Some(Self::NAMES.iter().find(|it| it.0 as i32 == number)?.0)
     }
 
@@ -323,7 +323,7 @@ impl Scalar {
         row.expect("every scalar has a name").1
     }
 
-    pub fn can_be_key(self) -> bool {
+    pub(crate) fn can_be_key(self) -> bool {
         !matches!(self, Self::Double | Self::Float | Self::Bytes)
     }
 }

@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
         Ok(raw)
     }
 
-    pub fn varint(&mut self) -> Result<u64, SchemaError> {
+    pub(crate) fn varint(&mut self) -> Result<u64, SchemaError> {
         let mut bits = 0;
         for (index, byte) in self.0.iter().take(10).enumerate() {
             bits |= u64::from(byte & 0x7F) << (7 * index);
@@ -150,7 +150,7 @@ impl Writer {
         self.0.extend_from_slice(bytes);
     }
 
-    pub fn string(&mut self, number: i32, text: &str) {
+    pub(crate) fn string(&mut self, number: i32, text: &str) {
         self.bytes(number, text.as_bytes());
     }
 
@@ -170,7 +170,7 @@ impl Writer {
         self.varint((number as u64) << 3 | wire_type as u64);
     }
 
-    pub fn end_group(&mut self, number: i32) {
+    pub(crate) fn end_group(&mut self, number: i32) {
         self.varint((number as u64) << 3 | GROUP_END);
     }
 
@@ -183,7 +183,7 @@ impl Writer {
         }
     }
 
-    pub fn varint(&mut self, mut bits: u64) {
+    pub(crate) fn varint(&mut self, mut bits: u64) {
         while bits >= 0x80 {
             self.0.push(bits as u8 | 0x80);
             bits >>= 7;

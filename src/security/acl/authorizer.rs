@@ -66,11 +66,11 @@ impl Authorizer {
         }
     }
 
-    pub fn is_super_user(&self, principal: &str) -> bool {
+    pub(crate) fn is_super_user(&self, principal: &str) -> bool {
         self.super_users.contains(principal)
     }
 
-    pub fn allows_without_acls(&self) -> bool {
+    pub(crate) fn allows_without_acls(&self) -> bool {
         self.allows_without_acls
     }
 

@@ -30,9 +30,9 @@ pub struct Quota {
     /// In the unit of its key.
     pub limit: f64,
     /// Each user has its own budget.
-    pub is_per_user: bool,
+    pub(crate) is_per_user: bool,
     /// Each client id has its own budget.
-    pub is_per_client_id: bool,
+    pub(crate) is_per_client_id: bool,
 }
 
 pub type QuotaValues = BTreeMap<QuotaKey, QuotaValue>;

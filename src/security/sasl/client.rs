@@ -56,7 +56,7 @@ impl SaslClient {
     }
 
     /// Fails while the endpoint that gives OAuth tokens is down. Blocks.
-    pub fn reach_issuer(&self) -> Result<(), FetchFailure> {
+    pub(crate) fn reach_issuer(&self) -> Result<(), FetchFailure> {
         match &self.0 {
             Credentials::OAuth(source) => source.reach_issuer(),
             Credentials::Plain(_) | Credentials::Scram(..) | Credentials::Kerberos(_) => Ok(()),

@@ -32,7 +32,7 @@ impl Entry {
     }
 
     /// Has no options if the setting is absent or is for another mechanism, as one without a prefix may be.
-    pub fn load_for(
+    pub(crate) fn load_for(
         settings: &SecuritySettings,
         mechanism: Mechanism,
     ) -> Result<Self, SecurityError> {
@@ -49,7 +49,7 @@ impl Entry {
     }
 
     /// The options whose names start with `prefix`, without it.
-    pub fn options_under(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn options_under(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
         let options = self.options.iter();
         options.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
     }

@@ -69,7 +69,7 @@ impl SaslServer {
     }
 
     /// Blocks to fetch the first keys of OAUTHBEARER, which a thread then keeps current until this is dropped.
-    pub fn fetch_keys(&self, retries: bool) -> Result<(), FetchFailure> {
+    pub(crate) fn fetch_keys(&self, retries: bool) -> Result<(), FetchFailure> {
         self.oauth.iter().try_for_each(|it| it.fetch_keys(retries))
     }
 

@@ -39,7 +39,7 @@ impl Https {
     }
 
     /// Defers an error until a connection needs TLS.
-    pub fn or_refusal(loaded: Result<Self, SecurityError>) -> Self {
+    pub(crate) fn or_refusal(loaded: Result<Self, SecurityError>) -> Self {
         loaded.unwrap_or_else(|error| Self {
             config: Err(error),
             own_host: None,
@@ -47,7 +47,7 @@ impl Https {
     }
 
     /// Presents the client certificate only to the host of `uri`, for a client that follows redirects.
-    pub fn identifying_only_to(self, uri: &Uri) -> Self {
+    pub(crate) fn identifying_only_to(self, uri: &Uri) -> Self {
         Self {
             own_host: uri.host().map(str::to_owned),
             ..self

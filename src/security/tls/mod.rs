@@ -123,7 +123,7 @@ impl ServerTls {
     }
 
     /// Whether a client without a certificate is refused.
-    pub fn requires_certificate(&self) -> bool {
+    pub(crate) fn requires_certificate(&self) -> bool {
         self.requires_certificate
     }
 

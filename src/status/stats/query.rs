@@ -171,7 +171,7 @@ pub struct GrowingLag {
     pub seconds: u64,
     /// Whether it counts only the topics that the query's viewer may describe. If not, the console of 0.3.0 or 0.4.0
     /// hides it from a restricted user.
-    pub is_filtered: bool,
+    pub(crate) is_filtered: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

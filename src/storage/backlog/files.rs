@@ -45,7 +45,7 @@ pub struct CoreBacklog<D: Disk> {
     pub(super) open_files: OpenFiles<D::File>,
     pub(super) demand: Demand,
     /// Whether a log of this core may have a backlog marker.
-    pub has_markers: Cell<bool>,
+    pub(crate) has_markers: Cell<bool>,
     /// Ticks since the last overload.
     ticks_since_overload: Cell<u32>,
     /// Byte totals at the last tick: this core's segment writes, this core's runs, and the reads of the node's fetches.
@@ -100,7 +100,7 @@ impl<D: Disk> CoreBacklog<D> {
 
     /// Creates a durable, preallocated file, which the caller must [finish](Backlog::finish_file). Returns `None` if a
     /// limit is reached.
-    pub async fn create_file(&self) -> io::Result<Option<(Arc<BacklogFile>, D::File)>> {
+    pub(crate) async fn create_file(&self) -> io::Result<Option<(Arc<BacklogFile>, D::File)>> {
         let (Some(node), Some((setup, reserve_bytes))) = (self.node(), self.setup.get()) else {
             return Ok(None);
         };
@@ -164,14 +164,14 @@ impl<D: Disk> CoreBacklog<D> {
     }
 
     /// Records that a fetch reads `bytes` from disk for a segment with runs, from either the runs or the segment file.
-    pub fn note_read(&self, bytes: u64) {
+    pub(crate) fn note_read(&self, bytes: u64) {
         if let Some(node) = self.node() {
             node.read_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
     /// Whether write-back is worthwhile. During an overload, it would only push other records into the backlog.
-    pub fn has_time(&self) -> bool {
+    pub(crate) fn has_time(&self) -> bool {
         self.ticks_since_overload.get() >= TICKS_SINCE_OVERLOAD_MIN
     }
 
@@ -181,11 +181,11 @@ impl<D: Disk> CoreBacklog<D> {
     }
 
     /// For a failed disk, which gets no more ticks.
-    pub fn close_files(&self) {
+    pub(crate) fn close_files(&self) {
         self.open_files.close_all();
     }
 
-    pub fn needs_maintenance(&self) -> bool {
+    pub(crate) fn needs_maintenance(&self) -> bool {
         self.node().is_some_and(|node| {
             let state = node.state();
             !state.unsealed.is_empty() || !state.unused.is_empty()

@@ -61,12 +61,12 @@ pub struct LogOutline<'a> {
 
 impl Backlog {
     /// False if the gaps between a segment's spans must be verified before it is read.
-    pub fn matches_inventory(&self) -> bool {
+    pub(crate) fn matches_inventory(&self) -> bool {
         self.state().mismatches.is_empty()
     }
 
     /// Whether the previous process did not stop cleanly. Valid until the inventory is corrected.
-    pub fn follows_crash(&self) -> bool {
+    pub(crate) fn follows_crash(&self) -> bool {
         self.state().mismatches.crashed_generation.is_some()
     }
 

@@ -60,9 +60,9 @@ pub struct SegmentBacklog {
     pub marker: Cell<Marker>,
     /// Disjoint, in the order of position.
     pub spans: RefCell<Vec<Span>>,
-    pub last_block: Cell<Option<super::write_back::LastBlock>>,
+    pub(crate) last_block: Cell<Option<super::write_back::LastBlock>>,
     /// The value of the node's deferred bytes at which the segment's index is to be saved.
-    pub index_due_at: Cell<Option<u64>>,
+    pub(crate) index_due_at: Cell<Option<u64>>,
 }
 
 impl SegmentBacklog {
@@ -109,7 +109,7 @@ impl SegmentBacklog {
     }
 
     /// How far a fetch from `position` may go.
-    pub fn fetch_end_max(&self, position: u64) -> u64 {
+    pub(crate) fn fetch_end_max(&self, position: u64) -> u64 {
         let spans = self.spans.borrow();
         let first = spans.partition_point(|span| u64::from(span.end) <= position);
         let mut by_file = spans[first..].chunk_by(|one, next| Arc::ptr_eq(&one.file, &next.file));
@@ -137,7 +137,7 @@ impl SegmentBacklog {
 /// Consecutive bytes of a segment in one file.
 pub struct Piece<F: DiskFile> {
     /// `None` means the segment file itself.
-    pub backlog_file: Option<(Rc<F>, Arc<BacklogFile>)>,
+    pub(crate) backlog_file: Option<(Rc<F>, Arc<BacklogFile>)>,
     pub position: u64,
     pub len: u64,
 }
@@ -156,7 +156,7 @@ impl<F: DiskFile> Piece<F> {
         (self.backlog_file.as_ref()).is_some_and(|it| it.1.copy_loaded(place, into))
     }
 
-    pub fn in_segment(range: Range<u64>) -> Option<Self> {
+    pub(crate) fn in_segment(range: Range<u64>) -> Option<Self> {
         (!range.is_empty()).then(|| Self {
             backlog_file: None,
             position: range.start,
@@ -183,7 +183,7 @@ pub enum ReadBytes<F: DiskFile> {
 }
 
 impl<F: DiskFile> ReadBytes<F> {
-    pub fn into_vec(self) -> Vec<u8> {
+    pub(crate) fn into_vec(self) -> Vec<u8> {
         match self {
             Self::Whole(bytes) => bytes.to_vec(),
             Self::Joined(bytes) => bytes,
@@ -221,7 +221,7 @@ impl<F: DiskFile> OpenFile<F> {
     }
 
     /// How many runs [`read_at`](Self::read_at) has visited since the last call.
-    pub fn take_run_reads(&self) -> u64 {
+    pub(crate) fn take_run_reads(&self) -> u64 {
         self.run_reads.take()
     }
 

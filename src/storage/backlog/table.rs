@@ -43,7 +43,7 @@ pub struct Run {
     /// The position in the segment.
     pub position: u32,
     pub len: u32,
-    pub file_position: u32,
+    pub(crate) file_position: u32,
 }
 
 impl Run {
@@ -74,7 +74,7 @@ pub struct RunTable {
     /// Each list is sorted by position.
     runs: BTreeMap<MarkerId, Vec<Run>>,
     /// Where the last group ends.
-    pub groups_end: u32,
+    pub(crate) groups_end: u32,
 }
 
 /// What startup needs of a file.

@@ -83,7 +83,7 @@ impl Backlog {
     }
 
     /// Records that the log in this folder has claimed the spans that it needs.
-    pub fn note_opened(&self, dir: &Path) {
+    pub(crate) fn note_opened(&self, dir: &Path) {
         let unclaimed = &mut self.state().unclaimed;
         if !unclaimed.spans.is_empty() {
             unclaimed.opened.insert(dir.to_owned());
@@ -91,7 +91,7 @@ impl Backlog {
     }
 
     /// Returns whether the value changed.
-    pub fn set_awaited(&self, key: PartitionKey, is_awaited: bool) -> bool {
+    pub(crate) fn set_awaited(&self, key: PartitionKey, is_awaited: bool) -> bool {
         let awaited = &mut self.state().unclaimed.awaited;
         match is_awaited {
             true => awaited.insert(key),
@@ -104,7 +104,7 @@ impl Backlog {
     }
 
     /// Whether [`CoreBacklog::release_unclaimed`] has anything left to look at.
-    pub fn has_unclaimed(&self) -> bool {
+    pub(crate) fn has_unclaimed(&self) -> bool {
         let state = self.state();
         !state.unclaimed.spans.is_empty() || !state.mismatches.is_empty()
     }

@@ -33,17 +33,17 @@ pub struct Target<'a, D: Disk> {
     /// The segment's bytes below this position are final. Appends may rewrite the block that contains the position.
     pub written_bytes: u64,
     /// Held while writing the block that contains `written_bytes`.
-    pub last_block: &'a Semaphore,
+    pub(crate) last_block: &'a Semaphore,
     pub pool: &'a BlockPool,
     pub account: Account<'a>,
     /// The runs are in memory, so reading them needs no I/O scheduler permit.
-    pub is_loaded: bool,
+    pub(crate) is_loaded: bool,
 }
 
 /// The remainder of the block in which a copy ended. It was written too, so the next copy need not read or write that
 /// block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LastBlock {
+pub(crate) struct LastBlock {
     start: u64,
     /// The bytes were not verified when they were written.
     checksum: u32,

@@ -36,12 +36,12 @@ const FILE_MAGIC: &[u8; 4] = b"RMCL";
 pub(crate) const GROUP_MAGIC: &[u8; 4] = b"RMCG";
 const FILE_HEADER_BYTES: usize = 32;
 const FILE_HEADER_BYTES_WITHOUT_ID: usize = 24;
-pub const GROUP_HEADER_BYTES: usize = 40;
+pub(crate) const GROUP_HEADER_BYTES: usize = 40;
 /// The first byte that a commit group's checksum covers.
 const GROUP_BODY_START: usize = 8;
 
 /// The size of the fields that all entries begin with.
-pub const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
+pub(crate) const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
 /// Identifies the commit log that a file belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileHeader {
@@ -185,7 +185,7 @@ impl GroupHeader {
     }
 
     /// The group's size in its file, padding included.
-    pub fn padded_len(&self) -> usize {
+    pub(crate) fn padded_len(&self) -> usize {
         self.len.next_multiple_of(DISK_BLOCK_BYTES)
     }
 }
@@ -329,7 +329,7 @@ impl EntryPlace {
 }
 
 /// Writes a group into memory, entry by entry.
-pub struct GroupWriter<'a> {
+pub(crate) struct GroupWriter<'a> {
     buffer: &'a mut [u8],
     /// Where the next entry goes.
     at: usize,
@@ -458,7 +458,7 @@ pub fn encode_group(log_id: u64, sequence: u64, flushed: u64, entries: &[Entry])
 
 /// The checksum of a [`Reference`], fed batch by batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct HeadersChecksum(u32);
+pub(crate) struct HeadersChecksum(u32);
 
 impl HeadersChecksum {
     /// `batch` must contain at least the batch header.

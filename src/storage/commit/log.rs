@@ -122,7 +122,7 @@ impl Completions {
 
 impl Group<'_> {
     /// The file that the group goes to.
-    pub fn file_number(&self) -> u64 {
+    pub(crate) fn file_number(&self) -> u64 {
         self.file_number
     }
 
@@ -132,7 +132,7 @@ impl Group<'_> {
     }
 
     /// Like [`push`](Self::push) for an inline entry, but copies the batches directly from `batches`.
-    pub fn push_inline(&mut self, place: &EntryPlace, batches: &[u8]) -> bool {
+    pub(crate) fn push_inline(&mut self, place: &EntryPlace, batches: &[u8]) -> bool {
         self.has_batches = true;
         self.entries.push_inline(place, batches)
     }
@@ -142,7 +142,7 @@ impl Group<'_> {
     }
 
     /// Registers a log that has its first batches in this file, so that it is later asked to release them.
-    pub fn join_file(&mut self, member: Rc<dyn CommitMember>) {
+    pub(crate) fn join_file(&mut self, member: Rc<dyn CommitMember>) {
         self.new_members.push(member);
     }
 
@@ -326,7 +326,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// The size of the largest batch that fits an inline entry.
-    pub fn inline_bytes_max(&self) -> usize {
+    pub(crate) fn inline_bytes_max(&self) -> usize {
         self.group_bytes_max / 2
     }
 
@@ -346,7 +346,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Records that a participating log has a new batch to log, for which a producer is waiting.
-    pub fn note_arrival(&self) {
+    pub(crate) fn note_arrival(&self) {
         self.state.borrow_mut().lane_mut(Lane::Commit).has_arrivals = true;
     }
 
@@ -391,7 +391,7 @@ impl<D: Disk> CommitLog<D> {
     ///
     /// # Errors
     /// The commit log has failed, or is waiting for disk space.
-    pub async fn log_control(self: &Rc<Self>, entry: Entry) -> io::Result<()> {
+    pub(crate) async fn log_control(self: &Rc<Self>, entry: Entry) -> io::Result<()> {
         let (sender, receiver) = oneshot();
         self.state.borrow_mut().controls.push_back((entry, sender));
         self.wake(Lane::Commit);
@@ -399,7 +399,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Whether groups wait for a file to become free, or for space on the device.
-    pub fn is_out_of_capacity(&self) -> bool {
+    pub(crate) fn is_out_of_capacity(&self) -> bool {
         let state = self.state.borrow();
         let are_all_used = state.files.len() == self.files.len();
         state.stuck_writes > 0 || (are_all_used && !self.has_capacity(&state, Lane::Commit))

@@ -29,7 +29,7 @@ pub mod fuzzing;
 pub mod log;
 mod pressure;
 pub mod replay;
-pub mod spill;
+pub(crate) mod spill;
 
 pub use log::{CommitLog, CommitMember, Group};
 pub use replay::{LoggedEntries, ReplayError};

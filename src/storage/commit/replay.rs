@@ -62,7 +62,7 @@ pub struct LoggedEntries {
     /// The greatest generation of any file.
     pub generation: u64,
     /// The number of intact groups after a missing group that was never reported as flushed.
-    pub torn_groups: usize,
+    pub(crate) torn_groups: usize,
 }
 
 impl LoggedEntries {
@@ -163,9 +163,9 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
 #[derive(Default)]
 pub struct OneLog {
     pub entries: Vec<Entry>,
-    pub torn_groups: usize,
+    pub(crate) torn_groups: usize,
     /// The file and position where a torn tail begins.
-    pub torn_at: Option<(PathBuf, u64)>,
+    pub(crate) torn_at: Option<(PathBuf, u64)>,
     /// The sequence after which a torn tail would begin; `None` if the commit log is ignored.
     pub(crate) last: Option<u64>,
     /// If set, all files must exist, because they are created before the first group is written.
@@ -353,7 +353,7 @@ impl<'a, F: DiskFile> Window<'a, F> {
 
     /// Returns the bytes of the commit group at `position`, as far as the file has them, or `None` if there is no group
     /// header.
-    pub async fn group_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
+    pub(crate) async fn group_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
         self.load(position, DISK_BLOCK_BYTES).await?;
         let Some(header) = GroupHeader::decode(self.from(position)) else {
             return Ok(None);

@@ -19,7 +19,7 @@ pub enum Target {
 }
 
 impl Target {
-    pub fn is_time(self) -> bool {
+    pub(crate) fn is_time(self) -> bool {
         matches!(self, Self::Time(_))
     }
 

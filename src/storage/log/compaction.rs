@@ -740,7 +740,7 @@ impl Replacement {
 
     /// Removes the files of the segments at `bases`, and renames the complete replacement to the first segment's name.
     /// Durable when it resolves, and idempotent.
-    pub async fn put_in_place<D: Disk>(
+    pub(crate) async fn put_in_place<D: Disk>(
         self,
         disk: &D,
         dir: &Path,

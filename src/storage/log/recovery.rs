@@ -65,7 +65,7 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// The work that recovery did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RecoveryReport {
+pub(crate) struct RecoveryReport {
     /// Bytes of batches that came from the commit log.
     pub applied_bytes: u64,
     /// Bytes of batches whose checksums were verified.

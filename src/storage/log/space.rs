@@ -68,7 +68,7 @@ impl Drop for Claim<'_> {
 
 impl<D: Disk> CoreStorage<D> {
     /// Reserves `bytes` of the device from appends, or an eighth of the device if that is less.
-    pub fn set_reserve(&self, bytes: u64) {
+    pub(crate) fn set_reserve(&self, bytes: u64) {
         self.reserve.bytes.set(bytes);
     }
 

@@ -46,7 +46,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The batches are not in memory, although all pending batches should be.
-    pub fn wal_only_batches(&self) -> io::Result<Option<Entry>> {
+    pub(crate) fn wal_only_batches(&self) -> io::Result<Option<Entry>> {
         let state = self.inner.state.borrow();
         let oldest = state.commit.files.front();
         let may_stay_wal_only = oldest.is_some_and(|(file, _)| *file == FORMER_FILES);
@@ -75,7 +75,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The device failed or is full.
-    pub async fn log_wal_only_batches(&self) -> io::Result<()> {
+    pub(crate) async fn log_wal_only_batches(&self) -> io::Result<()> {
         self.inner.clone().release(FORMER_FILES).await
     }
 }

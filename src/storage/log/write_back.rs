@@ -32,7 +32,7 @@ const SPANS_OUT_OF_ORDER_MAX: usize = 16;
 
 /// The progress of a pass over a log: a segment's base offset and a position. It also advances past failures.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cursor(Offset, u32);
+pub(crate) struct Cursor(Offset, u32);
 
 /// How spans are copied.
 #[derive(Debug, Clone, Copy)]

@@ -105,7 +105,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Spills the entries of offline logs beside their folders, and into those that exist. Batches of unknown topics
     /// become a segment in a `-stray` folder.
-    pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
+    pub(crate) async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
         let disk = &self.storage.disk;
         let data_dir = &self.setup.data_dir;
         let knows_ends = self.storage.found_all_checkpoints.get()
@@ -179,7 +179,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     }
 
     /// Spills the WAL-only batches of open logs, until the new commit log has them.
-    pub async fn spill_wal_only(&self) -> Result<(), String> {
+    pub(crate) async fn spill_wal_only(&self) -> Result<(), String> {
         let online = self.online().into_iter();
         let wal_only = online.filter_map(|(_, owner)| owner.log().wal_only_batches().transpose());
         let wal_only: io::Result<Vec<_>> = wal_only.collect();

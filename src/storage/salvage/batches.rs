@@ -86,7 +86,7 @@ impl<F: DiskFile> Reader<F> {
     }
 
     /// The bytes from `position` on: at least `len`, unless the source ends.
-    pub async fn bytes_at(&mut self, position: u64, len: usize) -> io::Result<Bytes> {
+    pub(crate) async fn bytes_at(&mut self, position: u64, len: usize) -> io::Result<Bytes> {
         let position = position.min(self.size_bytes);
         let end_of = |len: usize| self.size_bytes.min(position + len as u64);
         let held = self.start..=self.start + self.window.len() as u64;

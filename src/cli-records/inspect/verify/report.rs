@@ -11,16 +11,16 @@ pub struct Findings {
     /// The first of `dirs`.
     pub dir: PathBuf,
     pub dirs: Vec<PathBuf>,
-    pub is_sound: bool,
+    pub(crate) is_sound: bool,
     pub partitions: u64,
     pub segments: u64,
     pub records: u64,
     /// Records that are only in a commit log. The next start moves them to their segments.
-    pub records_in_commit_logs: u64,
+    pub(crate) records_in_commit_logs: u64,
     pub bytes: u64,
     /// The part of `bytes` that is in the backlog, and may be missing from the segments' files.
-    pub bytes_in_backlog: u64,
-    pub damages: Vec<Finding>,
+    pub(crate) bytes_in_backlog: u64,
+    pub(crate) damages: Vec<Finding>,
     pub notes: Vec<Finding>,
 }
 

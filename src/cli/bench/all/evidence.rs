@@ -37,7 +37,7 @@ impl Kind {
         }
     }
 
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Small => "produce, 1 KiB batches",
             Self::Default => "produce, 16 KiB batches",
@@ -48,7 +48,7 @@ impl Kind {
         }
     }
 
-    pub fn batch_bytes(self) -> u64 {
+    pub(crate) fn batch_bytes(self) -> u64 {
         match self {
             Self::Small => 1 << 10,
             Self::Default | Self::Mixed => 16 << 10,
@@ -56,7 +56,7 @@ impl Kind {
         }
     }
 
-    pub fn is_produce(self) -> bool {
+    pub(crate) fn is_produce(self) -> bool {
         matches!(
             self,
             Self::Small | Self::Default | Self::Large | Self::Mixed
@@ -66,14 +66,14 @@ impl Kind {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Setup {
-    pub generator: Cpus,
+    pub(crate) generator: Cpus,
     pub nodes: Vec<NodeSetup>,
-    pub disks: Vec<Disk>,
+    pub(crate) disks: Vec<Disk>,
     pub link: Option<Link>,
     /// The network's MB/s in the direction from the brokers.
-    pub link_receive_megabytes: Option<f64>,
+    pub(crate) link_receive_megabytes: Option<f64>,
     /// Whether the rate was measured against a broker's host, rather than taken from this host's link speed.
-    pub is_link_measured: bool,
+    pub(crate) is_link_measured: bool,
 }
 
 /// The cores and the CPU quota available to a process.
@@ -88,27 +88,27 @@ pub(super) struct NodeSetup {
     pub id: i32,
     pub address: String,
     /// The node's host, unless it is reached over loopback.
-    pub remote_host: Option<String>,
+    pub(crate) remote_host: Option<String>,
     /// The node's process id, if the process is visible from here.
     pub pid: Option<u32>,
     /// Also false if the user may not read the node's settings.
-    pub is_ringmain: bool,
+    pub(crate) is_ringmain: bool,
     /// Empty unless the node is known to run on this host.
-    pub cpus: Cpus,
+    pub(crate) cpus: Cpus,
     /// The core of each shard; empty if they are unknown.
-    pub shard_cores: Vec<usize>,
-    pub is_pinned: bool,
-    pub data_dirs: Vec<String>,
+    pub(crate) shard_cores: Vec<usize>,
+    pub(crate) is_pinned: bool,
+    pub(crate) data_dirs: Vec<String>,
     /// The total over all the node's cores.
-    pub tail_cache_bytes: u64,
+    pub(crate) tail_cache_bytes: u64,
     /// The fractions of the topic's partitions that the node leads, and that it has a replica of.
-    pub leader_share: f64,
-    pub replica_share: f64,
+    pub(crate) leader_share: f64,
+    pub(crate) replica_share: f64,
 }
 
 impl NodeSetup {
     /// Whether the node is known to run on this host.
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.pid.is_some() || self.remote_host.is_none()
     }
 
@@ -123,28 +123,28 @@ impl NodeSetup {
 
 impl Setup {
     /// Whether every broker is known to fsync before it acknowledges.
-    pub fn is_durable(&self) -> bool {
+    pub(crate) fn is_durable(&self) -> bool {
         self.nodes.iter().all(|node| node.is_ringmain)
     }
 
-    pub fn is_all_loopback(&self) -> bool {
+    pub(crate) fn is_all_loopback(&self) -> bool {
         self.nodes.iter().all(|node| node.remote_host.is_none())
     }
 
     /// A node whose cores are unknown counts as one core.
-    pub fn broker_cores(&self) -> usize {
+    pub(crate) fn broker_cores(&self) -> usize {
         self.nodes.iter().map(|it| it.cores().len().max(1)).sum()
     }
 
     /// Returns the generator's cores that a broker may also run on.
-    pub fn shared_cores(&self) -> Vec<usize> {
+    pub(crate) fn shared_cores(&self) -> Vec<usize> {
         let is_shared = |core: &usize| self.nodes.iter().any(|it| it.cpus.cores.contains(core));
         let cores = self.generator.cores.iter().copied();
         cores.filter(is_shared).collect()
     }
 
     /// Returns how many of the measured disks belong to the node.
-    pub fn disk_count(&self, node: &NodeSetup) -> usize {
+    pub(crate) fn disk_count(&self, node: &NodeSetup) -> usize {
         self.disks
             .iter()
             .filter(|it| it.nodes.contains(&node.id))
@@ -152,7 +152,7 @@ impl Setup {
     }
 
     /// The bytes that a disk stores for each byte that is produced.
-    pub fn copies_on(&self, disk: &Disk) -> f64 {
+    pub(crate) fn copies_on(&self, disk: &Disk) -> f64 {
         let nodes = self.nodes.iter().filter(|it| disk.nodes.contains(&it.id));
         nodes
             .map(|node| node.replica_share / self.disk_count(node) as f64)

@@ -61,11 +61,11 @@ impl Dataset {
 
 pub(super) struct Bench<'a> {
     pub setup: &'a Setup,
-    pub probes: &'a Probes,
+    pub(crate) probes: &'a Probes,
     pub topic: &'a mut ScratchTopic,
     /// The `--data-dir` paths. Each may be the data directory of a broker in a container, or only be on the same disk.
-    pub given_dirs: &'a [PathBuf],
-    pub step_time: Duration,
+    pub(crate) given_dirs: &'a [PathBuf],
+    pub(crate) step_time: Duration,
     pub results: Vec<LoadResult>,
 }
 
@@ -122,7 +122,7 @@ impl Bench<'_> {
     }
 
     /// Returns the bytes of batches needed to evict all older batches from every node's tail cache.
-    pub fn eviction_bytes(&self) -> u64 {
+    pub(crate) fn eviction_bytes(&self) -> u64 {
         let nodes = self.setup.nodes.iter().filter(|it| it.replica_share > 0.0);
         // Partitions are not spread quite evenly over cores.
         let bytes = nodes.map(|it| (it.tail_cache_bytes as f64 / it.replica_share * 1.25) as u64);
@@ -131,7 +131,7 @@ impl Bench<'_> {
 
     /// Runs `bench produce` with large batches until `bytes` or `time`, with as many requests outstanding
     /// as the search found best.
-    pub fn fill(
+    pub(crate) fn fill(
         &mut self,
         target: &TargetArgs,
         bytes: u64,
@@ -163,7 +163,7 @@ impl Bench<'_> {
     }
 
     /// Runs consumers that repeatedly read the end of `dataset`, which must hold the newest records.
-    pub fn read_tail(&mut self, dataset: &Dataset, bar: &ProgressBar) -> Result<(), Failure> {
+    pub(crate) fn read_tail(&mut self, dataset: &Dataset, bar: &ProgressBar) -> Result<(), Failure> {
         let partitions = dataset.end.len().max(1) as u64;
         let bytes = match self.eviction_bytes() {
             0 => TAIL_BYTES_MAX,
@@ -184,7 +184,7 @@ impl Bench<'_> {
 
     /// Runs catch-up reads of `dataset`. No step reads a record twice, and each step starts with none of the records in
     /// the page cache. `newer_bytes` is the amount written after `dataset`.
-    pub fn catch_up(
+    pub(crate) fn catch_up(
         &mut self,
         dataset: &Dataset,
         newer_bytes: u64,

@@ -25,12 +25,12 @@ pub(super) struct Probes {
 pub(super) struct Device {
     pub number: u64,
     /// Whether a broker process has a data directory on this device. If not, only `--data-dir` links it to a broker.
-    pub is_confirmed: bool,
+    pub(crate) is_confirmed: bool,
 }
 
 impl Device {
     /// None for a file system without a block device of its own, such as btrfs.
-    pub fn stat(self) -> Option<DiskStat> {
+    pub(crate) fn stat(self) -> Option<DiskStat> {
         let DiskStats(all) = DiskStats::from_file("/proc/diskstats").ok()?;
         let is_it =
             |it: &DiskStat| rustix::fs::makedev(it.major as u32, it.minor as u32) == self.number;

@@ -47,7 +47,7 @@ pub(super) struct ScratchTopic {
     /// Bytes written since the topic was created.
     written_bytes: u64,
     /// Set if the user may not create or may not delete topics. This topic is then reused for all loads.
-    pub is_reused: bool,
+    pub(crate) is_reused: bool,
 }
 
 impl ScratchTopic {
@@ -136,39 +136,39 @@ impl ScratchTopic {
         target.offsets(LATEST).map(drop).map_err(Failure::run)
     }
 
-    pub fn info(&self) -> Result<TopicInfo, Failure> {
+    pub(crate) fn info(&self) -> Result<TopicInfo, Failure> {
         let (target, _) = Target::connect(&self.args)?;
         target.await_leaders().map_err(Failure::run)
     }
 
     /// Prevents the signal handler from deleting the topic during `act`, because `act` would recreate it.
-    pub fn while_it_exists<T>(&self, act: impl FnOnce() -> T) -> T {
+    pub(crate) fn while_it_exists<T>(&self, act: impl FnOnce() -> T) -> T {
         let _exists = lock(&self.exists);
         act()
     }
 
-    pub fn step_bytes_max(&self, setup: &Setup) -> u64 {
+    pub(crate) fn step_bytes_max(&self, setup: &Setup) -> u64 {
         match self.is_reused {
             true => REUSED_TOPIC_STEP_BYTES_MAX.min(self.capacity(setup) / REUSED_TOPIC_STEPS),
             false => self.capacity(setup),
         }
     }
 
-    pub fn is_space_known(&self) -> bool {
+    pub(crate) fn is_space_known(&self) -> bool {
         self.free_bytes.iter().all(Option::is_some)
     }
 
-    pub fn note_written(&mut self, bytes: u64) {
+    pub(crate) fn note_written(&mut self, bytes: u64) {
         self.written_bytes += bytes;
     }
 
     /// The bytes of batches that fit the topic when it is empty.
-    pub fn capacity(&self, setup: &Setup) -> u64 {
+    pub(crate) fn capacity(&self, setup: &Setup) -> u64 {
         available_bytes(setup, &self.free_bytes, &self.free_bytes, 0)
     }
 
     /// Returns the bytes of batches that may still be written.
-    pub fn available_bytes(&self, setup: &Setup) -> Result<u64, Failure> {
+    pub(crate) fn available_bytes(&self, setup: &Setup) -> Result<u64, Failure> {
         let now = free_bytes(&self.args, setup)?;
         Ok(available_bytes(
             setup,
@@ -209,7 +209,7 @@ impl ScratchTopic {
     }
 
     /// Empties the topic if fewer than `wanted_bytes` fit, and returns the bytes that fit afterwards.
-    pub fn ensure_capacity(
+    pub(crate) fn ensure_capacity(
         &mut self,
         setup: &Setup,
         wanted_bytes: u64,

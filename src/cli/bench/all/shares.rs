@@ -28,8 +28,8 @@ const GENERATOR_NEXT_STEP: &str =
 pub(super) struct Finding {
     pub share: Share,
     /// Whether the limit is a rate or a quota. Cores, in contrast, can look saturated because of other processes.
-    pub is_fixed: bool,
-    pub verdict: Verdict,
+    pub(crate) is_fixed: bool,
+    pub(crate) verdict: Verdict,
 }
 
 /// If a disk has several limits, the load's `best` step selects one, so that all steps name the same limit.

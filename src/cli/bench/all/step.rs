@@ -31,10 +31,10 @@ pub(super) enum Worker {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Plan {
-    pub offered: Offered,
+    pub(crate) offered: Offered,
     /// The window's duration. It is preceded by a warm-up of 30% of this time.
     pub time: Duration,
-    pub outstanding_bytes: u64,
+    pub(crate) outstanding_bytes: u64,
     /// The step ends early once it has transferred this many bytes.
     pub bytes_max: u64,
 }

@@ -17,10 +17,10 @@ const CHANCE_MAX: f64 = 0.05;
 pub struct Comparison {
     kind: &'static str,
     pub names: [String; 2],
-    pub runs: [usize; 2],
-    pub conditions: Vec<Condition>,
-    pub loads: Vec<ComparedLoad>,
-    pub warnings: Vec<String>,
+    pub(crate) runs: [usize; 2],
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) loads: Vec<ComparedLoad>,
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,17 +45,17 @@ pub struct ComparedLoad {
 #[derive(Debug, Serialize)]
 pub struct Figure {
     pub name: &'static str,
-    pub unit: &'static str,
-    pub higher_is_better: bool,
+    pub(crate) unit: &'static str,
+    pub(crate) higher_is_better: bool,
     pub sides: [Spread; 2],
     /// B's median divided by A's; `None` if A's is 0.
-    pub ratio: Option<f64>,
+    pub(crate) ratio: Option<f64>,
     pub result: Outcome,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    pub median: f64,
+    pub(crate) median: f64,
     pub min: f64,
     pub max: f64,
     pub samples: usize,
@@ -263,7 +263,7 @@ impl Figure {
         (1..=n).fold(2.0, |chance, k| chance * k as f64 / (m + k) as f64)
     }
 
-    pub fn ratio_text(&self) -> String {
+    pub(crate) fn ratio_text(&self) -> String {
         self.ratio.map_or_else(|| "-".to_owned(), number)
     }
 }
@@ -281,7 +281,7 @@ impl Spread {
         })
     }
 
-    pub fn range_text(&self) -> String {
+    pub(crate) fn range_text(&self) -> String {
         match self.samples {
             1 => "n=1".to_owned(),
             count => format!("{} to {}, n={count}", number(self.min), number(self.max)),

@@ -13,10 +13,10 @@ use ringmain_base::units::show_bytes;
 #[derive(Debug, Default)]
 pub struct Side {
     pub kind: String,
-    pub runs: usize,
-    pub facts: Vec<Fact>,
-    pub loads: Vec<Load>,
-    pub warnings: Vec<String>,
+    pub(crate) runs: usize,
+    pub(crate) facts: Vec<Fact>,
+    pub(crate) loads: Vec<Load>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A condition under which figures were measured.
@@ -43,21 +43,21 @@ pub enum Class {
 #[derive(Debug, Default)]
 pub struct Load {
     pub key: String,
-    pub title: String,
+    pub(crate) title: String,
     /// `bench all` repeats one of its loads under the keys of earlier versions.
-    pub is_repeat: bool,
+    pub(crate) is_repeat: bool,
     pub samples: Vec<(Metric, Vec<f64>)>,
     /// From the last run, as is `curve`.
-    pub bottleneck: String,
+    pub(crate) bottleneck: String,
     /// MB/s and p99 as the load rose.
-    pub curve: Vec<(f64, f64)>,
+    pub(crate) curve: Vec<(f64, f64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {
     pub name: &'static str,
-    pub unit: &'static str,
-    pub is_more_better: bool,
+    pub(crate) unit: &'static str,
+    pub(crate) is_more_better: bool,
 }
 
 const fn rate(name: &'static str, unit: &'static str) -> Metric {

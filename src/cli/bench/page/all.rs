@@ -61,7 +61,7 @@ pub fn page(run: &Run, report: &Report) -> Page {
     }
 }
 
-pub fn capitalized(text: &str) -> String {
+pub(crate) fn capitalized(text: &str) -> String {
     let mut characters = text.chars();
     characters
         .next()

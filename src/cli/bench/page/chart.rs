@@ -9,8 +9,8 @@ pub const TONES: [&str; 6] = ["accent", "violet", "warning", "neutral", "critica
 #[derive(Debug, Clone)]
 pub struct Series {
     pub name: String,
-    pub tone: &'static str,
-    pub points: Vec<(f64, f64)>,
+    pub(crate) tone: &'static str,
+    pub(crate) points: Vec<(f64, f64)>,
 }
 
 /// Lines through points. The titles include the units.

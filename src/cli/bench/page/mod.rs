@@ -12,22 +12,22 @@ pub mod html;
 mod single;
 
 use super::results::{Bound, Host, RUN_KEY, Run, Verdict};
-pub use all::capitalized;
+pub(crate) use all::{capitalized};
 use html::{Html, html, prose};
 use ringmain_base::text::grouped;
 use ringmain_base::units::show_bytes;
 use ringmain_loadgen::report::Report;
-pub use single::{doubts, load_by_core};
+pub(crate) use single::{doubts, load_by_core};
 
 #[derive(Debug)]
 pub struct Page {
     /// The subcommand of `ringmain bench`.
     pub command: String,
-    pub title: String,
-    pub subtitle: String,
-    pub sections: Vec<Html>,
+    pub(crate) title: String,
+    pub(crate) subtitle: String,
+    pub(crate) sections: Vec<Html>,
     /// How to read the figures.
-    pub method: &'static str,
+    pub(crate) method: &'static str,
 }
 
 impl Page {
@@ -39,7 +39,7 @@ impl Page {
         }
     }
 
-    pub fn document(&self) -> String {
+    pub(crate) fn document(&self) -> String {
         use ringmain_http::{LOGO, THEME};
         const STYLE: &str = include_str!("style.css");
         let title = html!("<title>{} · Ringmain</title>", self.title);

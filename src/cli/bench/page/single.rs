@@ -83,7 +83,7 @@ pub fn page(report: &Report) -> Page {
 }
 
 /// Returns the reasons why a measured limit is uncertain.
-pub fn doubts(json: &serde_json::Map<String, Value>) -> Vec<String> {
+pub(crate) fn doubts(json: &serde_json::Map<String, Value>) -> Vec<String> {
     let reasons = json.get("limit").and_then(|it| it["unsure"].as_array());
     let reasons = reasons.into_iter().flatten().filter_map(Value::as_str);
     reasons
@@ -178,7 +178,7 @@ fn cores(report: &Report) -> Html {
 }
 
 /// `cores` holds each core's number and the fraction of the time that it was busy.
-pub fn load_by_core(cores: &[(usize, f64)]) -> Html {
+pub(crate) fn load_by_core(cores: &[(usize, f64)]) -> Html {
     const BARS_MAX: usize = 4;
     if cores.len() <= BARS_MAX {
         let bar = |(core, busy): &(usize, f64)| Bar {

@@ -14,11 +14,11 @@ pub struct Planner(BTreeMap<usize, usize>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     pub broker: Vec<usize>,
-    pub generator: Vec<usize>,
+    pub(crate) generator: Vec<usize>,
 }
 
 impl Placement {
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.generator.iter().any(|core| self.broker.contains(core))
     }
 }

@@ -19,13 +19,13 @@ const CONNECTIONS_MAX: usize = 1024;
 pub struct Scaling {
     pub kind: String,
     pub version: String,
-    pub started_at_ms: i64,
+    pub(crate) started_at_ms: i64,
     pub host: Host,
-    pub io_backend: String,
+    pub(crate) io_backend: String,
     pub data_dir: String,
     pub load: Load,
-    pub steps: Vec<Step>,
-    pub warnings: Vec<String>,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) warnings: Vec<String>,
 }
 
 // Batches are small by default, so that the cores saturate before the disk does.
@@ -34,25 +34,25 @@ pub struct Scaling {
 pub struct Load {
     /// Size of each record's value.
     #[arg(long = "record-size", value_name = "BYTES", default_value = "100", value_parser = parse_bytes)]
-    pub record_size_bytes: u64,
+    pub(crate) record_size_bytes: u64,
     /// Maximum batch size; a batch holds at least one record.
     #[arg(long, value_name = "BYTES", default_value = "1", value_parser = parse_bytes)]
-    pub batch_bytes: u64,
+    pub(crate) batch_bytes: u64,
     /// Batches per request, each for a different partition; at most --partitions-per-core are used.
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = value_parser!(u16).range(1..=1024))]
-    pub batches_per_request: u16,
+    pub(crate) batches_per_request: u16,
     /// Partitions for each core of the broker.
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = value_parser!(u16).range(1..=1024))]
-    pub partitions_per_core: u16,
+    pub(crate) partitions_per_core: u16,
     /// Connections for each core of the broker, each on its own thread; at most 1,024 in all.
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u16).range(1..=1024))]
-    pub connections_per_core: u16,
+    pub(crate) connections_per_core: u16,
     /// In-flight requests per connection.
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = value_parser!(u16).range(1..=1024))]
     pub in_flight: u16,
     /// Broker setting; can be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_pair)]
-    pub settings: Vec<(String, String)>,
+    pub(crate) settings: Vec<(String, String)>,
 }
 
 impl Load {
@@ -60,12 +60,12 @@ impl Load {
         cores * usize::from(self.partitions_per_core)
     }
 
-    pub fn connections(&self, cores: usize) -> usize {
+    pub(crate) fn connections(&self, cores: usize) -> usize {
         (cores * usize::from(self.connections_per_core)).min(CONNECTIONS_MAX)
     }
 
     /// Returns human-readable names and values.
-    pub fn facts(&self) -> Vec<(String, String)> {
+    pub(crate) fn facts(&self) -> Vec<(String, String)> {
         let batch = match self.batch_bytes > self.record_size_bytes {
             true => format!("up to {}", show_bytes(self.batch_bytes)),
             false => "1 record".to_owned(),
@@ -100,21 +100,21 @@ impl Load {
 #[serde(default)]
 pub struct Step {
     pub cores: usize,
-    pub broker_cores: Vec<usize>,
-    pub generator_cores: Vec<usize>,
-    pub generator_shares_cores: bool,
+    pub(crate) broker_cores: Vec<usize>,
+    pub(crate) generator_cores: Vec<usize>,
+    pub(crate) generator_shares_cores: bool,
     pub partitions: usize,
-    pub connections: usize,
+    pub(crate) connections: usize,
     /// The sample with the median throughput, to which the fields below refer.
     #[serde(flatten)]
-    pub median: Sample,
+    pub(crate) median: Sample,
     /// Throughput divided by the throughput on one core.
-    pub speedup: f64,
+    pub(crate) speedup: f64,
     /// The speedup divided by the number of cores.
-    pub efficiency: f64,
+    pub(crate) efficiency: f64,
     /// `None` on one core.
-    pub independent: Option<Independent>,
-    pub verdict: Verdict,
+    pub(crate) independent: Option<Independent>,
+    pub(crate) verdict: Verdict,
     /// In rising order of throughput.
     pub samples: Vec<Sample>,
 }
@@ -210,10 +210,10 @@ impl Independent {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
-    pub fsyncs_per_record: f64,
-    pub wakeups_per_record: f64,
+    pub(crate) fsyncs_per_record: f64,
+    pub(crate) wakeups_per_record: f64,
     /// Messages between cores.
-    pub messages_per_record: f64,
+    pub(crate) messages_per_record: f64,
 }
 
 /// One measurement of one scratch broker.
@@ -221,22 +221,22 @@ pub struct Counts {
 #[serde(default)]
 pub struct Sample {
     pub seconds: f64,
-    pub records_per_second: f64,
-    pub megabytes_per_second: f64,
+    pub(crate) records_per_second: f64,
+    pub(crate) megabytes_per_second: f64,
     /// Summed over all the broker's threads.
-    pub cpu_us_per_record: f64,
-    pub latency_p99_ms: f64,
+    pub(crate) cpu_us_per_record: f64,
+    pub(crate) latency_p99_ms: f64,
     /// CPU seconds per second.
-    pub broker_cpu_cores: f64,
-    pub generator_cpu_cores: f64,
+    pub(crate) broker_cpu_cores: f64,
+    pub(crate) generator_cpu_cores: f64,
     /// Each core's utilisation by all processes, in the order of `broker_cores`.
-    pub broker_core_busy_shares: Vec<f64>,
-    pub generator_core_busy_share: f64,
-    pub busiest_generator_thread_share: f64,
-    pub disk_busy_share: f64,
-    pub steal_share: f64,
+    pub(crate) broker_core_busy_shares: Vec<f64>,
+    pub(crate) generator_core_busy_share: f64,
+    pub(crate) busiest_generator_thread_share: f64,
+    pub(crate) disk_busy_share: f64,
+    pub(crate) steal_share: f64,
     #[serde(flatten)]
-    pub counts: Counts,
+    pub(crate) counts: Counts,
 }
 
 impl Sample {

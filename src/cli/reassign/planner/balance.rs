@@ -24,7 +24,7 @@ struct Sweep {
 }
 
 impl Placement<'_> {
-    pub fn balance(&mut self, role: Role, measure: Measure) {
+    pub(crate) fn balance(&mut self, role: Role, measure: Measure) {
         let load = |node: &usize| self.nodes[*node].load(role, measure);
         let mut order: Vec<usize> = (0..self.nodes.len())
             .filter(|it| self.nodes[*it].takes_replicas)

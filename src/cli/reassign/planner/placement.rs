@@ -34,7 +34,7 @@ pub struct Placement<'a> {
 pub struct NodeLoad {
     id: i32,
     rack: usize,
-    pub takes_replicas: bool,
+    pub(crate) takes_replicas: bool,
     /// Indexed by role and measure. `i128` is wide enough for any sizes that brokers report.
     loads: [[i128; 2]; 2],
 }
@@ -43,8 +43,8 @@ pub struct Entry<'a> {
     partition: &'a Partition,
     pub replicas: Vec<usize>,
     /// The measure that this partition counts towards, and its weight in that measure.
-    pub measure: Measure,
-    pub weight: i128,
+    pub(crate) measure: Measure,
+    pub(crate) weight: i128,
 }
 
 impl NodeLoad {
@@ -54,7 +54,7 @@ impl NodeLoad {
 }
 
 impl Entry<'_> {
-    pub fn is_movable(&self) -> bool {
+    pub(crate) fn is_movable(&self) -> bool {
         self.partition.leader.is_some() && !self.partition.is_moving
     }
 }
@@ -115,13 +115,13 @@ impl<'a> Placement<'a> {
             .collect()
     }
 
-    pub fn exclude(&mut self, id: i32) {
+    pub(crate) fn exclude(&mut self, id: i32) {
         self.nodes
             .iter_mut()
             .for_each(|it| it.takes_replicas &= it.id != id);
     }
 
-    pub fn edit(&mut self, index: usize, change: impl FnOnce(&mut Vec<usize>)) {
+    pub(crate) fn edit(&mut self, index: usize, change: impl FnOnce(&mut Vec<usize>)) {
         self.count(index, -1);
         change(&mut self.entries[index].replicas);
         self.count(index, 1);
@@ -137,7 +137,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Counts the partition's replicas in the rack of `node`, excluding the one at position `except`.
-    pub fn in_rack(&self, index: usize, node: usize, except: Option<usize>) -> usize {
+    pub(crate) fn in_rack(&self, index: usize, node: usize, except: Option<usize>) -> usize {
         let replicas = self.entries[index].replicas.iter().enumerate();
         replicas
             .filter(|(position, it)| {
@@ -147,7 +147,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Returns the best node for an additional replica, or to replace the one at position `replaced`.
-    pub fn best_new_node(&self, index: usize, replaced: Option<usize>) -> Option<usize> {
+    pub(crate) fn best_new_node(&self, index: usize, replaced: Option<usize>) -> Option<usize> {
         let entry = &self.entries[index];
         (0..self.nodes.len())
             .filter(|it| self.nodes[*it].takes_replicas && !entry.replicas.contains(it))
@@ -162,7 +162,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Makes the replica on the node with the lowest leader load the preferred leader.
-    pub fn choose_leader(&mut self, index: usize) {
+    pub(crate) fn choose_leader(&mut self, index: usize) {
         self.count(index, -1);
         let entry = &mut self.entries[index];
         entry.replicas.sort_compact_by_key(|it| {
@@ -175,7 +175,7 @@ impl<'a> Placement<'a> {
     }
 
     /// In-sync replicas are removed last, so that a complete copy remains.
-    pub fn remove_least_useful(&mut self, index: usize) {
+    pub(crate) fn remove_least_useful(&mut self, index: usize) {
         let entry = &self.entries[index];
         let removed = entry.replicas.iter().copied().max_by_key(|it| {
             let node = &self.nodes[*it];
@@ -190,7 +190,7 @@ impl<'a> Placement<'a> {
         self.edit(index, |replicas| replicas.retain(|it| Some(*it) != removed));
     }
 
-    pub fn repair_racks(&mut self) {
+    pub(crate) fn repair_racks(&mut self) {
         if self.nodes.iter().all(|it| it.rack == self.nodes[0].rack) {
             return;
         }
@@ -222,7 +222,7 @@ impl<'a> Placement<'a> {
         (self.in_rack(index, to, Some(position)) < others).then_some((position, to))
     }
 
-    pub fn into_plan(self) -> Plan {
+    pub(crate) fn into_plan(self) -> Plan {
         let changes = self.entries.iter().filter_map(|entry| {
             let original = &entry.partition.replicas;
             let target: Vec<i32> = entry.replicas.iter().map(|it| self.nodes[*it].id).collect();

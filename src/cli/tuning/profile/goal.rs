@@ -19,15 +19,15 @@ pub enum Goal {
 pub struct Load {
     /// Excludes the duration option.
     pub command: String,
-    pub figures: Vec<Figure>,
+    pub(crate) figures: Vec<Figure>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Figure {
     pub name: &'static str,
-    pub unit: &'static str,
+    pub(crate) unit: &'static str,
     /// `None` for a cost that is only displayed.
-    pub better: Option<Better>,
+    pub(crate) better: Option<Better>,
     /// The figure's JSON pointer in the command's output.
     #[serde(skip)]
     pub pointer: &'static str,

@@ -14,13 +14,13 @@ pub const ROUNDS: usize = 5;
 
 #[derive(Debug, Serialize)]
 pub struct Outcome {
-    pub tried: Vec<Trial>,
+    pub(crate) tried: Vec<Trial>,
     /// The best value of each setting that showed a gain.
-    pub winners: Vec<Candidate>,
+    pub(crate) winners: Vec<Candidate>,
     /// The winners together against the current settings; empty without winners.
-    pub confirmation: Vec<Difference>,
+    pub(crate) confirmation: Vec<Difference>,
     /// The winners, if they were confirmed.
-    pub recommended: Vec<Candidate>,
+    pub(crate) recommended: Vec<Candidate>,
 }
 
 #[derive(Debug, Serialize)]

@@ -28,7 +28,7 @@ impl PartitionOutcome {
 
 impl Drafts {
     /// `image` must be the image on which the drafts were decided.
-    pub fn into_outcomes(self, image: &MetadataImage) -> impl Iterator<Item = PartitionOutcome> {
+    pub(crate) fn into_outcomes(self, image: &MetadataImage) -> impl Iterator<Item = PartitionOutcome> {
         self.0.into_iter().filter_map(|(key, draft)| {
             let (topic, before) = image.partition(key)?;
             let PartitionDraft {

@@ -7,7 +7,7 @@ use ringmain_base::NodeId;
 impl PartitionDraft {
     /// Leaves leadership to the in-sync replicas that have disk space, if there are any. The ISR keeps its minimum
     /// size: below that, a new leader could neither expose the last committed records nor load a coordinator.
-    pub fn avoid_full_disks(&mut self, is_full: impl Fn(NodeId) -> bool) {
+    pub(crate) fn avoid_full_disks(&mut self, is_full: impl Fn(NodeId) -> bool) {
         let (full, mut isr): (Vec<NodeId>, Vec<NodeId>) =
             self.partition.isr.iter().partition(|node| is_full(**node));
         if full.is_empty() || isr.is_empty() {
@@ -24,7 +24,7 @@ impl PartitionDraft {
     /// Marks replicas on one full disk of several as offline, so that their leader does not add them to an ISR that
     /// does not need them. The image has no other field for this. Emptied replicas are exempt, because offline and
     /// emptied means awaiting a rebuild.
-    pub fn hold_out_of_isr(&mut self, is_unwritable: impl Fn(NodeId) -> bool) {
+    pub(crate) fn hold_out_of_isr(&mut self, is_unwritable: impl Fn(NodeId) -> bool) {
         if self.partition.isr.len() < self.min_in_sync() {
             return;
         }
@@ -41,7 +41,7 @@ impl PartitionDraft {
 
     /// Starts a [rebuild](ReplicaStates::awaits_rebuild) of each offline replica that can be copied from an intact
     /// leader.
-    pub fn begin_rebuilds(&mut self, former: &ReplicaStates, can_copy: impl Fn(NodeId) -> bool) {
+    pub(crate) fn begin_rebuilds(&mut self, former: &ReplicaStates, can_copy: impl Fn(NodeId) -> bool) {
         for node in self.replica_states.offline.clone() {
             if can_copy(node) {
                 self.disqualify(node);

@@ -7,7 +7,7 @@ use ringmain_base::NodeId;
 
 impl PartitionDraft {
     /// The replicas from before any running reassignment.
-    pub fn original_replicas(&self) -> &[NodeId] {
+    pub(crate) fn original_replicas(&self) -> &[NodeId] {
         self.replica_states
             .reassignment
             .as_ref()
@@ -44,7 +44,7 @@ impl PartitionDraft {
     }
 
     /// Does nothing while the partition still needs the replicas outside the target.
-    pub fn finish_reassignment(&mut self, is_intact: impl Fn(NodeId) -> bool) {
+    pub(crate) fn finish_reassignment(&mut self, is_intact: impl Fn(NodeId) -> bool) {
         let (partition, configured_min) = (&self.partition, self.configured_min_in_sync);
         let is_ready = |it: &mut Reassignment| {
             let in_sync = it.target.iter().filter(|node| partition.isr.contains(node));

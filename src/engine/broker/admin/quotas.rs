@@ -28,7 +28,7 @@ const MATCH_SPECIFIED: i8 = 2;
 /// Entity types with their names; `None` is the default.
 pub(crate) type Components<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
-pub fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
+pub(crate) fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse::default()
         .with_error_code(refusal.code.code())
         .with_error_message(Some(refusal.message))
@@ -89,7 +89,7 @@ pub(crate) async fn handle_describe(
     DescribeClientQuotasResponse::default().with_entries(Some(entries))
 }
 
-pub fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
+pub(crate) fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
     let invalid = |message: String| Err((ResponseError::InvalidRequest, message));
     let mut kinds = BTreeSet::new();
     for component in components {

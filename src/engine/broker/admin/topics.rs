@@ -258,7 +258,7 @@ fn created_config(described: DescribedSetting) -> CreatableTopicConfigs {
         .with_is_sensitive(described.is_sensitive)
 }
 
-pub async fn delete_topics(
+pub(crate) async fn delete_topics(
     broker: &Broker,
     version: i16,
     request: DeleteTopicsRequest,
@@ -323,7 +323,7 @@ pub async fn delete_topics(
     DeleteTopicsResponse::default().with_responses(responses.collect())
 }
 
-pub async fn create_partitions(
+pub(crate) async fn create_partitions(
     broker: &Broker,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {

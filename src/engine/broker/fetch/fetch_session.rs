@@ -123,11 +123,11 @@ pub struct FetchOutcome {
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
     pub has_records: bool,
-    pub has_error: bool,
+    pub(crate) has_error: bool,
     /// The consumer is sent to another replica (KIP-392).
-    pub has_preferred_replica: bool,
+    pub(crate) has_preferred_replica: bool,
     /// The follower must truncate (KIP-595).
-    pub has_diverging_epoch: bool,
+    pub(crate) has_diverging_epoch: bool,
 }
 
 /// A partition within a session: by id or by name, never both.

@@ -24,12 +24,12 @@ const OFFSETS_AGE_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Access {
     pub fetcher: Fetcher,
     pub isolation: Isolation,
-    pub is_debugging: bool,
+    pub(crate) is_debugging: bool,
     /// This node, if it serves only the partitions that it leads.
-    pub required_leader: Option<NodeId>,
+    pub(crate) required_leader: Option<NodeId>,
     /// The brokers in the consumer's rack, if this node redirects the consumer to them.
-    pub nearby: Vec<NodeId>,
-    pub has_quorum: bool,
+    pub(crate) nearby: Vec<NodeId>,
+    pub(crate) has_quorum: bool,
 }
 
 /// The inputs that a session's [`Target`]s depend on.
@@ -47,16 +47,16 @@ pub(crate) struct Target {
     pub key: PartitionKey,
     /// If set, every fetch calls the owner, because the consumer may need a redirect even though the log has not
     /// changed.
-    pub may_redirect: bool,
+    pub(crate) may_redirect: bool,
 }
 
 impl Access {
-    pub fn lacks_leader(&self, image: &MetadataImage, key: PartitionKey) -> bool {
+    pub(crate) fn lacks_leader(&self, image: &MetadataImage, key: PartitionKey) -> bool {
         let is_other = |node| image.partition(key).is_some_and(|it| it.1.leader != node);
         self.required_leader.is_some_and(is_other)
     }
 
-    pub fn has_nearby_replica(&self, image: &MetadataImage, key: PartitionKey) -> bool {
+    pub(crate) fn has_nearby_replica(&self, image: &MetadataImage, key: PartitionKey) -> bool {
         let is_in_sync = |node| (image.partition(key)).is_some_and(|it| it.1.isr.contains(node));
         self.nearby.iter().any(is_in_sync)
     }

@@ -49,7 +49,7 @@ pub(crate) fn heartbeat_not_served() -> ConsumerGroupHeartbeatResponse {
     refuse(ResponseError::UnsupportedVersion, message)
 }
 
-pub async fn consumer_group_heartbeat(
+pub(crate) async fn consumer_group_heartbeat(
     broker: &Broker,
     context: &ConnectionContext,
     header: &RequestHeader,
@@ -203,7 +203,7 @@ pub(crate) fn describe_not_served(
     ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
 }
 
-pub async fn consumer_group_describe(
+pub(crate) async fn consumer_group_describe(
     broker: &Broker,
     version: i16,
     request: ConsumerGroupDescribeRequest,

@@ -38,7 +38,7 @@ pub(crate) fn client_host(context: &ConnectionContext) -> Text {
 }
 
 /// Converts a JoinGroup request to the coordinator's type.
-pub fn join_request(
+pub(crate) fn join_request(
     context: &ConnectionContext,
     header: &RequestHeader,
     request: &JoinGroupRequest,
@@ -68,7 +68,7 @@ pub fn join_request(
 }
 
 /// Resolves when the request has been sent to the coordinator. The returned future resolves with the response.
-pub async fn join_group(
+pub(crate) async fn join_group(
     broker: &Broker,
     version: i16,
     request: Request,
@@ -114,7 +114,7 @@ fn joined_response(joined: Joined) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-pub fn sync_request(request: &SyncGroupRequest) -> Request {
+pub(crate) fn sync_request(request: &SyncGroupRequest) -> Request {
     let assignments = request.assignments.iter();
     let assignments = assignments.map(|it| (owned(&it.member_id), owned_bytes(&it.assignment)));
     Request::Sync(SyncRequest {
@@ -131,7 +131,7 @@ pub fn sync_request(request: &SyncGroupRequest) -> Request {
 }
 
 /// Resolves when the request has been sent to the coordinator. The returned future resolves with the response.
-pub async fn sync_group(
+pub(crate) async fn sync_group(
     broker: &Broker,
     version: i16,
     request: Request,
@@ -164,7 +164,7 @@ fn sync_response(reply: Reply) -> SyncGroupResponse {
     }
 }
 
-pub async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatResponse {
     let request = Request::Heartbeat(Membership {
         group: owned(&request.group_id),
         generation: request.generation_id,
@@ -179,7 +179,7 @@ pub async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatR
     HeartbeatResponse::default().with_error_code(code)
 }
 
-pub async fn leave_group(
+pub(crate) async fn leave_group(
     broker: &Broker,
     version: i16,
     request: LeaveGroupRequest,

@@ -38,13 +38,13 @@ pub(super) struct Fetch<'a> {
     pub broker: &'a Broker,
     pub context: &'a RequestContext,
     /// The version of the image that the ACLs in `context` come from.
-    pub image_version: i64,
+    pub(crate) image_version: i64,
     pub charge: &'a ReplyCharge,
     pub limits: FetchLimits,
     pub session: &'a Session,
-    pub memory_deadline: Cell<Option<Instant>>,
+    pub(crate) memory_deadline: Cell<Option<Instant>>,
     /// Once notified, the client may have disconnected, so the fetch acquires no more records.
-    pub interrupted: Notified,
+    pub(crate) interrupted: Notified,
 }
 
 /// The result of one pass over the partitions.

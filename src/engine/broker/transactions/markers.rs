@@ -14,7 +14,7 @@ use crate::broker::offsets::call_owners;
 use crate::shard::coordinators::markers::EndTransactions;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
-pub async fn write_txn_markers(
+pub(crate) async fn write_txn_markers(
     broker: &Broker,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {

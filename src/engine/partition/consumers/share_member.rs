@@ -42,7 +42,7 @@ impl MemberWatch {
         self.set.subscriber()
     }
 
-    pub fn begin_fetch(&mut self) {
+    pub(crate) fn begin_fetch(&mut self) {
         self.set.take_changes(drop);
         self.subscriber().set_fetching(true);
     }
@@ -75,13 +75,13 @@ impl MemberWatch {
     }
 
     /// Like [`Self::end_fetch`], but only for the partitions that [`Self::check`] has refused.
-    pub fn take_refused(&mut self) -> BTreeSet<Slot> {
+    pub(crate) fn take_refused(&mut self) -> BTreeSet<Slot> {
         self.notified
             .extract_if(.., |it| self.refused.contains(it))
             .collect()
     }
 
-    pub fn make_due(&mut self, slot: Slot) {
+    pub(crate) fn make_due(&mut self, slot: Slot) {
         self.set.make_due(slot);
     }
 
@@ -95,13 +95,13 @@ impl MemberWatch {
         due
     }
 
-    pub fn begin_call(&mut self, slot: Slot) -> Notifier {
+    pub(crate) fn begin_call(&mut self, slot: Slot) -> Notifier {
         self.set.begin_read(slot)
     }
 
     /// If `is_quiet`, the owner has queued this member. Otherwise, if it returned records, it has woken the next
     /// member.
-    pub fn end_call(&mut self, slot: Slot, is_quiet: bool, has_records: bool) {
+    pub(crate) fn end_call(&mut self, slot: Slot, is_quiet: bool, has_records: bool) {
         if is_quiet {
             self.set.settle(slot);
         }
@@ -111,7 +111,7 @@ impl MemberWatch {
     }
 
     /// Returns the partitions whose owners must wake their next member.
-    pub fn end_fetch(&mut self) -> BTreeSet<Slot> {
+    pub(crate) fn end_fetch(&mut self) -> BTreeSet<Slot> {
         self.subscriber().set_fetching(false);
         self.take_changes();
         std::mem::take(&mut self.notified)

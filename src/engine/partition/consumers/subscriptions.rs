@@ -102,7 +102,7 @@ impl Drop for Wait<'_> {
 
 impl Notifier {
     /// Returns whether the subscriber [is fetching](Subscriber::set_fetching).
-    pub fn notify(self) -> bool {
+    pub(crate) fn notify(self) -> bool {
         let Some(target) = self.0.upgrade() else {
             return false;
         };
@@ -150,7 +150,7 @@ impl Subscriptions {
 
     /// Notifies subscribers up to the first one that is fetching, for records that only one reader gets. That
     /// subscriber must either read the partition or cause another call of this function.
-    pub fn notify_next(&self) {
+    pub(crate) fn notify_next(&self) {
         while self.pop().is_some_and(|it| !it.notify()) {}
     }
 

@@ -58,13 +58,13 @@ impl WatchSet {
     }
 
     /// Forgets the last read if the partition has changed since, because it may have been deleted or have a new leader.
-    pub fn reset_if_changed(&mut self, slot: Slot) {
+    pub(crate) fn reset_if_changed(&mut self, slot: Slot) {
         if !self.is_subscribed(slot) {
             self.reset(slot);
         }
     }
 
-    pub fn is_subscribed(&self, slot: Slot) -> bool {
+    pub(crate) fn is_subscribed(&self, slot: Slot) -> bool {
         self.entries[slot].subscription.is_some()
     }
 
@@ -74,7 +74,7 @@ impl WatchSet {
     }
 
     /// Marks the partition as needing a read, because the consumer's position has changed.
-    pub fn make_due(&mut self, slot: Slot) {
+    pub(crate) fn make_due(&mut self, slot: Slot) {
         self.due.insert(slot);
     }
 

@@ -25,7 +25,7 @@ pub struct Fingerprint {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BatchMatch {
+pub(crate) enum BatchMatch {
     Same,
     /// Both may be compacted forms of the same batch.
     Compacted,
@@ -51,16 +51,16 @@ impl Fingerprint {
     }
 
     /// Whether this is an empty batch that fills a gap.
-    pub fn is_filler(&self) -> bool {
+    pub(crate) fn is_filler(&self) -> bool {
         self.records == 0 && self.producer.0 == ProducerId::NONE
     }
 
     /// Whether compaction has removed records from the batch.
-    pub fn has_removed_records(&self) -> bool {
+    pub(crate) fn has_removed_records(&self) -> bool {
         i64::from(self.records) <= self.last_offset.0 - self.base_offset.0
     }
 
-    pub fn match_with(&self, other: &Self) -> BatchMatch {
+    pub(crate) fn match_with(&self, other: &Self) -> BatchMatch {
         let origin = |it: &Self| (it.base_offset, it.last_offset, it.producer);
         let is_rewritten =
             |it: &Self| it.has_removed_records() || Attributes(it.attributes).has_delete_horizon();

@@ -75,7 +75,7 @@ pub struct MirrorAppend {
     pub end: Offset,
     /// The source has deleted the offsets from `from` up to here.
     pub missed_until: Offset,
-    pub source_start: Offset,
+    pub(crate) source_start: Offset,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

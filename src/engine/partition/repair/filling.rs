@@ -30,7 +30,7 @@ where
 {
     /// Requests each gap's records from the peers once. `send_request` returns `None` for a peer that does not respond. Returns
     /// how many replicas had their last gap filled.
-    pub async fn fill_gaps(
+    pub(crate) async fn fill_gaps(
         &self,
         send_request: &impl AsyncFn(NodeId, GapRequest) -> Option<GapResponse>,
     ) -> u64 {

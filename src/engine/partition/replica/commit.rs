@@ -52,7 +52,7 @@ pub enum CommitError {
 
 /// Why a produced batch is not acknowledged. Clients act on the difference, so each variant has its own error codes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AppendFailure {
+pub(crate) enum AppendFailure {
     /// This attempt has not reached the log.
     #[error(transparent)]
     NotStored(PartitionError),

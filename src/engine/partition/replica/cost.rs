@@ -12,7 +12,7 @@ pub struct Cost {
 
 impl<D: Disk> Partition<D> {
     /// Counts an append or a read.
-    pub fn count_cost(&self, bytes: u64) {
+    pub(crate) fn count_cost(&self, bytes: u64) {
         let cost = self.cost.get();
         self.cost.set(Cost {
             calls: cost.calls + 1,
@@ -21,7 +21,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Returns the cost since the last call.
-    pub fn take_cost(&self) -> Cost {
+    pub(crate) fn take_cost(&self) -> Cost {
         self.cost.take()
     }
 }

@@ -62,7 +62,7 @@ impl<D: Disk> Partition<D> {
     ///
     /// The disk is full or has failed, or a background task is running. The partition is then unchanged, as it is if
     /// the future is dropped.
-    pub async fn take_apart(&self) -> io::Result<PartitionParts> {
+    pub(crate) async fn take_apart(&self) -> io::Result<PartitionParts> {
         if self.log.is_truncating() {
             // The truncation holds the edit lock and waits for the segments that the caller holds, so waiting would
             // deadlock.
@@ -107,7 +107,7 @@ impl<D: Disk> Partition<D> {
 
     /// Opens a partition that another core has [taken apart](Self::take_apart), without reading the disk. The on-disk
     /// state in `setup` is ignored.
-    pub fn of_parts(
+    pub(crate) fn of_parts(
         core: &Rc<CoreStorage<D>>,
         setup: PartitionSetup,
         parts: PartitionParts,

@@ -120,12 +120,12 @@ impl Replication {
         }
     }
 
-    pub fn wake_watchers(&self) {
+    pub(crate) fn wake_watchers(&self) {
         self.changed.mark();
         self.watchers.take().into_iter().for_each(Waker::wake);
     }
 
-    pub fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         self.changed.mark();
         self.wake_waiting();
     }

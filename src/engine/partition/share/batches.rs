@@ -42,7 +42,7 @@ impl Batches {
     }
 
     /// The average size per offset, used to size the next read.
-    pub fn bytes_per_offset(&self) -> Option<usize> {
+    pub(crate) fn bytes_per_offset(&self) -> Option<usize> {
         let offsets = self
             .spans
             .iter()
@@ -68,7 +68,7 @@ impl Batches {
     }
 
     /// The size of the batch that a read at `from` begins with.
-    pub fn first_bytes(&self, from: Offset) -> usize {
+    pub(crate) fn first_bytes(&self, from: Offset) -> usize {
         let (first, start) = self.find(from);
         self.ends.get(first).map_or(0, |end| end - start)
     }

@@ -68,7 +68,7 @@ impl Leased {
     }
 
     /// Requests a write of the window's current state. Returns the serial number for [`Self::is_committed`].
-    pub fn request_write(&mut self) -> u64 {
+    pub(crate) fn request_write(&mut self) -> u64 {
         self.serial = self.sent_serial + 1;
         self.serial
     }
@@ -80,28 +80,28 @@ impl Leased {
 
     /// Returns a copy for another core. The original must no longer change, but may finish its write, which the copy's
     /// writes supersede.
-    pub fn hand_over(&self) -> Self {
+    pub(crate) fn hand_over(&self) -> Self {
         let mut copy = self.clone();
         copy.sent_serial += 1 << 32;
         copy.request_write();
         copy
     }
 
-    pub fn is_committed(&self, serial: u64) -> bool {
+    pub(crate) fn is_committed(&self, serial: u64) -> bool {
         serial <= self.committed_serial
     }
 
-    pub fn is_clean(&self) -> bool {
+    pub(crate) fn is_clean(&self) -> bool {
         self.is_committed(self.serial)
     }
 
     /// Whether a requested write has not been started yet.
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         self.serial > self.sent_serial
     }
 
     /// Starts the next write, if there are uncommitted changes. Call it again after a failure.
-    pub fn begin_write(&mut self, now: Duration) -> Option<(Write, StateRequest)> {
+    pub(crate) fn begin_write(&mut self, now: Duration) -> Option<(Write, StateRequest)> {
         if self.is_clean() {
             return None;
         }
@@ -121,7 +121,7 @@ impl Leased {
         ))
     }
 
-    pub fn end_write(&mut self, write: Write) {
+    pub(crate) fn end_write(&mut self, write: Write) {
         self.committed_serial = self.committed_serial.max(write.serial);
         self.confirmed_at = self.confirmed_at.max(Some(write.sent_at));
     }
@@ -143,12 +143,12 @@ impl Leased {
     }
 
     /// Whether a request that has arrived at `requested_at` may acquire records.
-    pub fn may_deliver(&mut self, requested_at: Duration, now: Duration) -> bool {
+    pub(crate) fn may_deliver(&mut self, requested_at: Duration, now: Duration) -> bool {
         (self.confirm_since(requested_at.saturating_sub(LEASE)) && now > self.usable_at)
             || flaw!(NoShareLease)
     }
 
-    pub fn usable_at(&self) -> Duration {
+    pub(crate) fn usable_at(&self) -> Duration {
         self.usable_at
     }
 }

@@ -28,7 +28,7 @@ pub struct Session {
     /// Sorted.
     pub partitions: Arc<[PartitionKey]>,
     /// When a partition was last added. The group may have been reset before that.
-    pub grown_at: Duration,
+    pub(crate) grown_at: Duration,
     pub end: SessionEnd,
     /// The index of the partition at which the next fetch starts, so that no partition is starved.
     pub rotation: Arc<AtomicUsize>,
@@ -75,7 +75,7 @@ pub enum SessionError {
 
 impl Sessions {
     /// Returns an id that is greater than all earlier ids of this process.
-    pub fn next_id(&mut self) -> u64 {
+    pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }

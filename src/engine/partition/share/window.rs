@@ -50,7 +50,7 @@ pub struct Window {
 pub struct Span {
     pub offsets: Range<Offset>,
     /// False for empty batches and, with `read_committed`, aborted batches.
-    pub is_deliverable: bool,
+    pub(crate) is_deliverable: bool,
 }
 
 /// The limits of one member's acquisition.
@@ -86,7 +86,7 @@ pub enum AcknowledgeError {
 
 /// Records for the dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Archiving {
+pub(crate) struct Archiving {
     pub offsets: Range<Offset>,
     pub cause: Cause,
     pub delivery_count: i16,
@@ -214,7 +214,7 @@ impl Window {
         self.runs.capacity() * size_of::<Run>()
     }
 
-    pub fn take_counts(&mut self) -> Counts {
+    pub(crate) fn take_counts(&mut self) -> Counts {
         std::mem::take(&mut self.counts)
     }
 
@@ -225,7 +225,7 @@ impl Window {
         available.map(|it| it.first).or(next)
     }
 
-    pub fn delivery_count(&self, offset: Offset) -> i16 {
+    pub(crate) fn delivery_count(&self, offset: Offset) -> i16 {
         let run = self
             .runs
             .get(self.runs.partition_point(|it| it.end <= offset));
@@ -319,7 +319,7 @@ impl Window {
     }
 
     /// Applies all ranges or none. Like Kafka, it ignores offsets below the start offset.
-    pub fn acknowledge(
+    pub(crate) fn acknowledge(
         &mut self,
         holder: Holder,
         ranges: &[Acknowledgement],
@@ -368,7 +368,7 @@ impl Window {
     }
 
     /// When the first lock expires.
-    pub fn next_expiry(&self) -> Option<Duration> {
+    pub(crate) fn next_expiry(&self) -> Option<Duration> {
         let until = |run: &Run| match run.state {
             State::Acquired { until, .. } => Some(until),
             _ => None,
@@ -398,7 +398,7 @@ impl Window {
     }
 
     /// Releases the locks of a closed session. True if it had any.
-    pub fn release_all(&mut self, holder: Holder, config: &ShareConfig) -> bool {
+    pub(crate) fn release_all(&mut self, holder: Holder, config: &ShareConfig) -> bool {
         let mut has_changed = false;
         for run in self.runs.iter_mut().filter(|it| it.is_held_by(holder)) {
             self.counts.released += run.len();
@@ -409,7 +409,7 @@ impl Window {
         has_changed
     }
 
-    pub fn archiving(&self) -> impl Iterator<Item = Archiving> {
+    pub(crate) fn archiving(&self) -> impl Iterator<Item = Archiving> {
         self.runs.iter().filter_map(|run| match run.state {
             State::Archiving(cause) => Some(Archiving {
                 offsets: run.first..run.end,
@@ -421,7 +421,7 @@ impl Window {
     }
 
     /// Finishes the archiving records in `offsets`, which have been written to the dead-letter topic.
-    pub fn finish_archiving(&mut self, offsets: Range<Offset>) {
+    pub(crate) fn finish_archiving(&mut self, offsets: Range<Offset>) {
         let indexes = self.isolate(offsets);
         for run in &mut self.runs[indexes] {
             if matches!(run.state, State::Archiving(_)) {

@@ -110,7 +110,7 @@ impl<H: TierHost> Tiering<H> {
     }
 
     /// Starts a task for the replica's pending object store work, or returns the time until its next work.
-    pub fn start_work<D: Disk>(
+    pub(crate) fn start_work<D: Disk>(
         self: &Rc<Self>,
         replica: &Rc<Partition<D>>,
         access: Access,

@@ -129,7 +129,7 @@ pub trait Kind: Sized + 'static {
 /// The result of an event.
 pub struct Decided<K: Kind> {
     pub records: Vec<K::Record>,
-    pub outputs: Vec<K::Output>,
+    pub(crate) outputs: Vec<K::Output>,
     /// Delays from now; `None` cancels the timer.
     pub timers: Vec<(K::Timer, Option<Duration>)>,
 }
@@ -146,7 +146,7 @@ const STALL: Duration = Duration::from_millis(500);
 
 /// Maps a group or transactional id to one of `partition_count` partitions, using Java's `String.hashCode` as Kafka's
 /// brokers do.
-pub fn partition_of_group(group: &str, partition_count: usize) -> PartitionIndex {
+pub(crate) fn partition_of_group(group: &str, partition_count: usize) -> PartitionIndex {
     let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     let hash = group.encode_utf16().fold(0, add);
     // Like Kafka's `Utils.abs`, which maps the minimum value to 0.
@@ -212,7 +212,7 @@ impl<K: Kind> Hosted<K> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Condition {
+pub(crate) enum Condition {
     Loading,
     Active,
     /// The partition is offline, or this coordinator was replaced.

@@ -43,7 +43,7 @@ pub struct Transactions {
 }
 
 /// A transaction whose markers are pending, and the coordinator that tracks their progress.
-pub struct HostedPendingMarkers {
+pub(crate) struct HostedPendingMarkers {
     pub hosted: Rc<Hosted<Transactions>>,
     pub ending: PendingMarkers,
 }
@@ -288,7 +288,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
     }
 
     /// Returns the transactions whose outcome has been committed since the last call. Waits for at least one.
-    pub async fn next_pending_markers(&self) -> Vec<HostedPendingMarkers> {
+    pub(crate) async fn next_pending_markers(&self) -> Vec<HostedPendingMarkers> {
         loop {
             let added = self.kind().markers_added.notified();
             let endings = std::mem::take(&mut *self.kind().endings.borrow_mut());
@@ -300,7 +300,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
     }
 
     /// Records that the partitions have their marker, or have been deleted.
-    pub fn note_marked(&self, ending: &HostedPendingMarkers, partitions: Vec<TopicPartition>) {
+    pub(crate) fn note_marked(&self, ending: &HostedPendingMarkers, partitions: Vec<TopicPartition>) {
         if ending.hosted.is_active() && !partitions.is_empty() {
             let marked = Event::Marked {
                 transactional_id: ending.ending.transactional_id.clone(),

@@ -18,7 +18,7 @@ impl<R: Runtime> ReplicaManager<R> {
     ///
     /// # Errors
     /// The checkpoint could not be written.
-    pub async fn expect_partitions_from(&self, from: &[ShardId]) -> std::io::Result<()> {
+    pub(crate) async fn expect_partitions_from(&self, from: &[ShardId]) -> std::io::Result<()> {
         for store in self.stores().iter().filter(|it| !it.has_failed()) {
             let dir = self.0.dirs.get(store.dir);
             store

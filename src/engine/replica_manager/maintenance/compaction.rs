@@ -130,7 +130,7 @@ impl Default for DiskShare {
 
 impl DiskShare {
     /// Takes effect immediately, including for compactions that are already waiting.
-    pub fn set_rate(&self, bytes_per_second: f64) {
+    pub(crate) fn set_rate(&self, bytes_per_second: f64) {
         self.set_rate_at(bytes_per_second, RealRuntime::now());
     }
 

@@ -105,7 +105,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// The replicas with records that they or their followers have not flushed.
-    pub fn lagging(&self) -> Vec<Replica<R>> {
+    pub(crate) fn lagging(&self) -> Vec<Replica<R>> {
         let lags = |slot: &Slot<Replica<R>>| match slot {
             Slot::Online(it) => it.is_flushing() || it.follower_lags().iter().any(|lag| lag.1 > 0),
             Slot::Offline(_) => false,

@@ -43,7 +43,7 @@ struct Round<'a> {
 }
 
 impl Hosted {
-    pub async fn run_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
+    pub(crate) async fn run_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
         let retry_warnings = RateLimit::<1, 10>::default();
         let drop_warnings = RateLimit::<1, 10>::default();
         loop {

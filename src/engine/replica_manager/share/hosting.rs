@@ -48,7 +48,7 @@ pub(super) struct Hosted {
     pub group: Text,
     pub key: PartitionKey,
     /// See [`Partition::leading_since`]. It is above the epochs of all former leaders, so it fences them.
-    pub leading_since: LeaderEpoch,
+    pub(crate) leading_since: LeaderEpoch,
     /// `None` until it is loaded.
     pub state: RefCell<Option<Leased>>,
     /// The reason why the share-partition has stopped.
@@ -56,12 +56,12 @@ pub(super) struct Hosted {
     /// Its state has moved to another core. It only finishes the write that acknowledgements on this core wait for.
     has_departed: Cell<bool>,
     /// Held from a read to its acquisition, so that members do not read the same records.
-    pub reading: Semaphore,
+    pub(crate) reading: Semaphore,
     pub reads: Reads,
     started_at: Duration,
-    pub used_at: Cell<Duration>,
+    pub(crate) used_at: Cell<Duration>,
     /// How long the last committed write took.
-    pub write_time: Cell<Duration>,
+    pub(crate) write_time: Cell<Duration>,
     /// Members that found nothing, the longest waiting first.
     pub waiting: Subscriptions,
     /// Notified when a write was committed, or the share-partition has stopped.
@@ -213,7 +213,7 @@ impl Hosted {
     }
 
     /// Wakes one member if there are records for it. That member wakes the next when it has acquired, or leaves.
-    pub fn wake_next<C: ShareHost>(&self, shard: &C) {
+    pub(crate) fn wake_next<C: ShareHost>(&self, shard: &C) {
         if !self.waiting.is_empty() {
             self.watch(shard);
             if self.has_records(shard) {
@@ -236,7 +236,7 @@ impl Hosted {
 
     /// Whether a share-partition that waits for the coordinator may deliver records as soon as the coordinator
     /// responds.
-    pub fn is_about_to_deliver<C: ShareHost>(&self, shard: &C) -> bool {
+    pub(crate) fn is_about_to_deliver<C: ShareHost>(&self, shard: &C) -> bool {
         let now = C::Runtime::now();
         match &*self.state.borrow() {
             Some(leased) => now >= leased.usable_at() && self.has_records(shard),
@@ -244,7 +244,7 @@ impl Hosted {
         }
     }
 
-    pub fn depart<C: ShareHost>(&self, shard: &C) -> Option<(Text, LeaderEpoch, Leased)> {
+    pub(crate) fn depart<C: ShareHost>(&self, shard: &C) -> Option<(Text, LeaderEpoch, Leased)> {
         let state = self.with(shard, |it| it.hand_over());
         self.has_departed.set(true);
         self.write_requested.notify_all();

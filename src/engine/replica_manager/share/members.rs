@@ -50,23 +50,23 @@ pub struct Acquired {
     pub records: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,
     /// The bytes that count towards [`Acquire::bytes_min`].
-    pub measured_bytes: usize,
+    pub(crate) measured_bytes: usize,
     /// There may be records as soon as the coordinator or the object store has responded.
     pub is_pending: bool,
     /// The partition waits only for the coordinator, so a response that is not full should wait for it.
-    pub is_imminent: bool,
+    pub(crate) is_imminent: bool,
     /// The size of a first batch that exceeds [`Acquire::reserved_bytes`].
     pub needed_bytes: usize,
     /// The partition has records, and waits only for its lease or for memory.
-    pub keeps_position: bool,
+    pub(crate) keeps_position: bool,
     /// The expected time until its lease is renewed, if it waits for that.
-    pub lease_wait: Duration,
+    pub(crate) lease_wait: Duration,
     /// The partition returned no records, and will notify the member.
     pub is_watched: bool,
     /// The partition has no more records, and need not be called again until it notifies the member.
-    pub is_quiet: bool,
+    pub(crate) is_quiet: bool,
     /// Its next records are [suspects](is_suspect). Either they end the response, or they wait for an empty response.
-    pub has_suspects: bool,
+    pub(crate) has_suspects: bool,
 }
 
 impl Acquired {
@@ -99,14 +99,14 @@ impl Acquire {
         replies
     }
 
-    pub fn is_satisfied(&self) -> bool {
+    pub(crate) fn is_satisfied(&self) -> bool {
         self.demand.records_max <= 0
             || self.bytes_min == Some(0)
             || self.session_end.is_set()
             || (self.bytes_max == 0 && self.demand.has_records)
     }
 
-    pub fn deduct(&mut self, acquired: &Acquired) {
+    pub(crate) fn deduct(&mut self, acquired: &Acquired) {
         self.demand.records_max -= acquired.count();
         if acquired.has_suspects && !acquired.ranges.is_empty() {
             self.demand.records_max = 0;
@@ -358,7 +358,7 @@ impl Acknowledge {
 }
 
 impl Hosted {
-    pub async fn wait_committed(&self, serial: u64) -> Result<(), ShareError> {
+    pub(crate) async fn wait_committed(&self, serial: u64) -> Result<(), ShareError> {
         loop {
             let committed = self.committed.notified();
             if self
@@ -379,7 +379,7 @@ impl Hosted {
 
 /// Releases the locks of a session that has ended. It shares the lane of [`Acknowledge`], so it cannot overtake one.
 #[derive(Clone)]
-pub struct Release(pub Text, pub Holder);
+pub(crate) struct Release(pub Text, pub Holder);
 
 impl Release {
     pub fn apply<C: ShareHost>(&self, shard: &C, key: PartitionKey) {

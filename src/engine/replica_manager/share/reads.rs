@@ -47,7 +47,7 @@ pub(super) struct Reads {
 /// The result of a read at `from`.
 pub(super) struct Found {
     pub batches: Batches,
-    pub has_more: bool,
+    pub(crate) has_more: bool,
     from: Offset,
     reads_committed: bool,
 }
@@ -62,7 +62,7 @@ pub(super) struct Wanted {
 
 pub(super) struct ReadBatches {
     pub bytes: Bytes,
-    pub has_more: bool,
+    pub(crate) has_more: bool,
     aborted: Vec<AbortedTransaction>,
     is_cold: bool,
 }
@@ -82,7 +82,7 @@ impl Reads {
 
 impl Hosted {
     /// Returns batches that begin at or before `from`. They may exceed the requested limits.
-    pub async fn find_batches<C: ShareHost>(
+    pub(crate) async fn find_batches<C: ShareHost>(
         &self,
         shard: &C,
         from: Offset,

@@ -25,7 +25,7 @@ use ringmain_storage::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION
 use ringmain_storage::{core_folders, lost};
 
 /// Returns the name under which the folder of a nonexistent topic is set aside.
-pub fn stray_name(folder: &str) -> String {
+pub(crate) fn stray_name(folder: &str) -> String {
     folder_aside(folder, uuid::Uuid::new_v4(), "-stray")
 }
 

@@ -39,7 +39,7 @@ pub(super) struct Client<S> {
     pub context: ConnectionContext,
     pub session: Rc<Session<S>>,
     pub unsent: Rc<ConnectionUnsent>,
-    pub affinity: Affinity,
+    pub(crate) affinity: Affinity,
 }
 
 /// A connection in transit between two cores.

@@ -147,7 +147,7 @@ impl SaslSession {
 
     /// Called when the connection has ended. Some clients disconnect instead of acknowledging an OAUTHBEARER failure.
     /// If this client did, logs the failure and returns true.
-    pub fn audit_pending_refusal(&self) -> bool {
+    pub(crate) fn audit_pending_refusal(&self) -> bool {
         let State::Exchanging {
             mechanism,
             exchange,
@@ -167,7 +167,7 @@ impl SaslSession {
     }
 
     /// The API and header of a frame that is a SASL request.
-    pub fn request_in(&self, frame: &[u8]) -> Option<(ApiKey, RequestHeader)> {
+    pub(crate) fn request_in(&self, frame: &[u8]) -> Option<(ApiKey, RequestHeader)> {
         let key = i16::from_be_bytes(*frame.first_chunk()?);
         let mut apis = [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].into_iter();
         let api = apis.find(|api| *api as i16 == key)?;

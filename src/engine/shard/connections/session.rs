@@ -127,7 +127,7 @@ impl<S: Service<File>> Session<S> {
         }
     }
 
-    pub fn is_authenticating(&self) -> bool {
+    pub(crate) fn is_authenticating(&self) -> bool {
         self.sasl.is_some() && self.login().is_none()
     }
 
@@ -136,11 +136,11 @@ impl<S: Service<File>> Session<S> {
         self.sasl.as_ref()?.borrow().login()
     }
 
-    pub fn can_have_token(&self) -> bool {
+    pub(crate) fn can_have_token(&self) -> bool {
         (self.sasl.as_ref()).is_some_and(|it| it.borrow().can_have_token())
     }
 
-    pub fn has_token_ended(&self) -> bool {
+    pub(crate) fn has_token_ended(&self) -> bool {
         let sasl = self.sasl.as_ref().map(RefCell::borrow);
         sasl.is_some_and(|it| it.delegation_token().is_some_and(ActiveToken::has_ended))
     }

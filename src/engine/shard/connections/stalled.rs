@@ -25,7 +25,7 @@ const EXHAUSTED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     /// Frees the memory of unsent replies when memory is short.
-    pub async fn bound_unsent(self: Rc<Self>) {
+    pub(crate) async fn bound_unsent(self: Rc<Self>) {
         let unsent = Rc::clone(self.shard.unsent());
         loop {
             if let Some(exhausted_for) = unsent.exhausted_for() {

@@ -103,7 +103,7 @@ impl PartitionCall for WriteMarkers {
 
 /// Appends the markers of a WriteTxnMarkers request, which no coordinator has stamped. Replies when they are committed.
 #[derive(Clone)]
-pub struct EndTransactions;
+pub(crate) struct EndTransactions;
 
 impl PartitionCall for EndTransactions {
     const LANE: Lane = Lane::Request;

@@ -25,7 +25,7 @@ pub(crate) struct AppendedBatch {
     pub produced: Produced,
     pub leader_epoch: LeaderEpoch,
     /// Set only if the batch also has to reach followers.
-    pub flushed_ns: Option<FlushTime>,
+    pub(crate) flushed_ns: Option<FlushTime>,
 }
 
 impl AppendedBatch {

@@ -55,7 +55,7 @@ impl Contacts {
         self.0.borrow_mut().record(node, monotonic_now());
     }
 
-    pub fn is_within(&self, node: NodeId, age: Duration) -> bool {
+    pub(crate) fn is_within(&self, node: NodeId, age: Duration) -> bool {
         self.0.borrow().is_within(node, age, monotonic_now())
     }
 }

@@ -65,7 +65,7 @@ type RestoreSchemas<'a> =
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoreReport {
     pub cluster_id: String,
-    pub catalog_saved_at_ms: i64,
+    pub(crate) catalog_saved_at_ms: i64,
     pub topics: Vec<TopicReport>,
     pub acls_and_quotas: usize,
     pub group_configs: usize,

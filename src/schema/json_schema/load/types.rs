@@ -20,7 +20,7 @@ pub(super) enum Type {
 }
 
 impl Type {
-    pub const WITH_KEYWORDS: [Self; 4] = [Self::String, Self::Number, Self::Object, Self::Array];
+    pub(crate) const WITH_KEYWORDS: [Self; 4] = [Self::String, Self::Number, Self::Object, Self::Array];
 
     pub fn of_name(name: &str) -> Option<Self> {
         Some(match name {
@@ -36,7 +36,7 @@ impl Type {
     }
 
     /// Whether a schema constrains this type, even without stating it.
-    pub fn has_keywords(self, location: Location<'_>) -> bool {
+    pub(crate) fn has_keywords(self, location: Location<'_>) -> bool {
         let members = location.json.as_object().unwrap_or_default();
         (members.iter()).any(|it| Self::of_keyword(&it.0, location.draft) == Some(self))
     }

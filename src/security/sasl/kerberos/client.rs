@@ -43,7 +43,7 @@ impl Client {
     }
 
     /// Returns the token for one request with HTTP Negotiate. Blocks like [`Self::start`].
-    pub fn http_token(&self, host: &str) -> Result<Vec<u8>, SecurityError> {
+    pub(crate) fn http_token(&self, host: &str) -> Result<Vec<u8>, SecurityError> {
         Ok(self.first_token(HTTP_SERVICE, host)?.1)
     }
 

@@ -38,7 +38,7 @@ impl Credentials {
     }
 
     /// Whether a client's first message names a delegation token, whose keys may have to be derived.
-    pub fn may_derive_keys(&self, message: &[u8]) -> bool {
+    pub(crate) fn may_derive_keys(&self, message: &[u8]) -> bool {
         let first = || ClientFirst::parse(str::from_utf8(message).ok()?);
         self.tokens.is_some() && first().is_some_and(|it| it.is_delegation_token)
     }
@@ -63,12 +63,12 @@ impl Credentials {
     }
 
     /// Whether the user has a credential for any mechanism.
-    pub fn has_user(&self, user: &str) -> bool {
+    pub(crate) fn has_user(&self, user: &str) -> bool {
         let found = ScramMechanism::ALL.map(|it| (self.lookup)(user, it));
         found.iter().any(Option::is_some)
     }
 
-    pub fn verify_password(&self, mechanism: ScramMechanism, user: &str, password: &str) -> bool {
+    pub(crate) fn verify_password(&self, mechanism: ScramMechanism, user: &str, password: &str) -> bool {
         let (credential, is_known) = self.find(mechanism, user);
         let salted = mechanism.salt_password(password, &credential.salt, credential.iterations);
         is_known & is_client_key(mechanism, &credential, &mechanism.client_key(&salted))

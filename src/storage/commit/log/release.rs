@@ -50,7 +50,7 @@ pub(super) struct Release {
 
 impl Release {
     /// Records that a file took `ticks` to fill.
-    pub fn note_full_file(&mut self, ticks: u32, is_limited: bool) {
+    pub(crate) fn note_full_file(&mut self, ticks: u32, is_limited: bool) {
         // If two files fill within a tick, a checkpoint needs the time that spreading would take.
         let former_ticks = std::mem::replace(&mut self.file_ticks, ticks);
         self.is_spread = ticks.saturating_add(former_ticks) > 1 || is_limited;
@@ -68,7 +68,7 @@ impl Release {
         self.part = 1.0 - left as f64 / count as f64;
     }
 
-    pub fn note_step(&mut self, took: Duration) {
+    pub(crate) fn note_step(&mut self, took: Duration) {
         if let Some(busy) = &mut self.busy {
             *busy += took;
         }
@@ -79,35 +79,35 @@ impl Release {
     }
 
     /// Records whether a log's release waits for the next commit group.
-    pub fn set_needs_group(&mut self, needs_group: bool) {
+    pub(crate) fn set_needs_group(&mut self, needs_group: bool) {
         self.needs_group = needs_group;
     }
 
-    pub fn wants_spreading(&self) -> bool {
+    pub(crate) fn wants_spreading(&self) -> bool {
         self.is_spread
     }
 
     /// Whether commits may soon block on the release. One that is not spread out should end before the next file is
     /// full, which leaves one whole file to spare.
-    pub fn is_late(&self, files: f64, is_spread: bool) -> bool {
+    pub(crate) fn is_late(&self, files: f64, is_spread: bool) -> bool {
         let span = if is_spread { self.spread_files() } else { 0.75 };
         files > 0.25 + span * self.part
     }
 
     /// Returns how many files a spread-out release is behind schedule. The result is negative if it is ahead.
-    pub fn behind_files(&self, files: f64) -> f64 {
+    pub(crate) fn behind_files(&self, files: f64) -> f64 {
         files - self.spread_files() * self.part
     }
 
     /// Returns how many of the `count` logs take part in the next step of a spread-out release.
-    pub fn spread_step(&self, files: f64, count: usize) -> usize {
+    pub(crate) fn spread_step(&self, files: f64, count: usize) -> usize {
         let behind = (files - BEHIND_FILES_MAX) / self.spread_files() - self.part;
         let due = (behind * count as f64) as usize;
         (due.max(count.div_ceil(SPREAD_STEPS))).min(SPREAD_AT_A_TIME_MAX)
     }
 
     /// Whether a release is in progress that does not itself wait for the next commit group.
-    pub fn may_delay(&self) -> bool {
+    pub(crate) fn may_delay(&self) -> bool {
         self.busy.is_some() && !self.needs_group
     }
 

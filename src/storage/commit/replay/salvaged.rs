@@ -16,8 +16,8 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 #[derive(Default)]
 pub struct Remains {
     /// The entries up to the first missing group of each commit log.
-    pub before_damage: LoggedEntries,
-    pub after_damage: LoggedEntries,
+    pub(crate) before_damage: LoggedEntries,
+    pub(crate) after_damage: LoggedEntries,
 }
 
 impl Remains {

@@ -105,7 +105,7 @@ impl FormerLog {
     }
 
     /// Whether the commit log may have entries of partitions whose initial owner is `shard`.
-    pub fn may_hold(&self, shard: ShardId) -> bool {
+    pub(crate) fn may_hold(&self, shard: ShardId) -> bool {
         self.shards.as_ref().is_none_or(|it| it.contains(&shard))
     }
 

@@ -21,7 +21,7 @@ pub struct Session {
     pub partitions: Slab<CachedPartition>,
     pub watch: WatchSet,
     /// The inputs that the partitions' targets were derived from.
-    pub resolution: Option<Resolution>,
+    pub(crate) resolution: Option<Resolution>,
     slots: HashMap<PartitionKey, Slot>,
     next_order: u64,
 }
@@ -40,7 +40,7 @@ pub(crate) struct CachedPartition {
 
 impl CachedPartition {
     /// Whether the caller may read the partition, and is not redirected to another node for it.
-    pub fn stays_here(&self) -> bool {
+    pub(crate) fn stays_here(&self) -> bool {
         self.target.is_ok_and(|it| !it.may_redirect)
     }
 
@@ -142,7 +142,7 @@ impl Session {
     }
 
     /// Marks the partition for the next fetch to visit, if the session has it.
-    pub fn make_due(&mut self, topic: &Arc<str>, topic_id: TopicId, partition: PartitionIndex) {
+    pub(crate) fn make_due(&mut self, topic: &Arc<str>, topic_id: TopicId, partition: PartitionIndex) {
         let key = PartitionKey::new(self.uses_topic_ids, Some(topic), topic_id, partition);
         if let Some(&slot) = self.slots.get(&key) {
             self.watch.make_due(slot);
@@ -180,7 +180,7 @@ impl Session {
     /// Returns whether the response includes the partition, and records what is sent. A partition that returns records
     /// in an incremental response moves to the end of the order, so that the size limit affects another partition next
     /// time.
-    pub fn update_for_response(
+    pub(crate) fn update_for_response(
         &mut self,
         slot: Slot,
         outcome: &FetchOutcome,
