@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Parser;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode, Space};
-use ringmain_io::executor::{ExecutorSettings, spawn_pinned};
+use ringmain_io::executor::{ExecutorSettings, spawn};
 use ringmain_io::local::Notify;
 use ringmain_io::real_disk::RealDisk;
 use ringmain_io::splice::SpliceSource;
@@ -67,7 +67,7 @@ const WAYS: [(Way, &str); 3] = [
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let options = Options::parse();
-    println!("I/O backend: {}\n", ringmain_io::probe::backend_name());
+    println!("I/O backend: {}\n", ringmain_io::backend::current().name());
     println!(
         "| record | partitions | way | appends/s | MB/s | CPU-s a million | p50 / p99 ms | written / appended |"
     );
@@ -107,12 +107,9 @@ fn measure(
 ) -> Result<TrialFigures, Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir_in(&options.data_dir)?;
     let path = dir.path().to_owned();
-    let first_file = path.join("first");
-    fs::write(&first_file, [1; 4096])?;
     let settings = ExecutorSettings {
         name: "appends".to_owned(),
         core: options.core,
-        first_file: Some(first_file),
         ..ExecutorSettings::default()
     };
     let trial = Trial {
@@ -124,8 +121,8 @@ fn measure(
         commit_log_bytes: (way == Way::CommitLog).then_some(COMMIT_LOG_BYTES),
         config: LogConfig::default(),
     };
-    let executor = spawn_pinned(settings, move || async move {
-        let disk = RealDisk::probed_elsewhere();
+    let executor = spawn(settings, true, move || async move {
+        let disk = RealDisk::default();
         match way {
             Way::CommitLog | Way::FlushPerFile => trial::run(disk, &trial).await,
             Way::OneFlush => trial::run(OneFlush(disk), &trial).await,

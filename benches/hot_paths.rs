@@ -18,7 +18,7 @@ use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain_engine::partition::producers::{AppendedBatch, ProducerStates};
 use ringmain_io::blocks::BlockPool;
-use ringmain_io::executor::{ExecutorSettings, spawn_pinned};
+use ringmain_io::executor::{ExecutorSettings, spawn};
 use ringmain_io::sim_disk::SimRandom;
 use ringmain_protocol::batch::{BatchHeader, Compression, assign};
 use ringmain_protocol::builder::BatchBuilder;
@@ -208,15 +208,12 @@ fn append(batch: &Bytes, records: i64, count: u64) -> Result<Duration, Failure> 
     /// The bytes appended between two waits for the disk.
     const UNFLUSHED_BYTES: usize = 4 << 20;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let first_file = dir.path().join("first");
-    std::fs::write(&first_file, [1; 4096])?;
     let settings = ExecutorSettings {
         name: "append".to_owned(),
-        first_file: Some(first_file),
         ..ExecutorSettings::default()
     };
     let (path, batch) = (dir.path().to_owned(), batch.clone());
-    let executor = spawn_pinned(settings, move || async move {
+    let executor = spawn(settings, true, move || async move {
         let engine = Engine::start(path, 16 << 20).await?;
         let log = engine.open("log", None).await?;
         let mut took = Duration::ZERO;

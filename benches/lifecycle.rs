@@ -17,7 +17,7 @@ use clap::Parser;
 use futures_lite::future::or;
 use hdrhistogram::Histogram;
 use ringmain_base::{FilePosition, LeaderEpoch, Offset, TimestampMs};
-use ringmain_io::executor::{ExecutorSettings, process_cpu_time, sleep, spawn_local, spawn_pinned};
+use ringmain_io::executor::{ExecutorSettings, process_cpu_time, sleep, spawn, spawn_local};
 use ringmain_io::real_disk::RealDisk;
 use ringmain_protocol::batch::{Compression, assign};
 use ringmain_protocol::builder::BatchBuilder;
@@ -63,18 +63,15 @@ struct Options {
 
 fn main() -> Result<(), Failure> {
     let options = Options::parse();
-    println!("I/O backend: {}\n", ringmain_io::probe::backend_name());
+    println!("I/O backend: {}\n", ringmain_io::backend::current().name());
     let dir = tempfile::tempdir_in(&options.data_dir)?;
     let path = dir.path().to_owned();
-    let first_file = path.join("first");
-    fs::write(&first_file, [1; 4096])?;
     let settings = ExecutorSettings {
         name: "lifecycle".to_owned(),
         core: options.core,
-        first_file: Some(first_file),
         ..ExecutorSettings::default()
     };
-    let executor = spawn_pinned(settings, move || async move {
+    let executor = spawn(settings, true, move || async move {
         let engine = Engine::start(path, COMMIT_LOG_BYTES).await?;
         let bench = Bench { engine, options };
         println!("| what | took | rate | processor time | appends beside it, p50 / p99 |");

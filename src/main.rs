@@ -6,7 +6,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    ringmain_cli::main_at_commit(commit())
+    ringmain_cli::main(commit())
 }
 
 /// From the build's `RINGMAIN_COMMIT`, from a source archive, or from Git. An archive goes before Git, because it may

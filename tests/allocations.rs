@@ -46,7 +46,7 @@ fn main() -> ExitCode {
                 .lines()
                 .for_each(|_| println!("{}", COUNT.load(Ordering::Relaxed)))
         });
-        return ringmain_cli::main();
+        return ringmain_cli::main("test");
     }
     let data = support::temp_dir();
     let settings = [

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         );
         return ExitCode::FAILURE;
     }
-    println!("I/O backend: {}\n", ringmain_io::probe::backend_name());
+    println!("I/O backend: {}\n", ringmain_io::backend::current().name());
     for (name, measure) in MEASUREMENTS {
         if wanted.is_empty() || wanted.iter().any(|it| it == name) {
             println!("== {name}");

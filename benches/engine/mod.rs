@@ -34,7 +34,7 @@ pub struct Engine {
 
 impl Engine {
     pub async fn start(dir: PathBuf, commit_log_bytes: u64) -> Result<Self, Failure> {
-        let disk = RealDisk::probed_elsewhere();
+        let disk = RealDisk::default();
         let spawn: Spawn = Rc::new(|task| spawn_local(task).detach());
         let core = CoreStorage::new(disk.clone(), Rc::clone(&spawn), 64 << 20, 64 << 20, 1000);
         let header = FileHeader::new(1, ShardId(0), 1);

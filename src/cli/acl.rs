@@ -93,7 +93,7 @@ struct RemoveArgs {
     yes: bool,
 }
 
-pub(super) fn run(args: AclArgs) -> Result<(), Failure> {
+pub fn run(args: AclArgs) -> Result<(), Failure> {
     match args.command {
         AclCommand::List(args) => list(&args),
         AclCommand::Add(args) => add(&args),

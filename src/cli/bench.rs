@@ -17,12 +17,12 @@ use clap::{Args, Subcommand};
 
 use super::Failure;
 pub use all::AllArgs;
-pub(crate) use consume::{ConsumeArgs};
+pub(crate) use consume::ConsumeArgs;
 pub use disk::DiskArgs;
-pub(crate) use end_to_end::{EndToEndArgs};
-pub(crate) use net::{NetArgs};
+pub(crate) use end_to_end::EndToEndArgs;
+pub(crate) use net::NetArgs;
 use page::Page;
-pub(crate) use produce::{ProduceArgs};
+pub(crate) use produce::ProduceArgs;
 use ringmain_command::output::print_result;
 use ringmain_command::tell;
 use ringmain_io::backend;

@@ -108,7 +108,7 @@ struct TargetArgs {
     controllers: ControllerArgs,
 }
 
-pub(super) fn run(args: ConfigArgs) -> Result<(), Failure> {
+pub fn run(args: ConfigArgs) -> Result<(), Failure> {
     match args.command {
         ConfigCommand::Get(args) => get::run(&args),
         ConfigCommand::Set(args) if args.target.group.is_some() => {

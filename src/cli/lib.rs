@@ -89,14 +89,9 @@ enum Command {
     Man(generate::ManArgs),
 }
 
-/// Runs the command that the process was called with.
-pub fn main() -> ExitCode {
-    run(Cli::command())
-}
-
 /// Like [`main`], with the source's commit in `--version`. The binary supplies it, so that a new commit does not
 /// recompile the library.
-pub fn main_at_commit(commit: &str) -> ExitCode {
+pub fn main(commit: &str) -> ExitCode {
     VERSION.get_or_init(|| format!("{} ({commit})", env!("CARGO_PKG_VERSION")));
     run(Cli::command().version(version()))
 }

@@ -125,7 +125,7 @@ struct DeleteArgs {
     yes: bool,
 }
 
-pub(super) fn run(args: ProfileArgs) -> Result<(), Failure> {
+pub fn run(args: ProfileArgs) -> Result<(), Failure> {
     let profiles = &Profiles::locate().map_err(Failure::usage)?;
     match args.command {
         ProfileCommand::Create(args) => create(profiles, &args),

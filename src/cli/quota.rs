@@ -149,7 +149,7 @@ impl CommonArgs {
     }
 }
 
-pub(super) fn run(args: QuotaArgs) -> Result<(), Failure> {
+pub fn run(args: QuotaArgs) -> Result<(), Failure> {
     match args.command {
         QuotaCommand::List(args) => list(&args),
         QuotaCommand::Set(args) => set(&args),

@@ -51,7 +51,7 @@ struct CommonArgs {
     registry: RegistryArgs,
 }
 
-pub(super) fn run(args: SchemaArgs) -> Result<(), Failure> {
+pub fn run(args: SchemaArgs) -> Result<(), Failure> {
     match args.command {
         SchemaCommand::List(args) => show::list(&args),
         SchemaCommand::Show(args) => show::show(&args),

@@ -152,7 +152,7 @@ impl<'a> Row<'a> {
     }
 }
 
-pub(super) fn run(args: TokenArgs) -> Result<(), Failure> {
+pub fn run(args: TokenArgs) -> Result<(), Failure> {
     match args.command {
         TokenCommand::Create(args) => create(&args),
         TokenCommand::List(args) => list(&args),

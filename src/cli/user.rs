@@ -127,7 +127,7 @@ impl<'a> UserRow<'a> {
     }
 }
 
-pub(super) fn run(args: UserArgs) -> Result<(), Failure> {
+pub fn run(args: UserArgs) -> Result<(), Failure> {
     match args.command {
         UserCommand::List(args) => list(&args),
         UserCommand::Create(args) => create(&args),

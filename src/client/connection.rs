@@ -20,7 +20,7 @@ mod login;
 mod throttle;
 
 /// The largest response that is read whole, in bytes: the metadata of about a million partitions.
-pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// After this much of a response has arrived, memory is reserved for the rest, up to `RESERVED_BYTES_MAX`. This saves
 /// copies.
@@ -87,7 +87,8 @@ impl Client {
     ///
     /// # Errors
     /// The address is unreachable, or the server is not a Kafka broker.
-    pub fn connect(address: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
+    #[cfg(test)]
+    pub(crate) fn connect(address: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
         Connector::plaintext(options).connect(address)
     }
 

@@ -42,13 +42,6 @@ impl Stream {
         }
     }
 
-    pub(crate) fn into_socket(self) -> TcpStream {
-        match self {
-            Self::Plain(socket) => socket,
-            Self::Tls(tls) => tls.socket.into_inner(),
-        }
-    }
-
     /// Whether input is buffered in user space, where `poll` does not report it.
     pub fn has_buffered_input(&self) -> bool {
         matches!(self, Self::Tls(tls) if !tls.connection.wants_read() || !tls.socket.buffer().is_empty())

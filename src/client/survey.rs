@@ -71,7 +71,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Whether a fetch was throttled, so that another request would have to wait.
-    pub fn is_throttled(&self) -> bool {
+    pub(crate) fn is_throttled(&self) -> bool {
         self.is_throttled
     }
 

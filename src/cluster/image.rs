@@ -31,9 +31,12 @@ pub mod tiers;
 mod topics;
 
 pub(crate) use reassignment::Reassignment;
+pub(crate) use replication::MIN_IN_SYNC;
 pub(crate) use replication::{CONTROLLER_SETTINGS, FLUSH_MESSAGES, UNCLEAN_ELECTION};
-pub use replication::{DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, NO_LEADER, NUM_PARTITIONS, PartitionChange, Registration, ReplicaStates};
-pub(crate) use replication::{MIN_IN_SYNC};
+pub use replication::{
+    DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, NO_LEADER, NUM_PARTITIONS,
+    PartitionChange, Registration, ReplicaStates,
+};
 
 /// Explicitly set configs, by Kafka's name. Defaults are not included.
 pub type Overrides = BTreeMap<String, String>;
@@ -302,12 +305,6 @@ impl MetadataImage {
         self.next_producer_id
     }
 
-    /// The level of each feature that has one; 0 is off.
-    pub(crate) fn feature_levels(&self) -> impl Iterator<Item = (&str, i16)> {
-        let levels = self.feature_levels.iter();
-        levels.map(|(name, level)| (name.as_str(), *level))
-    }
-
     /// The level of a feature; 0 where it has none.
     pub fn feature_level(&self, name: &str) -> i16 {
         // This level is advertised without being stored, so that a cluster without share groups can roll back to the
@@ -410,7 +407,7 @@ impl MetadataImage {
     }
 
     /// Moves to the next version. On an error the image has not changed.
-    pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
+    pub(crate) fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         match record {
             MetadataRecord::BrokerRegistered(broker) => {
                 Arc::make_mut(&mut self.brokers).insert(broker.id, broker.clone());

@@ -47,7 +47,7 @@ impl NameFilter {
     pub const PATTERNS_MAX: usize = 1000;
 
     /// The pattern that matches only this topic. Of a topic name's characters, only the dot is special.
-    pub fn literal(topic: &str) -> String {
+    pub(crate) fn literal(topic: &str) -> String {
         topic.replace('.', "\\.")
     }
 

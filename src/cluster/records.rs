@@ -72,12 +72,13 @@ pub enum MetadataRecord {
 #[error("its metadata records cannot be read: {0}")]
 pub struct DecodeError(#[from] serde_json::Error);
 
-pub fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
+#[cfg(test)]
+pub(crate) fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     // The only failures of serde_json's writer are non-string keys and failing sinks.
     serde_json::to_vec(records).expect("records have string keys and go to memory")
 }
 
-pub fn decode_records(payload: &[u8]) -> Result<Vec<MetadataRecord>, DecodeError> {
+pub(crate) fn decode_records(payload: &[u8]) -> Result<Vec<MetadataRecord>, DecodeError> {
     Ok(serde_json::from_slice(payload)?)
 }
 

@@ -7,6 +7,7 @@ use std::fmt;
 
 use super::broker::BrokerConfig;
 use super::core_keys::OWN_PREFIX;
+use super::disks::DisksConfig;
 use super::families::{self, setting_of};
 use super::layers::{BrokerSettings, Entries};
 use super::network::ConnectionLimits;
@@ -477,10 +478,11 @@ fn accepted_broker(
         AlterError::InvalidRequest(problems.join("; "))
     })?;
     check_cores(broker, &changed, scope).map_err(AlterError::InvalidRequest)?;
-    // A bad value that is already in force must not block unrelated changes.
-    if changed.disks.cordoned != broker.disks.cordoned {
+    // A bad value that is already in force must not block unrelated changes. The caller may have replaced the layers of
+    // `broker` with another node's, so its parsed fields do not count.
+    if changed.disks.cordoned != DisksConfig::from_settings(&broker.settings).cordoned {
         (changed.check_cordoned_dirs()).map_err(AlterError::InvalidRequest)?;
-        let cordoned = changed.disks.cordoned.clone();
+        let cordoned = &changed.disks.cordoned;
         let are_all = changed.log_dirs().iter().all(|dir| cordoned.contains(dir));
         super::dir_moves::set_all_dirs_cordoned(&mut entries, are_all);
     }

@@ -69,7 +69,7 @@ fn syntax_message(message: &str) -> String {
 
 /// Converts a TOML value for `setting` to the text that Kafka's properties file would hold. Numbers and booleans may be
 /// quoted, and lists may be arrays. Any other type mismatch is an error.
-pub fn text_of(setting: &Setting, value: &DeValue<'_>) -> Result<String, Problem> {
+pub(crate) fn text_of(setting: &Setting, value: &DeValue<'_>) -> Result<String, Problem> {
     let wrong_type = || Problem::WrongType {
         key: setting.name.to_owned(),
         expected: setting.kind.with_article(),

@@ -163,7 +163,7 @@ impl<'a> Overrides<'a> {
     }
 
     /// The value of a node-wide key, averaged over the node's cores and rounded up.
-    pub fn mean(&self, name: &'static str) -> u64 {
+    pub(crate) fn mean(&self, name: &'static str) -> u64 {
         let is_overridden = self.keys.iter().any(|it| it.0.setting.name == name);
         match is_overridden
             .then(|| self.settings.running_cores())

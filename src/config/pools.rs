@@ -20,9 +20,9 @@ pub(super) const NAME_RULE: &str =
 
 /// In the order of [`PoolKey`].
 const ROWS: &[Setting] = settings! {
-    ["ringmain.pool.NAME.cores", List, "", PoolCores, Medium, ClusterWide, Effective,
+    ["ringmain.pool.NAME.cores", List, "", PoolCores, ClusterWide, Effective,
       "The cores of a pool, such as `2-3` or `2,6`. They run only the pool's topics and listeners."],
-    ["ringmain.pool.NAME.listeners", List, "", Any, Medium, ClusterWide, Effective,
+    ["ringmain.pool.NAME.listeners", List, "", Any, ClusterWide, Effective,
       "The listeners whose connections run on the pool's cores."],
 };
 

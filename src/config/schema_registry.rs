@@ -59,7 +59,7 @@ pub fn is_topic_setting(name: &str) -> bool {
 }
 
 /// These settings have no broker defaults, so only the topic's overrides matter.
-pub fn validation(overrides: &Entries) -> SchemaValidation {
+pub(crate) fn validation(overrides: &Entries) -> SchemaValidation {
     let [key, value] = TOPIC_SETTINGS.map(|(switch, strategy)| {
         is_true(overrides, switch).then(|| match overrides.get(strategy).map(|it| it.trim()) {
             Some(RECORD_NAME) => SubjectStrategy::RecordName,

@@ -99,7 +99,7 @@ impl Balancer {
     }
 
     /// Begins when clients are served, and runs until it is dropped.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         loop {
             let changed = self.state.changed();
             if self.state.is_serving() {

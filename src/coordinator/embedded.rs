@@ -51,7 +51,7 @@ impl EmbeddedSubscription {
 }
 
 /// Encodes an assignment without user data.
-pub fn encode_assignment(version: i16, partitions: &NamedPartitions) -> Bytes {
+pub(crate) fn encode_assignment(version: i16, partitions: &NamedPartitions) -> Bytes {
     let mut bytes = BytesMut::with_capacity(64);
     bytes.put_i16(version);
     bytes.put_count(partitions.len(), false);
@@ -67,7 +67,7 @@ pub fn encode_assignment(version: i16, partitions: &NamedPartitions) -> Bytes {
 }
 
 /// Decodes an assignment's partitions. Returns `None` if a custom client-side assignor has added user data.
-pub fn decode_assignment(bytes: &[u8]) -> Result<Option<NamedPartitions>, WireError> {
+pub(crate) fn decode_assignment(bytes: &[u8]) -> Result<Option<NamedPartitions>, WireError> {
     if bytes.is_empty() {
         return Ok(Some(Vec::new()));
     }

@@ -166,7 +166,7 @@ impl Device {
 
     /// Runs blocking work for a non-executor thread. The work may take long, so the device fails only if `probe_file`
     /// cannot be touched and flushed within the timeout meanwhile. The work's thread is then abandoned.
-    pub fn run<T: Send + 'static>(
+    pub(crate) fn run<T: Send + 'static>(
         &self,
         probe_file: &Path,
         work: impl FnOnce() -> T + Send + 'static,

@@ -44,8 +44,8 @@ mod watchdog;
 
 pub(super) use dormancy::count_turn;
 pub use dormancy::is_dormant;
+pub(crate) use running::named;
 pub use running::{Named, TaskName, named_as};
-pub(crate) use running::{named};
 pub(super) use timers::Timers;
 pub use timers::sleep;
 pub use timers::tick;
@@ -69,8 +69,6 @@ pub struct ExecutorSettings {
     pub name: String,
     /// The kernel's CPU number.
     pub core: usize,
-    /// A file in the data directory. The executor fails immediately unless the file supports direct I/O.
-    pub first_file: Option<PathBuf>,
     /// How long it polls without work before it sleeps in its ring.
     pub poll: Duration,
     /// Called after each heartbeat, on the executor's thread.
@@ -106,17 +104,13 @@ pub enum ExecutorError {
     Failed { name: String, reason: String },
     #[error("executor `{name}` panicked: {reason}")]
     Panicked { name: String, reason: String },
-    #[error(
-        "cannot open {path} for direct I/O: {source}; the data directory needs a file system with O_DIRECT (ext4, XFS)"
-    )]
-    FirstFile { path: PathBuf, source: io::Error },
 }
 
 /// A running executor.
 pub struct ExecutorHandle<T: Send + 'static> {
     name: String,
     thread: ExecutorThread,
-    output: flume::Receiver<Result<T, ExecutorError>>,
+    output: flume::Receiver<T>,
 }
 
 impl<T: Send + 'static> ExecutorHandle<T> {
@@ -127,31 +121,17 @@ impl<T: Send + 'static> ExecutorHandle<T> {
     /// tasks panicked.
     pub fn join(self) -> Result<T, ExecutorError> {
         self.thread.join(&self.name)?;
-        self.output
-            .try_recv()
-            .expect("an executor that did not fail ran its future to the end")
+        let output = self.output.try_recv();
+        Ok(output.expect("an executor that did not fail ran its future to the end"))
     }
 }
 
-/// Starts an executor on its core, and runs the future that `make` returns. Tasks still running when that future
-/// finishes are dropped.
+/// Starts an executor, and runs the future that `make` returns. Tasks still running when that future finishes are dropped.
+/// An executor that is not pinned runs on any core of the calling thread.
 ///
 /// # Errors
 /// The core does not exist or is not allowed, or the thread could not be spawned. Later failures, including a lack of
 /// memory, appear at [`ExecutorHandle::join`], so the future should report its own readiness.
-pub fn spawn_pinned<G, F, T>(
-    settings: ExecutorSettings,
-    make: G,
-) -> Result<ExecutorHandle<T>, ExecutorError>
-where
-    G: FnOnce() -> F + Send + 'static,
-    F: Future<Output = T> + 'static,
-    T: Send + 'static,
-{
-    spawn(settings, true, make)
-}
-
-/// Like [`spawn_pinned`]. An executor that is not pinned runs on any core of the calling thread.
 pub fn spawn<G, F, T>(
     settings: ExecutorSettings,
     is_pinned: bool,
@@ -209,7 +189,6 @@ fn spawn_boxed<T: Send + 'static>(
     let ExecutorSettings {
         name,
         core,
-        first_file,
         poll,
         on_heartbeat,
         on_stall,
@@ -225,14 +204,10 @@ fn spawn_boxed<T: Send + 'static>(
                 // The heartbeat runs until the executor is gone, because even the last step may park prematurely.
                 spawn_local(beat(watchdog_handle, Rc::clone(&on_heartbeat))).detach();
             }
-            if let Some(path) = first_file {
-                super::real_disk::check_direct_io(&path)
-                    .map_err(|source| ExecutorError::FirstFile { path, source })?;
-            }
             let output = make().await;
             super::ring::end().await;
             on_heartbeat.take();
-            Ok(output)
+            output
         };
         Box::pin(async move { drop(sender.send(work.await)) })
     });
@@ -448,7 +423,9 @@ pub fn started_tasks() -> u64 {
 }
 
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     let output = run_boxed(Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("the output of this work")
 }

@@ -278,18 +278,8 @@ impl Gate {
         self.closings.set(self.closings.get() + 1);
     }
 
-    /// Returns how many times the gate was closed.
-    pub(crate) fn closings(&self) -> u64 {
-        self.closings.get()
-    }
-
     pub fn is_open(&self) -> bool {
         self.open.get()
-    }
-
-    /// Returns the number of tasks waiting for the gate to open.
-    pub fn waiters(&self) -> usize {
-        self.moved.waiters()
     }
 
     /// Resolves while the gate is open. A gate that closes again before the waiter runs keeps it

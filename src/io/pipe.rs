@@ -131,6 +131,7 @@ impl Drop for Share {
 }
 
 /// Pipes of this executor that are open, idle ones included.
+#[cfg(test)]
 pub(crate) fn open_pipes() -> usize {
     PIPES_OF_EXECUTOR.get()
 }

@@ -17,7 +17,7 @@ mod tests;
 pub const KERNEL_VERSION_MIN: (u32, u32) = (6, 1);
 
 /// The least lockable memory with which glommio starts, in bytes. Many executors need more.
-pub const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
+pub(crate) const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 
 /// The operations that the runtime and the splicer submit.
 const OPERATIONS: &[(&str, u8)] = &[
@@ -94,11 +94,6 @@ pub fn probe_io_uring() -> Result<(), ProbeError> {
     }
 }
 
-/// The I/O backend of this process's executors, for the reports of benchmarks.
-pub fn backend_name() -> &'static str {
-    super::backend::current().name()
-}
-
 /// `6.1.0-18-amd64` → (6, 1).
 pub fn parse_release(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release
@@ -117,14 +112,6 @@ fn check_memlock() -> Result<(), ProbeError> {
         }
         _ => Ok(()),
     }
-}
-
-/// Creates a ring and checks that it supports every operation that the broker uses.
-///
-/// # Errors
-/// The kernel has no io_uring, does not allow it, or lacks operations.
-pub(crate) fn check_ring() -> Result<(), ProbeError> {
-    working_ring().map(drop)
 }
 
 fn working_ring() -> Result<IoUring, ProbeError> {

@@ -22,7 +22,6 @@ use super::executor;
 use super::scheduler::Scheduler;
 use super::shortage::{self, is_shortage};
 use super::workers::{self, Lane};
-pub(super) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile};
 pub(super) use removed::FreeSpaceThread;
 use removed::Removed;
@@ -50,32 +49,17 @@ pub struct RealDisk {
 }
 
 impl RealDisk {
-    /// Checks with `probe_file` that its file system has direct I/O.
-    ///
-    /// # Errors
-    /// The file is missing, or the file system has no direct I/O.
-    pub async fn new(probe_file: &Path) -> io::Result<Self> {
-        let path = probe_file.to_owned();
-        executor::run_blocking(move || check_direct_io(&path)).await?;
-        Ok(Self::probed_elsewhere())
-    }
-
-    /// Like [`Self::new`], without the check.
-    pub fn probed_elsewhere() -> Self {
-        Self::default()
-    }
-
     /// Creates a disk whose operations fail when `device` does, and never wait for another device.
     pub(crate) fn on(device: Option<Arc<Device>>) -> Self {
         Self { device }
     }
 
-    pub fn device(&self) -> Option<&Arc<Device>> {
+    pub(crate) fn device(&self) -> Option<&Arc<Device>> {
         self.device.as_ref()
     }
 
     /// Runs blocking work that may change files on this disk, and retries it after a [shortage].
-    pub async fn run_blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {

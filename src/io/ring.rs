@@ -57,7 +57,7 @@ pub(super) use driver::EpollDriver;
 pub(super) use files::Files;
 pub(crate) use memory::{StableBytes, StableBytesMut};
 pub(super) use reactor::DiskQueue;
-pub(crate) use watch::{Watch};
+pub(crate) use watch::Watch;
 
 /// The most operations in flight. Further ones wait.
 const OPERATIONS_MAX: u32 = 256;

@@ -235,7 +235,7 @@ impl Scheduler {
     }
 
     /// Must be called for every write to the disk, scheduled or not.
-    pub fn note_written(&self, bytes: usize) {
+    pub(crate) fn note_written(&self, bytes: usize) {
         if let Some(shared) = self.shared() {
             shared.try_record(|state, _| {
                 state.written = [state.written[0] + bytes as u64, state.written[1] + 1];

@@ -424,7 +424,12 @@ impl Socket {
     ///
     /// # Errors
     /// `WouldBlock` if the queue is full.
-    pub(crate) fn splice_from(&self, pipe: &PipeReader, len: usize, more: bool) -> io::Result<usize> {
+    pub(crate) fn splice_from(
+        &self,
+        pipe: &PipeReader,
+        len: usize,
+        more: bool,
+    ) -> io::Result<usize> {
         let mut flags = SpliceFlags::NONBLOCK | SpliceFlags::MOVE;
         flags.set(SpliceFlags::MORE, more);
         let moved = splice(pipe, None, self, None, len, flags)?;

@@ -52,7 +52,7 @@ impl BatchTracker {
 
     /// Records that a consumer received a batch. Returns its latency if it has already been acknowledged and is
     /// measured.
-    pub fn received(&self, partition: i32, offset: i64, at: Instant) -> Option<Duration> {
+    pub(crate) fn received(&self, partition: i32, offset: i64, at: Instant) -> Option<Duration> {
         self.meet(partition, offset, Half::Received(at))
     }
 
@@ -78,25 +78,25 @@ impl BatchTracker {
     }
 
     /// Called when a producer has received all its responses, or has failed.
-    pub fn producer_ended(&self) {
+    pub(crate) fn producer_ended(&self) {
         self.producers.fetch_sub(1, Ordering::Release);
     }
 
-    pub fn unreceived(&self) -> u64 {
+    pub(crate) fn unreceived(&self) -> u64 {
         self.unreceived.load(Ordering::Relaxed)
     }
 
     /// Called when a worker fails, so that the others stop waiting for its batches.
-    pub fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
-    pub fn producers_ended(&self) -> bool {
+    pub(crate) fn producers_ended(&self) -> bool {
         self.producers.load(Ordering::Acquire) == 0
     }
 
     /// Whether no further batches are expected.
-    pub fn are_over(&self) -> bool {
+    pub(crate) fn are_over(&self) -> bool {
         let all_received = self.producers_ended() && self.unreceived() == 0;
         all_received || self.abandoned.load(Ordering::Relaxed)
     }

@@ -61,7 +61,7 @@ impl Cursor {
         }
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.loops_left == 0
     }
 }

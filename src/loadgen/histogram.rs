@@ -5,7 +5,7 @@ use std::fmt::Write;
 use hdrhistogram::Histogram;
 
 /// The percentiles that every report shows, and their names.
-pub const QUANTILES: [(&str, f64); 5] = [
+pub(crate) const QUANTILES: [(&str, f64); 5] = [
     ("p50", 0.5),
     ("p90", 0.9),
     ("p99", 0.99),
@@ -15,7 +15,7 @@ pub const QUANTILES: [(&str, f64); 5] = [
 
 /// Formats a histogram of nanoseconds like `outputPercentileDistribution` of Java's HdrHistogram: in milliseconds, with
 /// five lines for each halving of the distance to 100 %.
-pub fn percentile_text(histogram: &Histogram<u64>) -> String {
+pub(crate) fn percentile_text(histogram: &Histogram<u64>) -> String {
     const LINES_PER_HALF: u32 = 5;
     const NANOSECONDS_PER_UNIT: f64 = 1e6;
     let mut text = format!(

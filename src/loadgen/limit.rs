@@ -141,7 +141,7 @@ impl NetworkLimit {
     }
 
     /// Returns the limit's label. Loopback is not labelled as a network.
-    pub fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self.source {
             NetworkSource::SecondHost => "network",
             NetworkSource::LinkSpeed => "link speed",

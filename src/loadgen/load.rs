@@ -148,7 +148,7 @@ pub struct Outcome<R> {
 
 impl<R> Outcome<R> {
     /// Returns the run's bottleneck. `rate` is the target in records per second; `network_limit` is in MB/s.
-    pub fn bottleneck(&self, rate: Option<f64>, network_limit: Option<f64>) -> Bottleneck {
+    pub(crate) fn bottleneck(&self, rate: Option<f64>, network_limit: Option<f64>) -> Bottleneck {
         /// A run ends with its last responses, shortly after the last send, so the measured rate is slightly low.
         const SUSTAINED_FRACTION: f64 = 0.98;
         let seconds = self.usage.seconds.max(1e-9);

@@ -115,7 +115,7 @@ impl Pipeline {
     }
 
     /// Whether a request that was not coalesced has yet to be written.
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         !self.unsent.is_empty()
     }
 
@@ -139,12 +139,12 @@ impl Pipeline {
     }
 
     /// The oldest written attempt, for `acks=0`, where no response follows.
-    pub fn pop_sent(&mut self) -> Option<Attempt> {
+    pub(crate) fn pop_sent(&mut self) -> Option<Attempt> {
         Some(self.sent.pop_front()?.1)
     }
 
     /// Reads from the socket once.
-    pub fn receive(&mut self) -> Result<(), ClientError> {
+    pub(crate) fn receive(&mut self) -> Result<(), ClientError> {
         match self.incoming.read_from(self.client.stream_mut()) {
             Ok(0) => self.check(Err(io::ErrorKind::UnexpectedEof.into())),
             result => self.check(result.map(drop)),
@@ -152,7 +152,7 @@ impl Pipeline {
     }
 
     /// Returns the next complete response, if one has been received.
-    pub fn next_response(&mut self) -> Result<Option<(Attempt, ProduceReply)>, ClientError> {
+    pub(crate) fn next_response(&mut self) -> Result<Option<(Attempt, ProduceReply)>, ClientError> {
         let Some(frame) = self.incoming.next_frame(self.client.address())? else {
             return Ok(None);
         };
@@ -173,7 +173,7 @@ impl Pipeline {
     }
 
     /// Closes the connection and returns the attempts that got no response.
-    pub fn into_attempts(self) -> impl Iterator<Item = Attempt> {
+    pub(crate) fn into_attempts(self) -> impl Iterator<Item = Attempt> {
         let sent = self.sent.into_iter().map(|(_, attempt)| attempt);
         sent.chain(self.unsent)
     }

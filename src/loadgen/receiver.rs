@@ -79,7 +79,7 @@ impl Receiver {
 
     /// Returns the next response in which a partition succeeded, if one arrives. After retries, its `attempt` is the
     /// original one. `on_batch` gets each batch's partition, base offset and arrival time.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         load: &Load,
         timeout: Option<Duration>,

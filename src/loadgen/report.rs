@@ -67,7 +67,7 @@ impl Report {
     }
 
     /// A row for the table only.
-    pub fn show(&mut self, label: &str, shown: String) {
+    pub(crate) fn show(&mut self, label: &str, shown: String) {
         self.show_cells([label.to_owned(), shown]);
     }
 

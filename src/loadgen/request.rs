@@ -14,7 +14,7 @@ use ringmain_protocol::frame::patch_length;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 /// The versions of Produce that identify topics by name.
-pub const PRODUCE_VERSIONS: (i16, i16) = (3, 12);
+pub(crate) const PRODUCE_VERSIONS: (i16, i16) = (3, 12);
 
 /// The client id, unless `--command-config` sets `client.id`.
 const CLIENT_ID: &str = "ringmain-bench";
@@ -23,7 +23,7 @@ const CLIENT_ID: &str = "ringmain-bench";
 /// longer than the client's default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub fn connect_options() -> ConnectOptions {
+pub(crate) fn connect_options() -> ConnectOptions {
     ConnectOptions {
         timeout: CONNECT_TIMEOUT,
         client_id: CLIENT_ID.to_owned(),
@@ -109,12 +109,12 @@ impl ProduceRequest {
         self.total_bytes
     }
 
-    pub fn set_correlation_id(&mut self, id: i32) {
+    pub(crate) fn set_correlation_id(&mut self, id: i32) {
         self.own[CORRELATION_ID].copy_from_slice(&id.to_be_bytes());
     }
 
     /// Writes from byte `sent` on, in one system call if the socket accepts it all. Returns the new `sent`.
-    pub fn write_from(&self, sent: usize, out: &mut impl Write) -> io::Result<usize> {
+    pub(crate) fn write_from(&self, sent: usize, out: &mut impl Write) -> io::Result<usize> {
         const PIECES_MAX: usize = 256;
         let mut slices = [IoSlice::new(&[]); PIECES_MAX];
         let mut count = 0;
@@ -141,7 +141,7 @@ impl ProduceRequest {
 }
 
 /// Request header version 1, or 2 where `flexible`; the correlation id is 0.
-pub fn put_header(
+pub(crate) fn put_header(
     buffer: &mut BytesMut,
     api: ApiKey,
     version: i16,
@@ -167,7 +167,7 @@ pub struct ProduceReply {
 }
 
 /// Reads a response of versions 3 to 12.
-pub fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceReply, WireError> {
+pub(crate) fn read_produce_response(frame: &[u8], version: i16) -> Result<ProduceReply, WireError> {
     let mut reader = Reader::new(frame);
     let correlation_id = reader.read_i32()?;
     reader.skip_tagged_fields(version >= 9)?;

@@ -91,7 +91,7 @@ impl Refresh {
 
 impl<C: Connection> Router<C> {
     /// Blocks until the leaders of all `partitions` are connected.
-    pub fn connect(
+    pub(crate) fn connect(
         target: &Arc<Target>,
         topic: &TopicInfo,
         partitions: &[i32],
@@ -122,15 +122,15 @@ impl<C: Connection> Router<C> {
     }
 
     /// The connected leader of a partition.
-    pub fn route(&self, partition: i32) -> Option<usize> {
+    pub(crate) fn route(&self, partition: i32) -> Option<usize> {
         *self.routes.get(usize::try_from(partition).ok()?)?
     }
 
-    pub fn broker_count(&self) -> usize {
+    pub(crate) fn broker_count(&self) -> usize {
         self.brokers.len()
     }
 
-    pub fn connection(&mut self, broker: usize) -> Option<&mut C> {
+    pub(crate) fn connection(&mut self, broker: usize) -> Option<&mut C> {
         self.brokers[broker].connection.as_mut()
     }
 
@@ -139,13 +139,17 @@ impl<C: Connection> Router<C> {
     }
 
     /// Suspends a partition until the next refresh. Fails if the error is not retriable.
-    pub fn suspend(&mut self, partition: i32, error: &ClientError) -> Result<(), String> {
+    pub(crate) fn suspend(&mut self, partition: i32, error: &ClientError) -> Result<(), String> {
         self.set_route(partition, None);
         self.record(error)
     }
 
     /// Removes a failed connection and returns it. Fails if the error is not retriable.
-    pub fn disconnect(&mut self, broker: usize, error: &ClientError) -> Result<Option<C>, String> {
+    pub(crate) fn disconnect(
+        &mut self,
+        broker: usize,
+        error: &ClientError,
+    ) -> Result<Option<C>, String> {
         self.record(error)?;
         for route in &mut self.routes {
             route.take_if(|leader| *leader == broker);
@@ -156,7 +160,7 @@ impl<C: Connection> Router<C> {
 
     /// Call while work waits for a route, with the time of its oldest failure. Does not block, and returns whether a
     /// refresh has finished. Fails when the retry time has expired.
-    pub fn recover(&mut self, failed_at: Instant) -> Result<bool, String> {
+    pub(crate) fn recover(&mut self, failed_at: Instant) -> Result<bool, String> {
         self.target.check_retry_time(failed_at, &self.last_error)?;
         if let Some(thread) = self.refresh.take_if(|thread| thread.is_finished()) {
             let refresh = thread
@@ -174,7 +178,7 @@ impl<C: Connection> Router<C> {
     }
 
     /// The only broker with outstanding requests, which can be read without a `poll` call.
-    pub fn sole_busy_broker(&mut self) -> Option<usize> {
+    pub(crate) fn sole_busy_broker(&mut self) -> Option<usize> {
         let brokers = self.brokers.iter_mut().enumerate();
         let mut busy = brokers.filter(|(_, it)| it.connection.as_ref().is_some_and(C::is_busy));
         let (Some((position, broker)), None) = (busy.next(), busy.next()) else {

@@ -19,7 +19,7 @@ pub enum RequestSelector {
 }
 
 impl RequestSelector {
-    pub fn in_order(first: usize, requests: usize) -> Self {
+    pub(crate) fn in_order(first: usize, requests: usize) -> Self {
         Self::InOrder {
             next: first,
             requests,
@@ -27,7 +27,7 @@ impl RequestSelector {
     }
 
     /// By Zipf's law: partition or key `p` gets a share proportional to `1 / (p + 1)^exponent`.
-    pub fn by_zipf(partitions: &[i32], exponent: f64) -> Result<Self, String> {
+    pub(crate) fn by_zipf(partitions: &[i32], exponent: f64) -> Result<Self, String> {
         let weights = partitions
             .iter()
             .map(|partition| (f64::from(*partition) + 1.0).powf(-exponent));

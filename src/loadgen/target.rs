@@ -77,7 +77,10 @@ impl Target {
     }
 
     /// The topic's current metadata.
-    pub(crate) fn look_up(&self, connector: &Connector) -> Result<(Cluster, TopicInfo), ClientError> {
+    pub(crate) fn look_up(
+        &self,
+        connector: &Connector,
+    ) -> Result<(Cluster, TopicInfo), ClientError> {
         let mut cluster = self.connect_any(connector)?;
         let topic = cluster.find_topic(&self.topic)?.ok_or_else(|| {
             let what = format!("cannot use topic `{}`", self.topic);
@@ -117,7 +120,10 @@ impl Target {
     }
 
     /// Repeats a setup step while its error is retriable and the retry time lasts.
-    pub fn retry<T>(&self, mut step: impl FnMut() -> Result<T, ClientError>) -> Result<T, String> {
+    pub(crate) fn retry<T>(
+        &self,
+        mut step: impl FnMut() -> Result<T, ClientError>,
+    ) -> Result<T, String> {
         const NOTICE_AFTER: Duration = Duration::from_secs(2);
         let mut retry = None;
         loop {
@@ -137,7 +143,11 @@ impl Target {
     }
 
     /// Fails once the retry time has passed since `failed_at`.
-    pub(crate) fn check_retry_time(&self, failed_at: Instant, cause: &impl Display) -> Result<(), String> {
+    pub(crate) fn check_retry_time(
+        &self,
+        failed_at: Instant,
+        cause: &impl Display,
+    ) -> Result<(), String> {
         if failed_at.elapsed() < self.retry_time {
             return Ok(());
         }

@@ -25,7 +25,8 @@ impl Health {
         self.with(|reasons| reasons.remove(part));
     }
 
-    pub fn is_ready(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_ready(&self) -> bool {
         self.with(|reasons| reasons.is_empty())
     }
 

@@ -427,7 +427,7 @@ impl ShardMetrics {
     }
 
     /// Records how late the executor's heartbeat ran, which is the worst-case wait of a ready task.
-    pub fn heartbeat_late_ns(&self, late: u64) {
+    pub(crate) fn heartbeat_late_ns(&self, late: u64) {
         self.heartbeats.add(1);
         self.heartbeat_late_ns.add(late);
         self.heartbeat_late_ns_max.raise(late);

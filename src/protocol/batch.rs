@@ -47,7 +47,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+    pub(crate) const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     pub fn from_code(code: i16) -> Option<Self> {
         Self::ALL

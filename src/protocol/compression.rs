@@ -11,7 +11,7 @@ pub(crate) use decoder::{Decoder, Framing};
 pub(crate) use single_block::with_single_block;
 
 /// The decompressed size at which a batch is rejected, in bytes. It bounds the cost of a decompression bomb.
-pub const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
+pub(crate) const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
 
 /// The magic of snappy in the framing of Java's xerial library. Two 4-byte versions follow, then blocks with a 4-byte
 /// length each. Other clients send one raw block.

@@ -199,17 +199,6 @@ impl NodeSecurity {
         }
     }
 
-    /// Whether the configuration asks for anything that [`Self::default`] lacks.
-    pub(crate) fn is_needed_by(config: &BrokerConfig) -> bool {
-        let is_secured =
-            |name: &str| security_protocol(&config.settings, name) != SecurityProtocol::Plaintext;
-        !matches!(Authorizer::from_settings(&config.settings), Ok(None))
-            || config
-                .client_listeners
-                .iter()
-                .any(|it| is_secured(&it.name))
-    }
-
     /// Until the cluster has stored its initial users, nodes and administrators log in with those of the configuration.
     fn credential_lookup(&self) -> CredentialLookup {
         let (image, initial) = (Arc::clone(&self.image), Arc::clone(&self.initial_users));

@@ -61,7 +61,7 @@ impl DiskProblem {
         problems.collect()
     }
 
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let what = match self.state {
             DiskState::Failed => "has failed, so its replicas are offline",
             DiskState::Stalled => "does not respond, so its replicas refuse requests",
@@ -77,7 +77,7 @@ impl DiskProblem {
     }
 
     /// Commands in the text are enclosed in backticks.
-    pub fn action(&self) -> &'static str {
+    pub(crate) fn action(&self) -> &'static str {
         match self.state {
             DiskState::Failed => FAILED_ACTION,
             DiskState::Stalled => {

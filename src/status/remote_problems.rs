@@ -30,7 +30,7 @@ impl RemoteKind {
     }
 
     /// Commands in the text are enclosed in backticks.
-    pub fn action(self) -> &'static str {
+    pub(crate) fn action(self) -> &'static str {
         match self {
             Self::LinkStalled => {
                 "A failover would lose what is not copied. `ringmain link status` has the cause."

@@ -322,7 +322,7 @@ impl AdminState {
     }
 
     /// `None` until clients are served.
-    pub fn cores_in_use(&self) -> Option<CoresInUse> {
+    pub(crate) fn cores_in_use(&self) -> Option<CoresInUse> {
         lock(&self.0.moves).cores_in_use.clone()
     }
 

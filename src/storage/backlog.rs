@@ -71,7 +71,7 @@ impl MarkerId {
 
     /// Whether no truncation can have invalidated this id's runs, given the log's truncation count. Release 0.2.0 chose
     /// all bits at random.
-    pub fn follows(self, truncations: u32) -> bool {
+    pub(crate) fn follows(self, truncations: u32) -> bool {
         truncations == 0 || self.0 as u16 == truncations as u16
     }
 }

@@ -237,7 +237,11 @@ async fn read<D: Disk>(
 
 /// Removes the folders of all but the first `cores` cores. Call this only when every partition is in a checkpoint of
 /// this generation, and every entry of those commit logs is in its segment or held by the partition's current core.
-pub(crate) async fn remove_others<D: Disk>(disk: &D, data_dir: &Path, cores: usize) -> io::Result<()> {
+pub(crate) async fn remove_others<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    cores: usize,
+) -> io::Result<()> {
     let kept: Vec<PathBuf> = (0..cores)
         .filter_map(|shard| Some(core_dir(data_dir, ShardId(shard.try_into().ok()?))))
         .collect();

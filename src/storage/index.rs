@@ -163,11 +163,6 @@ impl SegmentIndex {
         self.first_timestamp = Some(timestamp);
     }
 
-    /// The position of the last entry's batch. A scan that extends the index begins there.
-    pub(crate) fn last_position(&self) -> u64 {
-        self.offsets.last().map_or(0, |entry| entry.position as u64)
-    }
-
     pub(crate) fn counts(&self) -> Counts {
         Counts {
             offsets: self.offsets.len(),
@@ -189,7 +184,7 @@ impl SegmentIndex {
 
     /// Whether a scan from the last entry of `earlier` has found that entry again, with no time entry missing before
     /// it.
-    pub fn continues(&self, earlier: &Self) -> bool {
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
         let last = earlier.offsets.last().map_or(-1, |entry| entry.relative);
         let next_time = self.times.get(earlier.times.len());
         self.offsets.starts_with(&earlier.offsets) && next_time.is_none_or(|it| it.relative > last)
@@ -203,7 +198,7 @@ impl SegmentIndex {
     /// Removes the entries of batches at or after `position`, which must be the start of a batch. Also forgets the
     /// batches between the last remaining entry and `position`; a scan from [`last_position`](Self::last_position)
     /// restores them.
-    pub fn cut(&mut self, position: u64) {
+    pub(crate) fn cut(&mut self, position: u64) {
         self.offsets
             .retain(|entry| (entry.position as u64) < position);
         let last = self.offsets.last().map_or(-1, |entry| entry.relative);

@@ -44,4 +44,8 @@ pub use commit::spill::{SPILL_FILE, read_spill_file};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
 pub use log::AgeCheck;
-pub use log::{AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES, Log, LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, Replacement, Retention, TimestampedOffset};
+pub use log::{
+    AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES, Log,
+    LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, Replacement, Retention,
+    TimestampedOffset,
+};

@@ -112,14 +112,14 @@ pub use keys::KEY_BYTES;
 pub use lifecycle::SegmentInfo;
 pub use moving::LogParts;
 pub use reader::{FirstBatch, ReadOutcome};
-pub(crate) use recovery::{RecoveryReport};
+pub(crate) use recovery::RecoveryReport;
 pub use refill::CopiedBatches;
 pub use retention::Retention;
 pub use retention::{Age, Expiry};
 pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;
 pub use truncate::Cut;
-pub(crate) use write_back::{Cursor};
+pub(crate) use write_back::Cursor;
 pub(crate) use write_back::{Copying, SegmentCopy};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
@@ -540,6 +540,8 @@ struct CommitState {
     has_unlogged_writes: bool,
     /// Staging also writes the last, partial block.
     stages_all: bool,
+    /// The commit log had no capacity for batches to be logged again, so it waits for this log's segment.
+    blocks_commit_log: bool,
     /// Whether the log is in the commit log's staging queue.
     is_queued: bool,
     /// Whether the log has staged since it was opened on this core.
@@ -821,6 +823,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// What recovery did when the log was opened.
+    #[cfg(test)]
     pub(crate) fn recovery_report(&self) -> &RecoveryReport {
         &self.inner.report
     }

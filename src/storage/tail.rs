@@ -79,7 +79,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    pub fn is_evicted(&self) -> bool {
+    pub(crate) fn is_evicted(&self) -> bool {
         self.memory.borrow().is_none()
     }
 
@@ -245,7 +245,7 @@ impl TailCache {
 
     /// Moves the last `count` batches of an idle log into a right-sized chunk, if they use little of the chunk that
     /// they pin. No write of them may be in flight.
-    pub fn pack(&self, tail: &mut VecDeque<TailBatch>, count: usize) {
+    pub(crate) fn pack(&self, tail: &mut VecDeque<TailBatch>, count: usize) {
         let from = tail.len().saturating_sub(count);
         let (Some(first), Some(last)) = (tail.get(from), tail.back()) else {
             return;
@@ -305,7 +305,7 @@ impl TailCache {
     }
 
     /// Evicts the oldest written chunks until the budget holds.
-    pub fn evict(&self) {
+    pub(crate) fn evict(&self) {
         let mut order = self.order.borrow_mut();
         let mut passed_over = 0;
         while let Some(chunk) = order.front() {
@@ -329,7 +329,7 @@ impl TailCache {
     /// Returns a range of a segment, whose batches are in `chunks`, as whole blocks to write, plus the contents of the
     /// last block if it is partial. Only blocks that no single chunk has in full are copied. `head` is the data before
     /// the range in its first block.
-    pub fn blocks(
+    pub(crate) fn blocks(
         &self,
         chunks: &[Rc<Chunk>],
         head: Vec<u8>,

@@ -273,7 +273,7 @@ impl Batches {
     /// Decodes the bytes from `start` to the position `until`. A batch's CRC omits its base offset and leader epoch,
     /// and the range's checksum can be compared only at its end. So before the end, a batch is accepted only if it
     /// continues the offsets, in the epoch that `epochs` gives it. Any other batch requires the rest of the range.
-    pub fn decode_part(
+    pub(crate) fn decode_part(
         bytes: Bytes,
         range: &BatchRange,
         start: Cursor,
@@ -361,7 +361,7 @@ impl Batches {
 
     /// Returns whole batches, starting with the one that contains `from`, and the offset after them. They end at or
     /// below `until`, and fit in `bytes_max` unless `at_least_one` allows a larger first batch.
-    pub fn select(
+    pub(crate) fn select(
         &self,
         (from, until): (Offset, Offset),
         bytes_max: usize,

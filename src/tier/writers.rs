@@ -268,7 +268,7 @@ impl WriteGuard {
     }
 
     /// Whether the node has that access, and no writer has appeared since its last check.
-    pub async fn confirm(
+    pub(crate) async fn confirm(
         &self,
         needed: Access,
         store: &impl Store,

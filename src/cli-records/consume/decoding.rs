@@ -33,7 +33,7 @@ pub struct MessageArgs {
 }
 
 impl MessageArgs {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.value_message.is_some() || self.key_message.is_some()
     }
 }

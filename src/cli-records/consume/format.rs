@@ -71,14 +71,14 @@ impl RecordFormat {
         Self::Template(Template(vec![Piece::Field(Field::Value)]))
     }
 
-    pub fn shows_key_and_value(&self) -> [bool; 2] {
+    pub(crate) fn shows_key_and_value(&self) -> [bool; 2] {
         [Field::Key, Field::Value].map(|field| match self {
             Self::Json => true,
             Self::Template(template) => template.0.contains(&Piece::Field(field)),
         })
     }
 
-    pub fn key_and_value(separator: &str) -> Self {
+    pub(crate) fn key_and_value(separator: &str) -> Self {
         Self::Template(Template(vec![
             Piece::Field(Field::Key),
             Piece::Text(separator.as_bytes().to_vec()),
@@ -88,7 +88,7 @@ impl RecordFormat {
 }
 
 /// Parses `text`, `json` or a template for clap, which shows the error after the option's name.
-pub fn parse_format(text: &str) -> Result<RecordFormat, String> {
+pub(crate) fn parse_format(text: &str) -> Result<RecordFormat, String> {
     match text {
         "text" => Ok(RecordFormat::value()),
         "json" => Ok(RecordFormat::Json),
@@ -181,7 +181,7 @@ impl Printer {
     }
 
     /// Appends a record and a newline. `decoded` is `None` without a registry.
-    pub fn print(
+    pub(crate) fn print(
         &self,
         out: &mut Vec<u8>,
         partition: i32,

@@ -21,7 +21,7 @@ const COMMIT_EVERY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the records of the assigned partitions, starting at the group's committed offsets.
-pub fn read_in_group(
+pub(crate) fn read_in_group(
     args: &ConsumeArgs,
     group: &str,
     cluster: &mut Cluster,

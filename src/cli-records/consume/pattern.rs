@@ -66,7 +66,7 @@ impl From<ReadError> for Failure {
     }
 }
 
-pub fn suggests_deletion(error: &ClientError) -> bool {
+pub(crate) fn suggests_deletion(error: &ClientError) -> bool {
     // An out-of-range offset may belong to an earlier topic of the same name.
     const CAUSES: [ResponseError; 4] = [
         ResponseError::UnknownTopicOrPartition,
@@ -147,7 +147,7 @@ impl TopicWatch {
     }
 
     /// Whether the partition was created after the command started.
-    pub fn is_new(&self, topic: &TopicInfo, partition: i32) -> bool {
+    pub(crate) fn is_new(&self, topic: &TopicInfo, partition: i32) -> bool {
         let last = find(&self.initial, topic).and_then(|it| it.partitions.last());
         last.is_none_or(|it| it.index < partition)
     }
@@ -160,7 +160,7 @@ impl TopicWatch {
     }
 
     /// Returns the error, unless the creation or deletion of a topic may have caused it.
-    pub fn tolerate_topic_change(
+    pub(crate) fn tolerate_topic_change(
         &mut self,
         cluster: &mut Cluster,
         error: ReadError,
@@ -178,7 +178,7 @@ impl TopicWatch {
     }
 
     /// Whether each of `topics` still exists.
-    pub fn survivors(
+    pub(crate) fn survivors(
         &self,
         cluster: &mut Cluster,
         topics: &[TopicInfo],
@@ -220,7 +220,7 @@ fn differs(before: &[TopicInfo], now: &[TopicInfo]) -> bool {
 }
 
 /// Follows the topics without a group. `reads` has the start positions in the topics that already exist.
-pub fn follow(
+pub(crate) fn follow(
     args: &ConsumeArgs,
     cluster: &mut Cluster,
     mut watch: TopicWatch,

@@ -86,7 +86,7 @@ impl Printing {
     }
 
     /// Sets the topics of the next consumer, and clears the previous consumer's positions.
-    pub fn set_topics(&mut self, topics: &[TopicInfo]) {
+    pub(crate) fn set_topics(&mut self, topics: &[TopicInfo]) {
         let printer =
             |it: &TopicInfo| Printer::new(&it.name, self.format.clone(), self.is_terminal);
         self.printers = topics.iter().map(printer).collect();
@@ -94,7 +94,7 @@ impl Printing {
     }
 
     /// Runs a potentially long operation, during which a signal ends the command at once.
-    pub fn interruptibly<T>(&self, act: impl FnOnce() -> T) -> T {
+    pub(crate) fn interruptibly<T>(&self, act: impl FnOnce() -> T) -> T {
         self.exits_on_signal.store(true, Ordering::Relaxed);
         let outcome = act();
         self.exits_on_signal.store(false, Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl Printing {
     }
 
     /// Shows a progress bar, unless the printed records already show the progress.
-    pub fn show_progress(&mut self, reads: &[(&TopicInfo, Vec<PartitionRange>)]) {
+    pub(crate) fn show_progress(&mut self, reads: &[(&TopicInfo, Vec<PartitionRange>)]) {
         if !self.is_terminal && is_watched() {
             let stretches = reads.iter().flat_map(|(_, stretches)| stretches);
             self.bar = progress_bar(&stretches.copied().collect::<Vec<_>>());
@@ -110,7 +110,7 @@ impl Printing {
     }
 
     /// Handles the consumer's next event. Returns false once all requested records are printed.
-    pub fn print_next(&mut self, consumer: &mut Consumer) -> Result<bool, ReadError> {
+    pub(crate) fn print_next(&mut self, consumer: &mut Consumer) -> Result<bool, ReadError> {
         self.check_signal()?;
         if self.has_enough() {
             return Ok(false);
@@ -135,7 +135,7 @@ impl Printing {
         Ok(true)
     }
 
-    pub fn check_signal(&mut self) -> Result<(), Failure> {
+    pub(crate) fn check_signal(&mut self) -> Result<(), Failure> {
         let caught = self.signal.load(Ordering::Relaxed);
         if caught != 0 {
             self.output.flush()?;
@@ -145,7 +145,7 @@ impl Printing {
     }
 
     /// Prints the acquired records, which number at most [`Self::left`].
-    pub fn print_delivery(&mut self, delivery: &Delivery) -> Result<(), Failure> {
+    pub(crate) fn print_delivery(&mut self, delivery: &Delivery) -> Result<(), Failure> {
         let topic = self.printers[delivery.topic_index].topic().to_owned();
         let unreadable = |error: ContentsError| {
             Failure::run(format!(
@@ -181,7 +181,7 @@ impl Printing {
     }
 
     /// Whether the `--count` limit has been reached.
-    pub fn has_enough(&self) -> bool {
+    pub(crate) fn has_enough(&self) -> bool {
         self.left == 0
     }
 
@@ -195,7 +195,7 @@ impl Printing {
     }
 
     /// Finishes the output. If no record was printed to a terminal, shows `hint`.
-    pub fn finish(&mut self, hint: &str) -> Result<(), Failure> {
+    pub(crate) fn finish(&mut self, hint: &str) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         self.output.flush()?;
         if self.printed == 0 && self.is_terminal && is_watched() {

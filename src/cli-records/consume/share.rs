@@ -23,7 +23,7 @@ const RECORDS_PER_FETCH_MAX: u64 = 500;
 /// them.
 const UNFINISHED_WAIT: Duration = Duration::from_secs(5);
 
-pub fn read_in_share_group(
+pub(crate) fn read_in_share_group(
     args: &ConsumeArgs,
     group: &str,
     cluster: &mut Cluster,

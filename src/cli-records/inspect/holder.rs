@@ -27,7 +27,7 @@ impl fmt::Display for Holder {
 
 /// Returns the broker that currently locks `data_dir`: Ringmain with flock(2), or Kafka with fcntl(2). Leaves nothing
 /// locked.
-pub fn holder(data_dir: &Path) -> Option<Holder> {
+pub(crate) fn holder(data_dir: &Path) -> Option<Holder> {
     let mut lock = File::open(data_dir.join(LOCK_FILE_NAME)).ok()?;
     if flock(&lock, FlockOperation::NonBlockingLockShared).is_err() {
         let mut process = String::new();

@@ -49,7 +49,7 @@ enum Kind {
 }
 
 /// `given` must not be empty. `progress` creates the bar that counts the bytes read.
-pub fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Findings, Failure> {
+pub(crate) fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Findings, Failure> {
     let mut dirs: Vec<(&PathBuf, Kind, Option<PathBuf>)> = Vec::new();
     for dir in given {
         let kind = kind(dir)?;

@@ -40,7 +40,7 @@ pub struct Written {
     pub(crate) removed_files: u64,
 }
 
-pub fn run(dir: &Path, progress: fn() -> ProgressBar) -> Result<Written, Failure> {
+pub(crate) fn run(dir: &Path, progress: fn() -> ProgressBar) -> Result<Written, Failure> {
     let lock = lock(dir)?;
     let failed = |error: io::Error| {
         Failure::run(format!(
@@ -101,7 +101,7 @@ fn complete_segments(dir: &Path) -> io::Result<Written> {
     };
     let reader = BacklogReader::new(dir, 1);
     let executor = executor::spawn(settings, false, move || async move {
-        let disk = RealDisk::probed_elsewhere();
+        let disk = RealDisk::default();
         // The verification has already checked for missing files, from any broker run.
         let read = reader.read(&disk, ShardId(0), u64::MAX).await;
         read.map_err(io::Error::other)?;

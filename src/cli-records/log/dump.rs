@@ -56,7 +56,7 @@ pub struct DumpArgs {
     json: bool,
 }
 
-pub fn run(args: &DumpArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &DumpArgs) -> Result<(), Failure> {
     let (mut damaged, mut backlog) = (0, BacklogView::empty());
     for file in &args.files {
         let name = file.file_name().and_then(|name| name.to_str());

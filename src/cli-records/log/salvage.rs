@@ -209,7 +209,7 @@ async fn read(
     image: &MetadataImage,
     consumed: &mut ConsumedOffsets,
 ) -> io::Result<Salvage<RealDisk>> {
-    let disk = RealDisk::probed_elsewhere();
+    let disk = RealDisk::default();
     let salvage = Salvage::read(disk, &dir.path, shard_of, snapshot_transactions).await?;
     let offsets_topic = image.topic(OFFSETS_TOPIC).map(|it| it.id);
     for replica in &dir.replicas {

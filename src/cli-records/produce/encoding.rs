@@ -84,7 +84,7 @@ impl Encoders {
     }
 
     /// Encodes a line of text. Keys are left unchanged unless an option says otherwise.
-    pub fn encode_text(
+    pub(crate) fn encode_text(
         &self,
         key: Option<&[u8]>,
         value: &[u8],
@@ -94,7 +94,7 @@ impl Encoders {
     }
 
     /// Replaces the key and the value of `record`, which was parsed from `line`.
-    pub fn encode_record(
+    pub(crate) fn encode_record(
         &mut self,
         line: &[u8],
         record: &mut ReadRecord<'_>,

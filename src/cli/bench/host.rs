@@ -7,7 +7,7 @@ use procfs_core::{FromRead, Meminfo};
 use super::results::Host;
 
 /// Fields that cannot be read are empty or 0.
-pub fn this_host() -> Host {
+pub(crate) fn this_host() -> Host {
     let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let values = |key: &'static str| {
         let pairs = cpus.lines().filter_map(|line| line.split_once(':'));

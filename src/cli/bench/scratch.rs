@@ -49,7 +49,7 @@ const RESERVED: [&str; 10] = [
 ];
 
 /// `ringmain serve` as a child that stops when the thread that spawns it ends.
-pub fn serve_command() -> io::Result<Command> {
+pub(crate) fn serve_command() -> io::Result<Command> {
     let mut command = own_command("serve")?;
     command.args(["--stop-with-parent", &std::process::id().to_string()]);
     Ok(command)
@@ -123,7 +123,7 @@ impl ScratchBroker {
     }
 
     /// Returns the named metrics, each summed over its labels.
-    pub fn metrics<const N: usize>(&self, names: [&str; N]) -> Result<[f64; N], Failure> {
+    pub(crate) fn metrics<const N: usize>(&self, names: [&str; N]) -> Result<[f64; N], Failure> {
         let request = ureq::get(format!("http://{}/metrics", self.admin))
             .config()
             .proxy(None)
@@ -146,7 +146,11 @@ impl ScratchBroker {
     }
 
     /// Runs `ringmain bench WORDS --json` against this broker, in a process on `cores`, and returns what it prints.
-    pub fn bench(&self, cores: &[usize], words: &[impl AsRef<str>]) -> Result<Value, Failure> {
+    pub(crate) fn bench(
+        &self,
+        cores: &[usize],
+        words: &[impl AsRef<str>],
+    ) -> Result<Value, Failure> {
         let errors_path = self.dir.path.join("bench.log");
         let mut command = own_command("bench").map_err(Failure::run)?;
         command

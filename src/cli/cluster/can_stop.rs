@@ -10,7 +10,7 @@ use ringmain_command::{AdminClient, Failure};
 use ringmain_status::can_stop::{PERMIT_SECONDS, Reservation, StopCheck};
 
 /// `--can-stop NODE`. Succeeds only if the node can stop, even if stdout is closed.
-pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
+pub fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
     let admin = match &args.admin {
         Some(admin) => AdminClient::new(admin, &args.connect)?,
         None => {

@@ -59,7 +59,7 @@ enum Event {
     Signal,
 }
 
-pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
+pub fn run(args: &DevArgs) -> Result<(), Failure> {
     let files = files::prepare(args)?;
     // Capacity for two events per node and one signal, so that no sender blocks.
     let (sender, events) = flume::bounded(2 * files.len() + 1);

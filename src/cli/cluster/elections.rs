@@ -66,7 +66,7 @@ struct Row {
 
 type Rows = BTreeMap<TopicPartition, Row>;
 
-pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
+pub fn run(args: &ElectArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topics = match &args.topic {
         Some(name) => {

@@ -39,7 +39,7 @@ pub(super) struct FeaturesArgs {
     controllers: ControllerArgs,
 }
 
-pub(super) fn run(args: &FeaturesArgs) -> Result<(), Failure> {
+pub fn run(args: &FeaturesArgs) -> Result<(), Failure> {
     let mut cluster = args.controllers.connect(&args.connect)?;
     let mut features = cluster.with_retries(|it| it.home().features())?;
     // If a name is repeated, its last level wins.

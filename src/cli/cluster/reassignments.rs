@@ -39,7 +39,7 @@ pub(super) struct ReassignmentsArgs {
     connect: ConnectArgs,
 }
 
-pub(super) fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
+pub fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let mut running = cluster.with_failover(|it| {
         it.home()

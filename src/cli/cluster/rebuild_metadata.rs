@@ -64,7 +64,7 @@ struct TopicRow {
     missing_partitions: Vec<usize>,
 }
 
-pub(super) fn run(args: &RebuildMetadataArgs) -> Result<(), Failure> {
+pub fn run(args: &RebuildMetadataArgs) -> Result<(), Failure> {
     for dir in &args.dirs {
         require_owner(dir)?;
     }

@@ -69,7 +69,7 @@ struct Report {
     is_recovered: bool,
 }
 
-pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
+pub fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let identity = identity_in(dir)?;
     let _lock = lock_for_node(dir, identity.node_id).map_err(Failure::run)?;

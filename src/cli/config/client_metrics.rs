@@ -53,7 +53,7 @@ struct Row {
     matching: Vec<String>,
 }
 
-pub(super) fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
+pub fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let mut names = cluster.with_retries(|it| it.home().client_subscriptions())?;
     let is_first = names.is_empty();

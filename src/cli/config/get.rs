@@ -73,7 +73,7 @@ struct Row<'a> {
 /// Each distinct setting and value, with the brokers that have it.
 type Settings = BTreeMap<DescribedConfig, Vec<i32>>;
 
-pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
+pub fn run(args: &GetArgs) -> Result<(), Failure> {
     let (settings, down) = describe(args)?;
     print(args, &settings).and(require_none_down(&down))
 }

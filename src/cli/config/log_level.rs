@@ -49,7 +49,7 @@ struct Row {
     brokers: Vec<i32>,
 }
 
-pub(super) fn run(args: &LogLevelArgs) -> Result<(), Failure> {
+pub fn run(args: &LogLevelArgs) -> Result<(), Failure> {
     let set = args.levels.iter();
     let set = set.map(|(logger, level)| ConfigChange::Set(logger.clone(), level.to_uppercase()));
     let unset = distinct(&args.unset).into_iter().map(str::to_owned);

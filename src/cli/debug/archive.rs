@@ -74,7 +74,7 @@ pub struct Missing {
 }
 
 /// Returns the index and a `.tar.gz` that unpacks into `folder`.
-pub fn pack(
+pub(crate) fn pack(
     folder: &str,
     now: Timestamp,
     parts: Vec<Part>,

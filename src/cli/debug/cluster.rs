@@ -54,7 +54,7 @@ struct Admin {
     is_named: bool,
 }
 
-pub fn named_admins(
+pub(crate) fn named_admins(
     addresses: &[String],
     connect: &ConnectArgs,
 ) -> Result<Vec<AdminClient>, Failure> {

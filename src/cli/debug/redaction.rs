@@ -52,7 +52,7 @@ const SHAPES: [&str; 8] = [
 ];
 
 /// Returns the value if the setting is not secret and the value is valid.
-pub fn public_value<'a>(key: &str, value: &'a str) -> Option<&'a str> {
+pub(crate) fn public_value<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let setting = families::setting_of(key).or_else(|| table::topic_setting(key))?;
     let is_number = matches!(
         setting.kind,
@@ -139,7 +139,10 @@ impl Secrets {
         }
     }
 
-    pub(crate) fn add_environment(&mut self, variables: impl Iterator<Item = (OsString, OsString)>) {
+    pub(crate) fn add_environment(
+        &mut self,
+        variables: impl Iterator<Item = (OsString, OsString)>,
+    ) {
         for (name, value) in variables {
             let name = name.to_string_lossy().to_uppercase();
             if SECRET_VARIABLES.iter().any(|it| name.contains(it)) {

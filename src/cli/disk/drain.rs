@@ -53,7 +53,7 @@ struct Report<'a> {
     moves: Vec<&'a Move>,
 }
 
-pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
+pub fn run(args: &DrainArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let (node, source) = args.selection.find(&mut cluster)?;
     let disk = &node.disks[source];

@@ -51,7 +51,7 @@ struct Move {
     copied_bytes: u64,
 }
 
-pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
+pub fn run(args: &ListArgs) -> Result<(), Failure> {
     let (nodes, is_complete) = describe_nodes(&mut args.connect.connect()?, args.node)?;
     let rows: Vec<Row> = (nodes.iter())
         .flat_map(|node| node.disks.iter().map(|disk| row(node, disk)))

@@ -61,7 +61,7 @@ struct Report<'a> {
     cancelled: Vec<&'a Move>,
 }
 
-pub(super) fn run(args: &MoveArgs) -> Result<(), Failure> {
+pub fn run(args: &MoveArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let partitions = select_partitions(&cluster.topic(&args.topic)?, args.partition.as_ref())?;
     let selection = DiskSelection {

@@ -50,7 +50,7 @@ struct Row<'a> {
     deleted: bool,
 }
 
-pub(super) fn run(args: &DeleteOffsetsArgs) -> Result<(), Failure> {
+pub fn run(args: &DeleteOffsetsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let (group, positions) = find(&mut cluster, &args.group)?;
     if group.is_share && args.partition.is_some() {

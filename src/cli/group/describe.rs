@@ -78,7 +78,7 @@ struct DescribedPartition {
     member_epoch: Option<i32>,
 }
 
-pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
+pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let (group, positions) = find(&mut cluster, &args.group)?;
     let info = group.info;

@@ -41,7 +41,7 @@ struct ListedGroup {
     unknown_lag_partitions: Option<usize>,
 }
 
-pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
+pub fn run(args: &ListArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let (groups, missing) = cluster.with_all_coordinators(KeyType::Group, Cluster::groups)?;
     let mut groups: Vec<ListedGroup> = groups

@@ -37,7 +37,7 @@ pub(super) struct StatusArgs {
     connect: ConnectArgs,
 }
 
-pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
+pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     let (links, _) = api::status(&mut args.connect.connect()?, args.name.as_deref())?;
     match (&links[..], &args.name) {
         ([link], Some(_)) if args.json => return print_json(link),

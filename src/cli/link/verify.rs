@@ -32,7 +32,7 @@ pub(super) struct VerifyArgs {
     selection: Selection,
 }
 
-pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
+pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let selection = &args.selection;
     let mut cluster = selection.connect.connect()?;
     // Query this first, so that a mirror created meanwhile is either reported as unmirrored or compared.

@@ -86,7 +86,7 @@ pub fn rebalance(layout: &Layout) -> Result<Plan, String> {
 }
 
 /// Replaces each replica on `node`, and moves no others.
-pub fn decommission(layout: &Layout, node: i32) -> Result<Plan, String> {
+pub(crate) fn decommission(layout: &Layout, node: i32) -> Result<Plan, String> {
     let mut placement = Placement::new(layout);
     placement.exclude(node);
     for (index, partition) in placement.partitions() {
@@ -107,7 +107,11 @@ pub fn decommission(layout: &Layout, node: i32) -> Result<Plan, String> {
 }
 
 /// Each partition only gains or only loses replicas. `factor` must be at least 1.
-pub fn set_replication_factor(layout: &Layout, topic: &str, factor: usize) -> Result<Plan, String> {
+pub(crate) fn set_replication_factor(
+    layout: &Layout,
+    topic: &str,
+    factor: usize,
+) -> Result<Plan, String> {
     let mut placement = Placement::new(layout);
     for (index, partition) in placement.partitions() {
         let present = partition.replicas.len();

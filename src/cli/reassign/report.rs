@@ -17,7 +17,7 @@ use ringmain_command::{Column, Failure, Listing};
 /// The most moves shown in the text; the JSON has all.
 const ROWS_MAX: usize = 40;
 
-pub fn moves_text(moves: &[Move]) -> String {
+pub(crate) fn moves_text(moves: &[Move]) -> String {
     let mut listing = Listing::new(&[
         Column::Text("PARTITION"),
         Column::Text("FROM"),
@@ -41,7 +41,7 @@ pub fn moves_text(moves: &[Move]) -> String {
     }
 }
 
-pub fn running_text(moves: &[Move]) -> String {
+pub(crate) fn running_text(moves: &[Move]) -> String {
     match moves.len() {
         0 => "no partition is being moved".to_owned(),
         count => format!(

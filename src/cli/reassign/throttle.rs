@@ -61,7 +61,7 @@ pub fn set(cluster: &mut Cluster, rate: Rate) -> Result<(), Failure> {
 }
 
 /// A throttle that outlasts the moves may have been left by a command that was killed.
-pub fn mention(rate: Rate) {
+pub(crate) fn mention(rate: Rate) {
     if rate.0.is_some() {
         tell(&format!(
             "the throttle of {rate} stays; `ringmain cluster reassignments --throttle off` removes it"

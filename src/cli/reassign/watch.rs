@@ -11,7 +11,7 @@ use ringmain_client::reassignments::{Reassignments, TopicPartition};
 use ringmain_client::{Client, ClientError, Cluster};
 use ringmain_command::{Failure, tell, watch};
 
-pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
+pub(crate) const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A broker that is cut off from the controller would list the same moves forever.
@@ -127,7 +127,7 @@ fn still_running(
 }
 
 /// Fails if a reassignment ended with other replicas than its target.
-pub fn verify(cluster: &mut Cluster, ended: &Reassignments) -> Result<(), Failure> {
+pub(crate) fn verify(cluster: &mut Cluster, ended: &Reassignments) -> Result<(), Failure> {
     let info = cluster.with_failover(|it| it.home().sync_metadata().and_then(|()| it.info()))?;
     let mut missed = Vec::new();
     for topic in &info.topics {

@@ -35,7 +35,7 @@ pub(super) struct ConfigArgs {
     common: CommonArgs,
 }
 
-pub(super) fn run(args: &ConfigArgs) -> Result<(), Failure> {
+pub fn run(args: &ConfigArgs) -> Result<(), Failure> {
     let client = args.common.registry.client()?;
     let subject = args.subject.as_deref();
     if let Some(level) = &args.compatibility {

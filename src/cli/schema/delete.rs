@@ -43,7 +43,7 @@ enum Deleted {
     All(Vec<i32>),
 }
 
-pub(super) fn run(args: &DeleteArgs) -> Result<(), Failure> {
+pub fn run(args: &DeleteArgs) -> Result<(), Failure> {
     let (client, subject) = (args.common.registry.client()?, &args.subject);
     let (mut target, mut what) = (subject_path(subject), format!("subject `{subject}`"));
     if let Some(version) = &args.version {

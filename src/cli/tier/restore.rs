@@ -51,7 +51,7 @@ pub(super) struct RestoreArgs {
     node: NodeArgs,
 }
 
-pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
+pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let (node, admin) = (&args.node, args.node.admin()?);
     let mut cluster = node.connect.connect()?;
     let own_id = cluster.metadata(Some(&[]))?.cluster_id;

@@ -91,7 +91,7 @@ fn time_range(args: &AnalyzeArgs, now_ms: i64) -> Result<TimeRange, Failure> {
     }
 }
 
-pub(super) fn run(args: &AnalyzeArgs) -> Result<(), Failure> {
+pub fn run(args: &AnalyzeArgs) -> Result<(), Failure> {
     let range = time_range(args, TimestampMs::now().0)?;
     let selection = args.patterns.selection(&args.topics)?;
     let mut cluster = args.connect.connect()?;

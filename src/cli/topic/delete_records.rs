@@ -59,7 +59,7 @@ struct Row<'a> {
     end_offset: i64,
 }
 
-pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
+pub fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
     let topic = cluster.led_topic(&args.topic, wanted)?;

@@ -31,7 +31,7 @@ pub(super) struct ListArgs {
     connect: ConnectArgs,
 }
 
-pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
+pub fn run(args: &ListArgs) -> Result<(), Failure> {
     let selection = args.patterns.selection(&args.topics)?;
     let mut cluster = args.connect.connect()?;
     let topics = match &selection {

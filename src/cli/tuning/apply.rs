@@ -11,7 +11,7 @@ use super::system::chosen;
 use ringmain_command::Failure;
 
 /// The values from before the first change, as JSON. A reboot clears this file, just as it reverts the changes.
-pub const FORMER: &str = "/run/ringmain/tune-former.json";
+pub(crate) const FORMER: &str = "/run/ringmain/tune-former.json";
 
 /// A setting whose current value differs from the desired one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -34,12 +34,12 @@ impl fmt::Display for Change {
 }
 
 /// Returns the changes needed to follow the recommendations.
-pub fn advised(machine: &Machine, findings: Vec<Finding>) -> Result<Vec<Change>, Failure> {
+pub(crate) fn advised(machine: &Machine, findings: Vec<Finding>) -> Result<Vec<Change>, Failure> {
     changes(machine, findings.into_iter().flat_map(|it| it.settings))
 }
 
 /// Returns the changes that restore the saved values, in reverse order of application.
-pub fn former(machine: &Machine) -> Result<Vec<Change>, Failure> {
+pub(crate) fn former(machine: &Machine) -> Result<Vec<Change>, Failure> {
     changes(machine, read_former(machine)?.into_iter().rev())
 }
 
@@ -67,7 +67,7 @@ fn changes(
 ///
 /// # Errors
 /// Fails at the first file that cannot be written; the changes before it stay applied.
-pub fn apply(
+pub(crate) fn apply(
     machine: &Machine,
     changes: &[Change],
     on_change: impl FnMut(&Change),
@@ -94,7 +94,7 @@ pub fn apply(
 ///
 /// # Errors
 /// As [`apply`]; the saved values are then kept.
-pub fn undo(
+pub(crate) fn undo(
     machine: &Machine,
     changes: &[Change],
     on_change: impl FnMut(&Change),
@@ -132,7 +132,7 @@ fn read_former(machine: &Machine) -> Result<Vec<Setting>, Failure> {
     })
 }
 
-pub fn refusal(path: &str, error: &io::Error) -> Failure {
+pub(crate) fn refusal(path: &str, error: &io::Error) -> Failure {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => "; run it as root: `sudo ringmain tune apply`",
         io::ErrorKind::ReadOnlyFilesystem => "; a container cannot change it, run it on the host",

@@ -39,7 +39,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub fn inspect(path: PathBuf) -> Self {
+    pub(crate) fn inspect(path: PathBuf) -> Self {
         Self {
             seen: DataDir::inspect(&path),
             path,

@@ -33,7 +33,7 @@ impl DiskQueue {
 }
 
 /// `all` are the mounts that the process sees.
-pub fn file_system(mount: &MountInfo, all: &[MountInfo]) -> Verdict {
+pub(crate) fn file_system(mount: &MountInfo, all: &[MountInfo]) -> Verdict {
     let kind = mount.fs_type.as_str();
     let why_volatile = mounts::why_volatile(mount, all);
     let remark = why_volatile.map_or(String::new(), |it| format!(": {it}"));
@@ -43,7 +43,7 @@ pub fn file_system(mount: &MountInfo, all: &[MountInfo]) -> Verdict {
         .unless(why_volatile.is_none(), Level::Problem)
 }
 
-pub fn barriers(mount: &MountInfo) -> Verdict {
+pub(crate) fn barriers(mount: &MountInfo) -> Verdict {
     let is_off = mounts::lacks_barriers(mount);
     let point = mount.mount_point.display();
     Verdict::new(if is_off { "off" } else { "on" }, "on")
@@ -51,7 +51,7 @@ pub fn barriers(mount: &MountInfo) -> Verdict {
         .run(format!("mount -o remount,barrier=1 {point}"))
 }
 
-pub fn access_times(mount: &MountInfo) -> Verdict {
+pub(crate) fn access_times(mount: &MountInfo) -> Verdict {
     let known = ["noatime", "relatime"];
     let found = known
         .into_iter()
@@ -63,7 +63,7 @@ pub fn access_times(mount: &MountInfo) -> Verdict {
         .run(format!("mount -o remount,noatime {point}"))
 }
 
-pub fn discards(mount: &MountInfo) -> Verdict {
+pub(crate) fn discards(mount: &MountInfo) -> Verdict {
     let option = mount.super_options.get("discard");
     let is_at_once = option.is_some_and(|value| value.as_deref() != Some("async"));
     let point = mount.mount_point.display();
@@ -78,7 +78,7 @@ pub fn discards(mount: &MountInfo) -> Verdict {
         .run(command)
 }
 
-pub fn direct_io(is_there: bool) -> Verdict {
+pub(crate) fn direct_io(is_there: bool) -> Verdict {
     let found = if is_there {
         "supported"
     } else {
@@ -89,7 +89,12 @@ pub fn direct_io(is_there: bool) -> Verdict {
 
 /// `core_count` cores each have a commit log of `log_bytes` in the directory. `other_bytes` is the additional space to
 /// keep free.
-pub fn free_space(dir: &DataDir, core_count: usize, log_bytes: u64, other_bytes: u64) -> Verdict {
+pub(crate) fn free_space(
+    dir: &DataDir,
+    core_count: usize,
+    log_bytes: u64,
+    other_bytes: u64,
+) -> Verdict {
     let missing_logs = core_count.saturating_sub(dir.commit_logs) as u64;
     let reserve_bytes = log_bytes * core_count as u64 + other_bytes;
     let reserve_bytes = reserve_bytes.min(dir.total_bytes / ringmain_storage::log::RESERVE_PART);
@@ -103,7 +108,7 @@ pub fn free_space(dir: &DataDir, core_count: usize, log_bytes: u64, other_bytes:
         .unless(dir.free_bytes >= wanted_bytes, Level::Problem)
 }
 
-pub fn schedulers(disks: &[DiskQueue]) -> Verdict {
+pub(crate) fn schedulers(disks: &[DiskQueue]) -> Verdict {
     let is_good = |disk: &DiskQueue| disk.is_rotational || chosen(&disk.scheduler) == "none";
     let found = disks.iter().map(|disk| {
         let kind = if disk.is_rotational {
@@ -127,7 +132,7 @@ pub fn schedulers(disks: &[DiskQueue]) -> Verdict {
         )
 }
 
-pub fn write_caches(disks: &[DiskQueue]) -> Verdict {
+pub(crate) fn write_caches(disks: &[DiskQueue]) -> Verdict {
     let is_flushed = |disk: &DiskQueue| {
         disk.write_cache == "write back"
             || disk
@@ -156,7 +161,10 @@ pub fn write_caches(disks: &[DiskQueue]) -> Verdict {
 }
 
 /// Suggests no command, because the kernel manages the affinity of most disk interrupts.
-pub fn interrupts(disks: &[DiskQueue], placement: &Placement<'_>) -> Result<Verdict, Unseen> {
+pub(crate) fn interrupts(
+    disks: &[DiskQueue],
+    placement: &Placement<'_>,
+) -> Result<Verdict, Unseen> {
     let mut found = Vec::new();
     let mut better = Vec::new();
     for DiskQueue { device, .. } in disks {
@@ -195,7 +203,7 @@ pub fn interrupts(disks: &[DiskQueue], placement: &Placement<'_>) -> Result<Verd
 }
 
 /// Each directory comes with the names of its disks.
-pub fn separate_disks(directories: &[(String, Vec<String>)]) -> Verdict {
+pub(crate) fn separate_disks(directories: &[(String, Vec<String>)]) -> Verdict {
     let mut shared = Vec::new();
     for (index, (directory, disks)) in directories.iter().enumerate() {
         shared.extend(directories[..index].iter().find_map(|(earlier, others)| {

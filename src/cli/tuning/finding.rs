@@ -33,7 +33,7 @@ pub struct Setting {
 
 impl Setting {
     /// Returns the setting's `sysctl` name, if it has one.
-    pub fn sysctl(&self) -> Option<String> {
+    pub(crate) fn sysctl(&self) -> Option<String> {
         let name = self.path.strip_prefix("/proc/sys/")?;
         Some(name.replace('/', "."))
     }

@@ -30,7 +30,12 @@ pub fn of(plan: &Plan) -> Value {
 
 /// Lets this process's node serve the report. The cores, memory and I/O backend are those found at startup, because
 /// probing io_uring again could kill a process that runs on epoll for that very reason.
-pub fn offer(config: &BrokerConfig, host: &Host, shards: &[usize], obstacle: Option<ProbeError>) {
+pub(crate) fn offer(
+    config: &BrokerConfig,
+    host: &Host,
+    shards: &[usize],
+    obstacle: Option<ProbeError>,
+) {
     let plan = Mutex::new(Plan {
         config: config.clone(),
         configured: config.settings.static_entries.clone(),

@@ -80,7 +80,7 @@ impl Machine {
         cores.map_err(|(path, error)| unseen(&format!("/sys/{path}"), &error))
     }
 
-    pub fn exists(&self, path: &str) -> bool {
+    pub(crate) fn exists(&self, path: &str) -> bool {
         self.rooted_path(path).exists()
     }
 
@@ -132,7 +132,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// Inspects the directory or, if it does not exist, the one that it will be created in.
-    pub fn inspect(path: &Path) -> Result<Self, Unseen> {
+    pub(crate) fn inspect(path: &Path) -> Result<Self, Unseen> {
         let path = std::path::absolute(path).map_err(|error| Unseen(error.to_string()))?;
         let existing = path.ancestors().find(|it| it.is_dir()).unwrap_or(&path);
         let failed = |error: io::Error| Unseen(format!("{}: {error}", existing.display()));

@@ -16,7 +16,7 @@ pub struct Interface {
     pub steering: Vec<String>,
 }
 
-pub fn connection_queue(length: &str) -> Verdict {
+pub(crate) fn connection_queue(length: &str) -> Verdict {
     let is_good = length
         .parse::<i64>()
         .is_ok_and(|it| it >= LISTEN_BACKLOG.into());
@@ -26,7 +26,7 @@ pub fn connection_queue(length: &str) -> Verdict {
 }
 
 /// `range` is the first and last ephemeral port; `reserved` lists the ports excluded from it.
-pub fn ports(range: &str, reserved: &str, ports: &[u16]) -> Verdict {
+pub(crate) fn ports(range: &str, reserved: &str, ports: &[u16]) -> Verdict {
     let range: Vec<u16> = range.split_whitespace().flat_map(str::parse).collect();
     let (first, last) = match range[..] {
         [first, last] => (first, last),
@@ -60,7 +60,7 @@ pub fn ports(range: &str, reserved: &str, ports: &[u16]) -> Verdict {
 }
 
 /// `size_bytes` is `fs.pipe-max-size`, `pages` is `fs.pipe-user-pages-soft`, where 0 is no limit.
-pub fn pipes(size_bytes: &str, pages: &str) -> Verdict {
+pub(crate) fn pipes(size_bytes: &str, pages: &str) -> Verdict {
     let page_count = PIPES_PER_PROCESS_MAX * PIPE_BYTES / DISK_BLOCK_BYTES;
     let has_size = size_bytes.parse::<usize>().is_ok_and(|it| it >= PIPE_BYTES);
     let has_pages = pages
@@ -83,7 +83,7 @@ pub fn pipes(size_bytes: &str, pages: &str) -> Verdict {
 }
 
 /// An interface with one queue interrupts one core, which then does the network processing for all cores.
-pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
+pub(crate) fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
     let is_steered = |mask: &str| mask.chars().any(|it| !matches!(it, '0' | ','));
     let is_good = |interface: &Interface| {
         cores.len() < 2 || interface.steering.len() != 1 || is_steered(&interface.steering[0])
@@ -114,7 +114,10 @@ pub fn packet_steering(interfaces: &[Interface], cores: &[usize]) -> Verdict {
 }
 
 /// Interrupts should be on [`Placement::interrupt_cores`], and those of several queues should not share one core.
-pub fn interrupts(interfaces: &[Interface], placement: &Placement<'_>) -> Result<Verdict, Unseen> {
+pub(crate) fn interrupts(
+    interfaces: &[Interface],
+    placement: &Placement<'_>,
+) -> Result<Verdict, Unseen> {
     let (mut found, mut wanted, mut settings) = (Vec::new(), Vec::new(), Vec::<Setting>::new());
     for Interface { device, steering } in interfaces {
         let cores = device.interrupted_cores();

@@ -13,7 +13,7 @@ use ringmain_io::memlock;
 use ringmain_io::probe::{KERNEL_VERSION_MIN, ProbeError};
 
 /// A quarter for segments, the rest for connections.
-pub const OPEN_FILES: u64 = 4 * OPEN_SEGMENTS_PER_PROCESS_MAX as u64;
+pub(crate) const OPEN_FILES: u64 = 4 * OPEN_SEGMENTS_PER_PROCESS_MAX as u64;
 
 const IO_URING_DISABLED: &str = "/proc/sys/kernel/io_uring_disabled";
 
@@ -27,7 +27,7 @@ fn without_io_uring(required: Option<IoBackend>) -> Level {
 }
 
 /// Distributions backport features, so the version matters only if the probe found a feature missing.
-pub fn kernel(release: &str, probed: &Result<(), ProbeError>) -> Verdict {
+pub(crate) fn kernel(release: &str, probed: &Result<(), ProbeError>) -> Verdict {
     let (major, minor) = KERNEL_VERSION_MIN;
     let is_old = matches!(
         probed,
@@ -37,7 +37,7 @@ pub fn kernel(release: &str, probed: &Result<(), ProbeError>) -> Verdict {
 }
 
 /// `disabled` is the sysctl, which Linux has since 6.6.
-pub fn io_uring(
+pub(crate) fn io_uring(
     probed: &Result<(), ProbeError>,
     disabled: Option<&str>,
     required: Option<IoBackend>,
@@ -68,7 +68,7 @@ pub fn io_uring(
 }
 
 /// The broker raises the soft limit to the hard one itself.
-pub fn lockable_memory(limit: Limit, shards: usize, required: Option<IoBackend>) -> Verdict {
+pub(crate) fn lockable_memory(limit: Limit, shards: usize, required: Option<IoBackend>) -> Verdict {
     let needed_bytes = memlock::needed_bytes(shards);
     let found = match limit.hard_limit {
         LimitValue::Value(bytes) => show_bytes(bytes),
@@ -83,7 +83,7 @@ pub fn lockable_memory(limit: Limit, shards: usize, required: Option<IoBackend>)
 }
 
 /// As with lockable memory, the hard limit counts.
-pub fn open_files(limit: Limit) -> Verdict {
+pub(crate) fn open_files(limit: Limit) -> Verdict {
     let found = match limit.hard_limit {
         LimitValue::Value(files) => grouped(files),
         LimitValue::Unlimited => "unlimited".to_owned(),
@@ -101,7 +101,7 @@ fn at_least(limit: LimitValue, wanted: u64) -> bool {
 }
 
 /// `quota` is in CPUs.
-pub fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
+pub(crate) fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
     let wanted = "no quota, or one CPU for each of the broker's cores";
     let Some(quota) = quota else {
         return Verdict::new("none", wanted);

@@ -60,7 +60,7 @@ const INHERITED: [&str; 10] = [
 ];
 
 /// Measures, and writes the profile to `output`. `progress` creates a bar for the given number of runs.
-pub(crate) fn run(
+pub fn run(
     plan: &Plan,
     goal: Goal,
     seconds: f64,

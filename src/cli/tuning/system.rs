@@ -28,7 +28,7 @@ pub fn memory(usable_bytes: u64, needed_bytes: u64) -> Verdict {
 }
 
 /// `policy` has the form `always [madvise] never`.
-pub fn huge_pages(policy: &str, release: &str) -> Verdict {
+pub(crate) fn huge_pages(policy: &str, release: &str) -> Verdict {
     let chosen = chosen(policy);
     let is_new = parse_release(release).is_some_and(|it| it >= HUGE_PAGES_WHERE_ADVISED);
     let is_good = chosen == "madvise" || (chosen == "always" && is_new);
@@ -37,7 +37,7 @@ pub fn huge_pages(policy: &str, release: &str) -> Verdict {
         .set(HUGE_PAGES, "madvise")
 }
 
-pub fn swap(swap_bytes: u64, swappiness: &str) -> Verdict {
+pub(crate) fn swap(swap_bytes: u64, swappiness: &str) -> Verdict {
     let found = match swap_bytes {
         0 => "none".to_owned(),
         bytes => format!("{} with vm.swappiness={swappiness}", show_bytes(bytes)),
@@ -49,7 +49,7 @@ pub fn swap(swap_bytes: u64, swappiness: &str) -> Verdict {
 }
 
 /// `nodes` is a list in the kernel's format.
-pub fn memory_nodes(nodes: &str, balancing: Option<&str>) -> Verdict {
+pub(crate) fn memory_nodes(nodes: &str, balancing: Option<&str>) -> Verdict {
     let wanted = "off if there are several nodes";
     if nodes == "0" {
         return Verdict::new("not used; there is one NUMA node", wanted);
@@ -63,7 +63,7 @@ pub fn memory_nodes(nodes: &str, balancing: Option<&str>) -> Verdict {
 }
 
 /// `governors` are those of the broker's cores, with their files.
-pub fn governor(governors: &[Setting]) -> Verdict {
+pub(crate) fn governor(governors: &[Setting]) -> Verdict {
     let mut names: Vec<&str> = governors.iter().map(|it| it.value.as_str()).collect();
     names.sort_compact();
     names.dedup();
@@ -78,7 +78,7 @@ pub fn governor(governors: &[Setting]) -> Verdict {
 }
 
 /// `available` has the names of all clocks that the kernel trusts.
-pub fn clock(current: &str, available: &str) -> Verdict {
+pub(crate) fn clock(current: &str, available: &str) -> Verdict {
     let is_fast = |name: &&str| VDSO_CLOCKS.contains(name);
     let verdict = Verdict::new(current, "tsc, or another that needs no system call")
         .unless(is_fast(&current), Level::Advice);
@@ -89,7 +89,7 @@ pub fn clock(current: &str, available: &str) -> Verdict {
 }
 
 /// Returns the bracketed word of a text such as `mq-deadline [none]`, or the whole text if it has no brackets.
-pub fn chosen(text: &str) -> &str {
+pub(crate) fn chosen(text: &str) -> &str {
     let in_brackets = text
         .split_once('[')
         .and_then(|(_, rest)| rest.split_once(']'));

@@ -220,7 +220,7 @@ fn serve_on(cores: &[usize]) -> String {
     format!("ringmain serve --cores {}", format_cores(cores))
 }
 
-pub fn among(cores: &[usize], others: &[usize]) -> Vec<usize> {
+pub(crate) fn among(cores: &[usize], others: &[usize]) -> Vec<usize> {
     let kept = cores.iter().filter(|core| others.contains(core));
     kept.copied().collect()
 }

@@ -25,7 +25,7 @@ pub(super) struct Session {
 
 impl Client {
     /// Does nothing without SASL.
-    pub fn log_in(&mut self) -> Result<(), ClientError> {
+    pub(crate) fn log_in(&mut self) -> Result<(), ClientError> {
         let connector = self.connector.clone();
         let Some(sasl) = connector.sasl() else {
             return Ok(());

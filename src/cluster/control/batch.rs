@@ -89,7 +89,7 @@ pub enum Request {
 }
 
 impl Request {
-    pub fn refuse(&self, error: ControllerError) {
+    pub(crate) fn refuse(&self, error: ControllerError) {
         match self {
             Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
             Self::CreateTopics { reply, .. } => drop(reply.try_send(Err(error))),
@@ -157,7 +157,7 @@ impl Batch {
         }
     }
 
-    pub fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         // Ends the batch after a deletion, so that a re-created topic finds its former partitions gone.
         let ends = matches!(
             self.entries.last(),
@@ -170,7 +170,7 @@ impl Batch {
     }
 
     /// Decides a request against the image that results from the batch's earlier requests.
-    pub fn decide(&mut self, request: &Request, context: &mut ControllerContext) {
+    pub(crate) fn decide(&mut self, request: &Request, context: &mut ControllerContext) {
         let answer = match request {
             Request::Quorum(_, reply) => respond(
                 reply,
@@ -364,7 +364,7 @@ impl Batch {
     }
 
     /// To be called when the entries are committed.
-    pub fn log_events(&mut self) {
+    pub(crate) fn log_events(&mut self) {
         std::mem::take(&mut self.events).log();
     }
 
@@ -376,7 +376,7 @@ impl Batch {
     }
 
     /// Fails all requests with the error, because a request without records may have seen those of the others.
-    pub fn refuse(self, error: &ControllerError) {
+    pub(crate) fn refuse(self, error: &ControllerError) {
         for respond in self.responders {
             respond(Some(error));
         }

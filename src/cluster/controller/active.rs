@@ -126,7 +126,7 @@ impl Controller {
 
     /// Seeds a new controller with the known damaged replicas, because its first elections may precede the brokers'
     /// first heartbeats.
-    pub fn assume_damaged(&mut self, image: &MetadataImage, damaged: DamagedReplicas) {
+    pub(crate) fn assume_damaged(&mut self, image: &MetadataImage, damaged: DamagedReplicas) {
         for (node, key) in damaged {
             if !self.sessions.contains_key(&node) {
                 self.open_sessions(image);
@@ -137,7 +137,7 @@ impl Controller {
         }
     }
 
-    pub fn handle_heartbeat(&mut self, image: &MetadataImage, heartbeat: Heartbeat) {
+    pub(crate) fn handle_heartbeat(&mut self, image: &MetadataImage, heartbeat: Heartbeat) {
         self.open_sessions(image);
         let is_fenced = match image.broker(heartbeat.node) {
             Some(broker) => broker.fenced,
@@ -152,7 +152,7 @@ impl Controller {
     }
 
     /// Fencing a live broker by mistake costs only a failover: safety rests on epochs.
-    pub fn handle_connection_refused(&mut self, image: &MetadataImage, address: &Endpoint) {
+    pub(crate) fn handle_connection_refused(&mut self, image: &MetadataImage, address: &Endpoint) {
         self.open_sessions(image);
         for (node, session) in &mut self.sessions {
             if image
@@ -165,12 +165,12 @@ impl Controller {
         }
     }
 
-    pub fn handle_isr_changes(&mut self, image: &MetadataImage, changes: Vec<IsrChange>) {
+    pub(crate) fn handle_isr_changes(&mut self, image: &MetadataImage, changes: Vec<IsrChange>) {
         let current = changes.into_iter().filter(|it| isr::is_current(image, it));
         self.isr_changes.extend(current.map(|it| (it.key, it)));
     }
 
-    pub fn handle_broker_defaults(&mut self, mut defaults: BrokerDefaults) {
+    pub(crate) fn handle_broker_defaults(&mut self, mut defaults: BrokerDefaults) {
         if self.settings.is_dedicated {
             let elections = &mut defaults.elections;
             elections.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
@@ -179,7 +179,7 @@ impl Controller {
     }
 
     /// Returns a reply, and where to send it, if the node id may still be in use.
-    pub fn handle_registration(
+    pub(crate) fn handle_registration(
         &mut self,
         image: &MetadataImage,
         request: RegistrationRequest,
@@ -188,7 +188,7 @@ impl Controller {
     }
 
     /// Like [`Self::handle_registration`], for a dedicated controller.
-    pub fn handle_controller_registration(
+    pub(crate) fn handle_controller_registration(
         &mut self,
         image: &MetadataImage,
         request: RegistrationRequest,
@@ -261,7 +261,10 @@ impl Controller {
     }
 
     /// The entries that `image` needs now, to be applied together or not at all.
-    pub fn decide(&mut self, image: &MetadataImage) -> Option<(Vec<MetadataEntry>, Changes)> {
+    pub(crate) fn decide(
+        &mut self,
+        image: &MetadataImage,
+    ) -> Option<(Vec<MetadataEntry>, Changes)> {
         self.open_sessions(image);
         let (mut entries, mut changes) = (Vec::new(), Changes::default());
         let restarts = self.decide_brokers(image, &mut entries, &mut changes);

@@ -217,7 +217,10 @@ fn number_racks(image: &MetadataImage) -> BTreeMap<NodeId, usize> {
 ///
 /// # Errors
 /// The list is empty, or has an unregistered broker or a duplicate.
-pub(crate) fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Result<(), ControllerError> {
+pub(crate) fn check_replicas(
+    image: &MetadataImage,
+    replicas: &[NodeId],
+) -> Result<(), ControllerError> {
     let refuse = |message: String| Err(ControllerErrorKind::InvalidReplicaAssignment.with(message));
     if replicas.is_empty() {
         return refuse("The manual partition assignment includes an empty replica list.".into());

@@ -10,7 +10,7 @@ use ringmain_security::delegation::{
 use ringmain_security::image::SecurityChange;
 
 /// The metadata level that tokens need.
-pub const TOKEN_LEVEL: u16 = 3;
+pub(crate) const TOKEN_LEVEL: u16 = 3;
 
 #[derive(Debug, Clone)]
 pub enum TokenCommand {

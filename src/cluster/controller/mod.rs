@@ -47,7 +47,7 @@ pub mod tiers;
 pub(crate) mod topics;
 pub(crate) mod unregister;
 
-pub(crate) use assign::{check_replicas};
+pub(crate) use assign::check_replicas;
 pub use configs::{ConfigChange, ConfigEdit, ConfigResource, ConfigResult};
 pub use error::{ControllerError, ControllerErrorKind};
 pub use features::{FeatureChange, FeatureUpdate};

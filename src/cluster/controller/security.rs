@@ -13,7 +13,7 @@ use ringmain_security::sasl::credential::UserCredential;
 /// The changes that were refused, by their position in the request.
 pub(crate) type SecurityRefusals = BTreeMap<usize, ControllerError>;
 
-pub fn decide(
+pub(crate) fn decide(
     image: &MetadataImage,
     changes: &[SecurityChange],
 ) -> (Vec<MetadataEntry>, SecurityRefusals) {

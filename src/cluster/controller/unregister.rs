@@ -11,7 +11,7 @@ use ringmain_base::NodeId;
 const REGISTERS_AGAIN_LEVEL: u16 = 3;
 
 /// As in Kafka, the controller may be running, unless it has dynamic settings: it would keep running without them.
-pub fn decide_controller(
+pub(crate) fn decide_controller(
     image: &MetadataImage,
     node: NodeId,
 ) -> Result<Vec<MetadataEntry>, ControllerError> {
@@ -31,7 +31,10 @@ pub fn decide_controller(
 }
 
 /// For a stopped broker or dedicated controller.
-pub fn decide(image: &MetadataImage, node: NodeId) -> Result<Vec<MetadataEntry>, ControllerError> {
+pub(crate) fn decide(
+    image: &MetadataImage,
+    node: NodeId,
+) -> Result<Vec<MetadataEntry>, ControllerError> {
     let refuse = |message| Err(ControllerErrorKind::InvalidRequest.with(message));
     if image.dedicated_controller(node).is_some() {
         return match image.is_in_service(node) {

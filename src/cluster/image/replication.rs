@@ -93,7 +93,7 @@ impl ReplicaStates {
     }
 
     /// Whether a reassignment adds this replica, which has not been in sync yet.
-    pub fn is_new(&self, node: NodeId) -> bool {
+    pub(crate) fn is_new(&self, node: NodeId) -> bool {
         self.emptied.contains(&node)
             && self
                 .reassignment
@@ -172,7 +172,7 @@ impl MetadataImage {
     }
 
     /// Whether any registered broker runs a schema registry, or did when it last ran.
-    pub fn has_schema_registry(&self) -> bool {
+    pub(crate) fn has_schema_registry(&self) -> bool {
         self.brokers()
             .any(|it| self.is_set_for(it.id, schema_registry::RUNNING))
     }

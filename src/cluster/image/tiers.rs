@@ -34,7 +34,7 @@ pub struct TierState {
 }
 
 impl TierState {
-    pub fn empty_at(end: LogEnd) -> Self {
+    pub(crate) fn empty_at(end: LogEnd) -> Self {
         Self {
             start: end.offset,
             end,

@@ -12,7 +12,7 @@ impl<F: MetadataFiles> Quorum<F> {
     /// The addresses from which a dial-only broker takes messages, each with the expected node. While it has a leader,
     /// these are only the voters and the leader, because the configuration may name addresses that the cluster no
     /// longer uses.
-    pub fn controller_addresses(&self) -> BTreeMap<Endpoint, Option<NodeId>> {
+    pub(crate) fn controller_addresses(&self) -> BTreeMap<Endpoint, Option<NodeId>> {
         // The broker gets no messages from followers, so only a follower's registration shows that it has moved.
         let voters = self.voters().into_iter().map(|(node, address)| {
             let address = self.registered_address(node).cloned().unwrap_or(address);
@@ -34,7 +34,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// Checks the Raft id, so it is false for a voter with a replaced disk that is still a learner.
-    pub fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         let membership = &self.state().membership;
         membership.voters.contains(&self.id()) || membership.outgoing.contains(&self.id())
     }
@@ -44,11 +44,11 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// The dial-only brokers that this node currently sends to, and this node if it is dial-only.
-    pub fn dial_only_brokers(&self) -> &BTreeSet<NodeId> {
+    pub(crate) fn dial_only_brokers(&self) -> &BTreeSet<NodeId> {
         &self.dial_only_brokers
     }
 
-    pub fn set_dial_only_brokers(&mut self, nodes: BTreeSet<NodeId>) {
+    pub(crate) fn set_dial_only_brokers(&mut self, nodes: BTreeSet<NodeId>) {
         self.dial_only_brokers = nodes;
     }
 }

@@ -64,7 +64,7 @@ struct Reply {
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Why this node is not a full member of a working quorum.
-    pub fn waiting_for(&self) -> Option<String> {
+    pub(crate) fn waiting_for(&self) -> Option<String> {
         if self.is_disk_full() {
             return Some("the disk is too full for the metadata; free some space".to_owned());
         }

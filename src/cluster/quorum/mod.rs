@@ -60,8 +60,8 @@ pub use directory::{check_metadata_exists, is_single_node};
 pub use messages::Message;
 pub(crate) use proposals::Outcome;
 pub use recovery::Survivor;
+pub(crate) use requests::QuorumResponse;
 pub use requests::{MemberDescription, QuorumDescription, QuorumRequest};
-pub(crate) use requests::{QuorumResponse};
 pub(crate) use voters::VOTER_CHECK_TIMEOUTS;
 
 const TICKS_PER_ELECTION: usize = 10;
@@ -269,7 +269,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Advances time. A pause of the process counts as one Raft tick, so it starts no election by itself.
-    pub fn tick(&mut self, now: Duration) {
+    pub(crate) fn tick(&mut self, now: Duration) {
         self.now = now;
         if !self.is_clustered() || now < self.next_tick {
             return;
@@ -453,7 +453,7 @@ impl<F: MetadataFiles> Quorum<F> {
             .filter(|_| !self.is_leader())
     }
 
-    pub fn status(&self) -> QuorumStatus {
+    pub(crate) fn status(&self) -> QuorumStatus {
         let membership = &self.state().membership;
         let mut voters: Vec<NodeId> = membership
             .voters
@@ -480,7 +480,7 @@ impl<F: MetadataFiles> Quorum<F> {
         self.is_disk_full && !self.is_leader()
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }
 

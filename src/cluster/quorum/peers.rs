@@ -30,7 +30,7 @@ pub(super) struct Peer {
 pub(super) type Moves = BTreeMap<(RaftId, Endpoint), (Duration, Duration)>;
 
 impl<F: MetadataFiles> Quorum<F> {
-    pub fn greeting(&self) -> Greeting {
+    pub(crate) fn greeting(&self) -> Greeting {
         let own = self.settings.cluster.controller_listener.as_ref();
         Greeting {
             node: self.settings.node,
@@ -40,7 +40,7 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     /// The voters with their controller listeners. Until the quorum has formed, these are the listed voters.
-    pub fn voters(&self) -> Vec<(NodeId, Endpoint)> {
+    pub(crate) fn voters(&self) -> Vec<(NodeId, Endpoint)> {
         if !self.is_formed() {
             return self.listed_voters().to_vec();
         }

@@ -66,7 +66,7 @@ pub(super) struct Contact {
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Sends a request once. The caller must call [`Quorum::poll`] afterwards.
-    pub fn call_leader(&mut self, id: u64, request: QuorumRequest) {
+    pub(crate) fn call_leader(&mut self, id: u64, request: QuorumRequest) {
         let call = Call {
             id,
             request,

@@ -19,13 +19,13 @@ use super::super::entries::MetadataEntry;
 use super::super::records::decode_records;
 
 /// The format of file headers, and of frames of plain records.
-pub const FORMAT_VERSION: u16 = 1;
+pub(crate) const FORMAT_VERSION: u16 = 1;
 /// The format of frames with other entries. A release that lacks them reports a newer version, not damage.
 const ENTRIES_FORMAT_VERSION: u16 = 2;
 pub const FILE_HEADER_BYTES: usize = 64;
-pub const FRAME_HEADER_BYTES: usize = 22;
+pub(crate) const FRAME_HEADER_BYTES: usize = 22;
 /// The largest frame in a file; a length beyond it is damage.
-pub const FRAME_BYTES_MAX: usize = 64 << 20;
+pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The largest batch that may be appended; a larger change is rejected before anything is written. It is half a frame,
 /// so that a topic that was built by several changes fits one frame of a snapshot.
 pub(crate) const BATCH_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
@@ -133,7 +133,7 @@ pub struct FrameTooLarge {
 
 /// Encodes a frame of at most `len_max` bytes. `len_max` must not exceed [`FRAME_BYTES_MAX`].
 #[cfg(any(test, fuzzing))]
-pub fn encode_frame(
+pub(crate) fn encode_frame(
     base_offset: i64,
     records: &[MetadataEntry],
     len_max: usize,
@@ -169,7 +169,7 @@ pub fn encode_frame(
 }
 
 /// The frame at the beginning of `bytes`, whose first record must have offset `expected_offset`.
-pub fn decode_frame(bytes: &[u8], expected_offset: i64) -> Result<Frame, Damage> {
+pub(crate) fn decode_frame(bytes: &[u8], expected_offset: i64) -> Result<Frame, Damage> {
     let (frame, base_offset) = checked_frame(bytes)?;
     if base_offset != expected_offset {
         return Err(Damage::WrongOffset {
@@ -199,7 +199,7 @@ pub fn decode_frame(bytes: &[u8], expected_offset: i64) -> Result<Frame, Damage>
 
 /// Whether a whole frame begins anywhere in `bytes`. A torn write cannot be followed by one, since nothing is written
 /// after a frame until that frame is flushed.
-pub fn contains_frame(bytes: &[u8]) -> bool {
+pub(crate) fn contains_frame(bytes: &[u8]) -> bool {
     (0..bytes.len().saturating_sub(FRAME_HEADER_BYTES - 1))
         .any(|start| checked_frame(&bytes[start..]).is_ok())
 }

@@ -35,8 +35,8 @@ mod recovery;
 mod writer;
 
 pub use files::{MetadataFile, MetadataFiles, RealFiles};
-pub use frame::{Damage};
-pub(crate) use frame::{BATCH_BYTES_MAX};
+pub(crate) use frame::BATCH_BYTES_MAX;
+pub use frame::Damage;
 #[cfg(any(test, fuzzing))]
 pub use writer::LocalMetadataStore;
 

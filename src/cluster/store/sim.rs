@@ -151,7 +151,8 @@ impl SimFiles {
         self.0.borrow().is_dead
     }
 
-    pub fn operations(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn operations(&self) -> u64 {
         self.0.borrow().operations
     }
 
@@ -192,6 +193,7 @@ impl SimFiles {
     }
 
     /// Lets a test read or change a file's contents directly.
+    #[cfg(test)]
     pub(crate) fn with_contents<T>(&self, path: &Path, look: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut state = self.0.borrow_mut();
         let inode = state.inode_of(path).unwrap();

@@ -80,7 +80,7 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
         Ok((store, image))
     }
 
-    pub fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError> {
+    pub(crate) fn append(&mut self, records: &[MetadataRecord]) -> Result<i64, StoreError> {
         self.append_entries(&MetadataEntry::from_records(records))
     }
 

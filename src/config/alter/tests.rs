@@ -476,3 +476,24 @@ fn no_change_causes_a_panic() {
         }
     }
 }
+
+#[test]
+fn another_nodes_cordoned_directories_are_compared_with_its_own_entries() {
+    use crate::dir_moves::{ALL_DIRS_CORDONED, CORDONED_DIRS};
+    let alter_other = |stored: &[(&str, &str)], change: Change| {
+        let mut config = broker("");
+        config.settings.dynamic_broker_entries = entries(stored);
+        alter_broker(&config, BrokerScope::ThisBroker, &[change]).map(|it| it.entries)
+    };
+    let (cordoned, unrelated) = ((CORDONED_DIRS, "/elsewhere"), ("message.max.bytes", "2000"));
+    let set = change(0, unrelated.0, unrelated.1);
+    assert_eq!(
+        alter_other(&[cordoned], set),
+        Ok(entries(&[cordoned, unrelated]))
+    );
+    let all = [(CORDONED_DIRS, "*"), (ALL_DIRS_CORDONED, "true")];
+    assert_eq!(
+        alter_other(&all, change(1, CORDONED_DIRS, "")),
+        Ok(Entries::new())
+    );
+}

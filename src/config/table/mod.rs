@@ -33,15 +33,7 @@ use super::validator::Validator;
 use super::value::{InvalidValue, Kind, Value};
 use ringmain_base::compact::CollectCompact;
 
-pub(crate) use removed::{removed};
-
-/// Kafka's three levels of importance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Importance {
-    High,
-    Medium,
-    Low,
-}
+pub(crate) use removed::removed;
 
 /// Whether a broker setting may be changed while the broker runs (KIP-226).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +66,6 @@ pub struct Setting {
     /// The default as Kafka prints it; `None` is Kafka's null.
     pub default: Option<&'static str>,
     pub(crate) validator: Validator,
-    pub(crate) importance: Importance,
     pub update: UpdateMode,
     pub support: Support,
     pub(super) summary: &'static str,
@@ -89,7 +80,7 @@ impl Setting {
     }
 
     /// The typed default. A test checks that every default parses.
-    pub fn default_value(&self) -> Option<Value> {
+    pub(crate) fn default_value(&self) -> Option<Value> {
         let text = self.default?;
         Some(self.parse(text).expect("the table's defaults are valid"))
     }
@@ -128,16 +119,16 @@ impl Setting {
     }
 }
 
-/// Builds rows from `[name, kind, default, validator, importance, update, support, summary]`, so that each row fits on
+/// Builds rows from `[name, kind, default, validator, update, support, summary]`, so that each row fits on
 /// two readable lines.
 macro_rules! settings {
     ($([
-        $name:literal, $kind:ident, $default:tt, $validator:expr, $importance:ident,
+        $name:literal, $kind:ident, $default:tt, $validator:expr,
         $update:ident, $support:expr, $summary:literal
     ],)*) => {{
         #[allow(unused_imports)]
         use crate::{
-            table::{Importance, Support::*, UpdateMode},
+            table::{Support::*, UpdateMode},
             validator::Validator::*,
             value::Kind,
         };
@@ -146,7 +137,6 @@ macro_rules! settings {
             kind: Kind::$kind,
             default: $crate::table::default_text!($default),
             validator: $validator,
-            importance: Importance::$importance,
             update: UpdateMode::$update,
             support: $support,
             summary: $summary,

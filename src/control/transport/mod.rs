@@ -20,11 +20,11 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-pub use inbound::{KafkaClient};
-pub(crate) use inbound::{accept};
+pub use inbound::KafkaClient;
+pub(crate) use inbound::accept;
 pub(crate) use outbound::Outbound;
 pub(crate) use reverse::Controllers;
-pub(crate) use reverse::{ReverseConnection};
+pub(crate) use reverse::ReverseConnection;
 use ringmain_cluster::addressing::Destination;
 use ringmain_config::Endpoint;
 use ringmain_observability::rate_limit::RateLimit;

@@ -250,7 +250,11 @@ impl ConsumerGroup {
     }
 
     /// Converts the group to a classic group. Returns `None` while any member uses the consumer protocol.
-    pub(crate) fn as_classic(&self, now: TimestampMs, topics: &dyn Topics) -> Option<GroupMetadata> {
+    pub(crate) fn as_classic(
+        &self,
+        now: TimestampMs,
+        topics: &dyn Topics,
+    ) -> Option<GroupMetadata> {
         if self.census.classic_members < self.members.len() {
             return None;
         }
@@ -303,7 +307,7 @@ impl ClassicMember {
 }
 
 /// Replaces topic names with ids, omitting topics that do not exist.
-pub fn with_ids(topics: &dyn Topics, partitions: &NamedPartitions) -> Partitions {
+pub(crate) fn with_ids(topics: &dyn Topics, partitions: &NamedPartitions) -> Partitions {
     let found = partitions.iter().filter_map(|(name, partitions)| {
         let topic = topics.find(name)?;
         Some(partitions.iter().map(move |it| (topic.id, *it)))

@@ -276,7 +276,12 @@ impl ConsumerGroup {
     }
 
     /// Handles the expiry of a member's session.
-    pub fn session_timeout(&mut self, context: &mut EventContext<'_>, _: &dyn Topics, id: &Text) {
+    pub(crate) fn session_timeout(
+        &mut self,
+        context: &mut EventContext<'_>,
+        _: &dyn Topics,
+        id: &Text,
+    ) {
         if self.members.contains_key(id) {
             self.remove_for(
                 context,
@@ -287,7 +292,12 @@ impl ConsumerGroup {
     }
 
     /// Handles a member that did not complete its rebalance step within the rebalance timeout.
-    pub(crate) fn step_timeout(&mut self, context: &mut EventContext<'_>, _: &dyn Topics, id: &Text) {
+    pub(crate) fn step_timeout(
+        &mut self,
+        context: &mut EventContext<'_>,
+        _: &dyn Topics,
+        id: &Text,
+    ) {
         let is_late = |member: &Member| {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
         };
@@ -301,7 +311,7 @@ impl ConsumerGroup {
     }
 
     /// Sets the timers of a group that was just loaded.
-    pub fn loaded(&self, context: &mut EventContext<'_>) {
+    pub(crate) fn loaded(&self, context: &mut EventContext<'_>) {
         for (id, member) in &self.members {
             let classic = member.subscription.classic.as_ref();
             let timeout_ms = context.settings.consumer.session_timeout_ms;

@@ -109,7 +109,7 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    pub fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.members.len()
     }
 

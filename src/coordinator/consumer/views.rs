@@ -84,7 +84,10 @@ impl ConsumerGroup {
     }
 
     /// Like [`Self::check_commit`], for a transactional commit. Old producers send no member id.
-    pub(crate) fn check_transactional_commit(&self, membership: &Membership) -> Result<(), GroupError> {
+    pub(crate) fn check_transactional_commit(
+        &self,
+        membership: &Membership,
+    ) -> Result<(), GroupError> {
         let Membership {
             generation,
             member,
@@ -123,7 +126,7 @@ impl ConsumerGroup {
         }
     }
 
-    pub fn describe(&self, settings: &ConsumerSettings) -> DescribedConsumerGroup {
+    pub(crate) fn describe(&self, settings: &ConsumerSettings) -> DescribedConsumerGroup {
         let members = self.members.iter().map(|(id, member)| {
             let subscription = &member.subscription;
             DescribedConsumer {

@@ -18,11 +18,11 @@ pub struct EventContext<'a> {
 }
 
 impl EventContext<'_> {
-    pub fn reply(&mut self, to: Caller, reply: Reply) {
+    pub(crate) fn reply(&mut self, to: Caller, reply: Reply) {
         self.decision.replies.push((to, reply));
     }
 
-    pub fn refuse_join(&mut self, to: Caller, error: GroupError, member: &Text) {
+    pub(crate) fn refuse_join(&mut self, to: Caller, error: GroupError, member: &Text) {
         let member = member.clone();
         self.reply(to, Reply::Join(Err(JoinRefusal { error, member })));
     }

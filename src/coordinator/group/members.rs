@@ -117,12 +117,12 @@ impl Member {
         self.joining.is_some()
     }
 
-    pub fn assignment(&self) -> &Bytes {
+    pub(crate) fn assignment(&self) -> &Bytes {
         &self.assignment
     }
 
     /// In the member's order of preference.
-    pub fn protocols(&self) -> &[Protocol] {
+    pub(crate) fn protocols(&self) -> &[Protocol] {
         &self.protocols
     }
 

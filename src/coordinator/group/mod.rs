@@ -24,6 +24,6 @@ pub mod members;
 pub mod syncing;
 pub(crate) mod views;
 
-pub use classic::{State};
-pub(crate) use classic::{ClassicGroup};
+pub(crate) use classic::ClassicGroup;
+pub use classic::State;
 pub use context::EventContext;

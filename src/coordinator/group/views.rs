@@ -11,7 +11,7 @@ use crate::records::{GroupMetadata, MemberMetadata};
 use ringmain_protocol::wire::{Reader, WireError};
 
 /// The protocol type of consumers; other kinds of members (Connect's workers) have their own.
-pub const CONSUMER: &str = "consumer";
+pub(crate) const CONSUMER: &str = "consumer";
 
 impl ClassicGroup {
     /// The topics that the members subscribe to; `None` if their metadata is not in the consumer protocol.

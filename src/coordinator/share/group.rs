@@ -113,7 +113,7 @@ impl ShareGroup {
         own.into_iter().chain(members).chain(partitions)
     }
 
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.epoch.is_some() || !self.members.is_empty() || !self.partitions.is_empty()
     }
 
@@ -205,7 +205,7 @@ impl ShareGroup {
     }
 
     /// Returns the tombstones for the partitions that match `is_gone`.
-    pub fn forget(&self, is_gone: impl Fn(PartitionKey) -> bool) -> Vec<ShareRecord> {
+    pub(crate) fn forget(&self, is_gone: impl Fn(PartitionKey) -> bool) -> Vec<ShareRecord> {
         let gone = self.partitions.keys().filter(|key| is_gone(**key));
         gone.map(|key| ShareRecord::Partition(*key, None)).collect()
     }
@@ -229,7 +229,7 @@ impl ShareGroup {
     }
 
     /// `has_capacity` returns whether the group may grow by the given number of bytes.
-    pub fn heartbeat(
+    pub(crate) fn heartbeat(
         &mut self,
         request: &Heartbeat,
         topics: &dyn Topics,
@@ -353,7 +353,7 @@ impl ShareGroup {
     }
 
     /// Every success has a record, whose commit proves that this node still coordinates the group.
-    pub fn access(
+    pub(crate) fn access(
         &self,
         key: PartitionKey,
         request: StateRequest,

@@ -79,7 +79,7 @@ impl State {
     }
 
     /// Whether a transaction has begun and is not complete.
-    pub fn is_open(self) -> bool {
+    pub(crate) fn is_open(self) -> bool {
         matches!(self, Self::Ongoing | Self::Prepare(_))
     }
 }

@@ -360,7 +360,7 @@ impl EventContext<'_> {
 
     /// Resumes a transaction that is open at the load. An ongoing one gets the rest of its timeout. If the
     /// coordinators' clocks may differ, it gets at most its whole timeout.
-    pub fn take_over(&mut self) {
+    pub(crate) fn take_over(&mut self) {
         match self.stored.clone() {
             Some(stored) if stored.state == State::Ongoing => {
                 let timeout_ms = i64::from(stored.timeout_ms);
@@ -394,7 +394,7 @@ impl EventContext<'_> {
         }));
     }
 
-    pub fn marked(&mut self, producer: ProducerSession, partitions: Vec<TopicPartition>) {
+    pub(crate) fn marked(&mut self, producer: ProducerSession, partitions: Vec<TopicPartition>) {
         let Some(stored) = self.stored.clone() else {
             return;
         };

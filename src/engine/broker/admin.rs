@@ -53,7 +53,7 @@ pub struct ControllerNode {
 }
 
 impl Broker {
-    pub fn admin(&self) -> AdminAccess {
+    pub(crate) fn admin(&self) -> AdminAccess {
         AdminAccess {
             control: self.control.clone(),
             describing: self.describing.clone(),

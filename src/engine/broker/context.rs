@@ -55,19 +55,24 @@ impl RequestContext {
         }
     }
 
-    pub fn caller(&self) -> Caller<'_> {
+    pub(crate) fn caller(&self) -> Caller<'_> {
         Caller {
             principal: &self.principal,
             address: self.address,
         }
     }
 
-    pub fn has_authorizer(&self) -> bool {
+    pub(crate) fn has_authorizer(&self) -> bool {
         self.rules.is_some()
     }
 
     /// A denial goes to the audit log.
-    pub(crate) fn authorize(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+    pub(crate) fn authorize(
+        &self,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> bool {
         let is_allowed = self.allows(operation, resource, name);
         if !is_allowed {
             audit::denied(
@@ -82,7 +87,7 @@ impl RequestContext {
     }
 
     /// Logs nothing: for filtering a listing, and for a check that has an alternative.
-    pub fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+    pub(crate) fn allows(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         self.rules.as_ref().is_none_or(|rules| match self.api {
             // Only these APIs repeat the same checks at a high rate. A listing would evict their cached decisions.
             ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
@@ -93,7 +98,7 @@ impl RequestContext {
     }
 
     /// [`Self::authorize`], with the error code for the type of resource.
-    pub fn require(
+    pub(crate) fn require(
         &self,
         operation: Operation,
         resource: ResourceType,
@@ -124,7 +129,7 @@ impl RequestContext {
     }
 
     /// Whether the operation is allowed on any resource of the type. Logs nothing.
-    pub fn allows_any(&self, operation: Operation, resource: ResourceType) -> bool {
+    pub(crate) fn allows_any(&self, operation: Operation, resource: ResourceType) -> bool {
         self.rules
             .as_ref()
             .is_none_or(|rules| rules.allows_any(self.caller(), operation, resource))

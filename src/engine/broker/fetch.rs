@@ -74,7 +74,7 @@ struct Fetch {
 
 /// Returns the limit on record bytes for a request with `max_bytes`. The first batch may exceed it. A fetch gets less
 /// while memory is short.
-pub fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32) -> usize {
+pub(crate) fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32) -> usize {
     let quota = caller.meter.as_ref().map(|it| it.fetch_bytes_max());
     usize::try_from(max_bytes)
         .unwrap_or(0)

@@ -193,7 +193,10 @@ fn unknown_group(id: &GroupId) -> DescribedGroup {
         .with_error_message(Some(text(&message)))
 }
 
-pub(crate) async fn delete_groups(broker: &Broker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(crate) async fn delete_groups(
+    broker: &Broker,
+    request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
     let mut seen = BTreeSet::new();
     let mut waiting = Vec::with_capacity(request.groups_names.len());
     for id in request.groups_names {

@@ -41,7 +41,7 @@ const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 
 /// The value when authorized operations were not requested.
 pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
-pub async fn handle_metadata(
+pub(crate) async fn handle_metadata(
     broker: &Broker,
     context: &RequestContext,
     version: i16,
@@ -240,7 +240,7 @@ fn broker_ids(nodes: &[NodeId]) -> Vec<BrokerId> {
     nodes.iter().map(|node| BrokerId(node.0)).collect()
 }
 
-pub fn describe_cluster(
+pub(crate) fn describe_cluster(
     broker: &Broker,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
@@ -289,7 +289,7 @@ pub fn describe_cluster(
         .with_cluster_authorized_operations(operations)
 }
 
-pub fn handle_describe_topic_partitions(
+pub(crate) fn handle_describe_topic_partitions(
     broker: &Broker,
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,

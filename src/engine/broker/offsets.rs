@@ -173,7 +173,7 @@ async fn find_offsets(
     replies
 }
 
-pub async fn offset_for_leader_epoch(
+pub(crate) async fn offset_for_leader_epoch(
     broker: &Broker,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
@@ -233,7 +233,7 @@ async fn find_epoch_ends(
     replies
 }
 
-pub async fn delete_records(
+pub(crate) async fn delete_records(
     broker: &Broker,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {

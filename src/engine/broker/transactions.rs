@@ -101,7 +101,11 @@ pub(crate) async fn init_producer(
     session.map_err(|error| code(error, version >= INIT_FENCED_FROM))
 }
 
-pub(crate) async fn end_txn(broker: &Broker, version: i16, request: EndTxnRequest) -> EndTxnResponse {
+pub(crate) async fn end_txn(
+    broker: &Broker,
+    version: i16,
+    request: EndTxnRequest,
+) -> EndTxnResponse {
     let bumps_epoch = version >= END_BUMPS_FROM;
     let build = |new_id| {
         Request::End(EndTransaction {

@@ -170,7 +170,7 @@ impl Ticket {
     /// addresses are served round-robin: a thousand handshakes from one address delay another address no more than a
     /// single one does. The grace period then restarts, so queued handshakes are evicted before those that have already
     /// cost a signature.
-    pub async fn wait_for_handshake(&self, capacity: impl Future<Output = ()>) {
+    pub(crate) async fn wait_for_handshake(&self, capacity: impl Future<Output = ()>) {
         let _first = self.handshake_queue.lock().await;
         capacity.await;
         self.set_waiting();

@@ -107,7 +107,7 @@ const HALF_CLOSED_ALONE_WAIT_MAX: Duration = Duration::from_secs(10);
 const YIELD_INTERVAL_BYTES: usize = 512 << 10;
 
 /// Serves a connection until either side closes it, and returns the reason.
-pub async fn serve_frames<F: DiskFile, S: Service<F>>(
+pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
     mut reader: FrameReader,
     context: ConnectionContext,
     service: Rc<S>,

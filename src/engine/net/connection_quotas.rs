@@ -127,7 +127,7 @@ impl ConnectionQuotas {
 
     /// Waits while the node or the listener is at its connection count or rate limit. Returns `None` if the address
     /// is at its own limit: the connection must then be closed.
-    pub async fn admit(
+    pub(crate) async fn admit(
         self: &Arc<Self>,
         listener: &str,
         address: IpAddr,

@@ -149,7 +149,7 @@ impl FrameReader {
         self.read_at_ns
     }
 
-    pub fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
+    pub(crate) fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
         (self.frame_bytes_max, self.budget) = (frame_bytes_max, budget);
     }
 

@@ -31,8 +31,8 @@ pub(crate) mod usage;
 pub use connection::{ConnectionContext, Outcome};
 pub(crate) use connection::{Service, Started};
 pub use frame_reader::{Frame, FrameError, RequestBudget};
-pub use reply::{Reply};
-pub(crate) use reply::{SentBytes};
+pub use reply::Reply;
+pub(crate) use reply::SentBytes;
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
 
 /// The network interface behind a listener's address.

@@ -47,7 +47,7 @@ impl<S> Reply<S> {
         }
     }
 
-    pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
+    pub(crate) fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         Self::new(vec![Extent::Memory(bytes.into())])
     }
 

@@ -25,7 +25,7 @@ pub struct TlsSession {
 
 impl TlsSession {
     /// The caller must apply a timeout. A TLS failure has the kind `InvalidData`.
-    pub async fn handshake(
+    pub(crate) async fn handshake(
         socket: &Socket,
         mut connection: Connection,
         lane: Lane,
@@ -64,7 +64,7 @@ impl TlsSession {
         }
     }
 
-    pub fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &Connection {
         &self.connection
     }
 

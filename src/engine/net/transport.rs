@@ -36,7 +36,7 @@ impl Transport {
     }
 
     /// The socket, for connection-level operations. Reads and writes must go through `self`.
-    pub fn socket(&self) -> &Rc<Socket> {
+    pub(crate) fn socket(&self) -> &Rc<Socket> {
         &self.socket
     }
 
@@ -58,7 +58,7 @@ impl Transport {
     }
 
     /// Reads exactly `len` bytes, and never reads ahead.
-    pub async fn read_exact(&self, len: usize) -> io::Result<BytesMut> {
+    pub(crate) async fn read_exact(&self, len: usize) -> io::Result<BytesMut> {
         let mut bytes = BytesMut::new();
         while bytes.len() < len {
             let missing = len - bytes.len();
@@ -70,7 +70,7 @@ impl Transport {
     }
 
     /// As [`Socket::peek`].
-    pub async fn peek(&self) -> io::Result<Option<u8>> {
+    pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
         match &self.tls {
             None => self.socket.peek().await,
             Some(tls) => tls.peek(&self.socket).await,
@@ -104,7 +104,7 @@ impl Transport {
     }
 
     /// As [`Socket::shutdown`].
-    pub fn shutdown(&self) {
+    pub(crate) fn shutdown(&self) {
         if let Some(tls) = &self.tls {
             tls.close(&self.socket);
         }
@@ -112,7 +112,7 @@ impl Transport {
     }
 
     /// Fails if the transport has a clone.
-    pub fn detach(self) -> io::Result<Detached> {
+    pub(crate) fn detach(self) -> io::Result<Detached> {
         let descriptor = self.socket.as_fd().try_clone_to_owned()?;
         self.detach_as(descriptor)
     }
@@ -131,7 +131,7 @@ impl Transport {
 
 impl Detached {
     /// Attaches the connection to the current executor. Fails only if the executor has no ring.
-    pub fn attach(self) -> io::Result<Transport> {
+    pub(crate) fn attach(self) -> io::Result<Transport> {
         let socket = Socket::of_pair(self.descriptor, self.peer)?;
         Ok(Transport::new(Rc::new(socket), self.tls))
     }

@@ -101,7 +101,7 @@ impl CoreUnsent {
     }
 
     /// The memory held by all unsent replies.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes.get()
     }
 
@@ -122,7 +122,7 @@ impl CoreUnsent {
     }
 
     /// Whether large requests other than Produce must wait.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         // A single batch may be larger than the whole limit.
         let excess = self.records.bytes.get().saturating_sub(self.records_end());
         let bounded = self.read_ahead_bytes.get() + self.repeatable_bytes.get();
@@ -220,7 +220,7 @@ impl ConnectionUnsent {
     }
 
     /// The memory held by completed, unsent replies.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes.get()
     }
 
@@ -240,7 +240,7 @@ impl ConnectionUnsent {
     }
 
     /// Creates an empty charge for the reply to one request.
-    pub fn charge(self: &Rc<Self>) -> ReplyCharge {
+    pub(crate) fn charge(self: &Rc<Self>) -> ReplyCharge {
         ReplyCharge {
             connection: Rc::clone(self),
             trace: RequestTrace::new(Rc::clone(&self.trace)),
@@ -255,6 +255,7 @@ impl ConnectionUnsent {
     }
 
     /// Whether another request of any size may start.
+    #[cfg(test)]
     pub(crate) fn has_room(&self) -> bool {
         self.is_within_limit() && !self.core.is_full()
     }
@@ -436,7 +437,7 @@ impl ReplyCharge {
 
     /// Waits to admit a response that takes no memory of its own until it is encoded. The caller must hold the result
     /// until then.
-    pub async fn admit(&self, bytes: usize) -> Option<Permit> {
+    pub(crate) async fn admit(&self, bytes: usize) -> Option<Permit> {
         let mut first = None;
         while !self.admit_repeatable(bytes) {
             drop(first);
@@ -486,6 +487,7 @@ impl ReplyCharge {
         self.is_last.get()
     }
 
+    #[cfg(test)]
     pub(crate) fn is_core_over(&self) -> bool {
         self.connection.core.is_over()
     }

@@ -88,7 +88,7 @@ impl Admission {
         self.overflowed_at.take_if(|at| !is_recent(at));
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.count >= self.count_max
     }
 
@@ -121,7 +121,7 @@ impl Admission {
         self.was_exceeded && self.is_full() && !self.is_exhausted
     }
 
-    pub fn evicted(&mut self, count: usize, remaining: usize, is_exhausted: bool) {
+    pub(crate) fn evicted(&mut self, count: usize, remaining: usize, is_exhausted: bool) {
         self.evicted_count += count as u64;
         (self.count, self.is_exhausted) = (remaining, is_exhausted);
     }
@@ -159,7 +159,7 @@ impl Admission {
 
     /// Whether to keep the state that a transaction marker created for an unknown producer. Markers are never refused.
     /// Their state, which only duplicates the coordinator's fencing, may exceed the budget by a quarter.
-    pub fn admit_marker(&mut self) -> bool {
+    pub(crate) fn admit_marker(&mut self) -> bool {
         let is_within_budget = self.count < self.count_max + self.count_max / 4;
         self.count += usize::from(is_within_budget);
         is_within_budget

@@ -50,7 +50,7 @@ impl Contacts {
         self.within(node, age, now).is_some()
     }
 
-    pub fn is_silent(&self, node: NodeId, now: Duration) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId, now: Duration) -> bool {
         self.within(node, self.silence_max(), now)
             .is_none_or(|it| it.last < it.since + RESUMPTION && !flaw!(OldPingsCount))
     }

@@ -24,7 +24,7 @@ pub struct EpochEnd {
 }
 
 impl EpochEnd {
-    pub const UNKNOWN: Self = Self {
+    pub(crate) const UNKNOWN: Self = Self {
         epoch: LeaderEpoch::UNKNOWN,
         end_offset: Offset::UNKNOWN,
     };
@@ -114,7 +114,7 @@ impl LeaderEpochs {
 
     /// Records a batch that recovery found. The existing entries may be ahead of the scan, or left over from a lost
     /// tail.
-    pub fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
+    pub(crate) fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
         let is_before_all = self
             .0
             .first()

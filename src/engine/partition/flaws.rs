@@ -86,7 +86,7 @@ thread_local! {
 }
 
 impl Flaw {
-    pub fn is_active(self) -> bool {
+    pub(crate) fn is_active(self) -> bool {
         ACTIVE.get() & (1 << self as u32) != 0
     }
 

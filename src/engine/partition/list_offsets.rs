@@ -66,7 +66,7 @@ pub(crate) fn is_earliest(timestamp: i64) -> bool {
 /// # Errors
 /// Those of `check_leadership`; `UnsupportedTimestamp`; `OffsetNotAvailable` for "latest" just
 /// after an election.
-pub fn plan(
+pub(crate) fn plan(
     timestamp: i64,
     version: i16,
     claimed_epoch: LeaderEpoch,
@@ -145,7 +145,7 @@ fn check_version(timestamp: i64, version: i16) -> Result<(), PartitionError> {
 ///
 /// # Errors
 /// `OffsetNotAvailable` when nothing visible was found just after an election.
-pub fn confine(
+pub(crate) fn confine(
     found: Option<ListedOffset>,
     below: Offset,
     isolation: Isolation,

@@ -46,6 +46,6 @@ pub use error::{Busy, StorageError};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};
+pub(crate) use replica::PartitionSetup;
 pub use replica::{Cost, Partition, PartitionParts, PartitionRead, Produced, ReadInfo};
-pub(crate) use replica::{PartitionSetup};
 pub use state::PartitionState;

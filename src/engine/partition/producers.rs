@@ -79,7 +79,7 @@ pub struct RememberedBatch {
 }
 
 impl RememberedBatch {
-    pub fn first_sequence(&self) -> i32 {
+    pub(crate) fn first_sequence(&self) -> i32 {
         sequence_before(self.last_sequence, self.offset_delta)
     }
 
@@ -235,7 +235,7 @@ impl ProducerStates {
         self.producers.contains_key(&producer_id)
     }
 
-    pub fn forget(&mut self, producer_id: ProducerId) {
+    pub(crate) fn forget(&mut self, producer_id: ProducerId) {
         if let Some(producer) = self.producers.remove(&producer_id) {
             self.recovered
                 .remove(&(producer.written_below, producer_id));
@@ -258,7 +258,7 @@ impl ProducerStates {
     }
 
     /// Returns all producers, ordered by id.
-    pub fn active(&self) -> Vec<ActiveProducer> {
+    pub(crate) fn active(&self) -> Vec<ActiveProducer> {
         let active = self.producers.iter().map(|(id, producer)| ActiveProducer {
             id: *id,
             epoch: producer.epoch,
@@ -270,7 +270,7 @@ impl ProducerStates {
         active.collect()
     }
 
-    pub fn transactions(&self) -> &Transactions {
+    pub(crate) fn transactions(&self) -> &Transactions {
         &self.transactions
     }
 
@@ -456,7 +456,7 @@ impl ProducerStates {
 
     /// Records a stored batch without validating it, and returns whether it begins a transaction. Ignores batches that
     /// the state already covers, and batches without a producer id.
-    pub fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
+    pub(crate) fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let covered = self
             .producers
             .get(&batch.producer_id)

@@ -86,7 +86,7 @@ where
     }
 
     /// Takes over the damaged copies of earlier runs.
-    pub async fn resume(&self) {
+    pub(crate) async fn resume(&self) {
         match self.logs.damaged_copies().await {
             Ok(copies) => {
                 let copies = copies.into_iter().map(|(key, copy)| (key, Some(copy)));
@@ -100,7 +100,7 @@ where
 
     /// Abandons all replicas, because their disk has failed. Returns them with their folder names. The caller must
     /// report them as offline from now on.
-    pub fn fail(&self, reason: &str) -> Vec<(PartitionKey, String)> {
+    pub(crate) fn fail(&self, reason: &str) -> Vec<(PartitionKey, String)> {
         self.copies.borrow_mut().clear();
         let give_up = |(key, slot): (_, Slot<Rc<Partition<D>>>)| match slot {
             Slot::Online(replica) => {
@@ -131,7 +131,7 @@ where
     }
 
     /// Adds the offline, damaged and leaderless replicas, and whether the disk is full.
-    pub fn report(&self, report: &mut ReplicaReport, now: Duration) {
+    pub(crate) fn report(&self, report: &mut ReplicaReport, now: Duration) {
         let storage = self.logs.storage();
         let mut is_full = storage.is_full();
         for (key, slot) in self.unhealthy() {

@@ -281,7 +281,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Applies a changed topic configuration.
-    pub fn set_config(&self, config: TopicConfig) {
+    pub(crate) fn set_config(&self, config: TopicConfig) {
         let former = self.log.config();
         self.log.set_config(log_config(&config, former));
         *self.config.borrow_mut() = config;
@@ -556,7 +556,7 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// The offset is above the high watermark.
-    pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
+    pub(crate) fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         let start = self.state.borrow_mut().move_log_start(before)?;
         self.log.advance_log_start(start);
         self.replication.changed.mark();
@@ -666,7 +666,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// The delay before the files of obsolete segments are deleted.
-    pub fn file_delete_delay_ms(&self) -> u64 {
+    pub(crate) fn file_delete_delay_ms(&self) -> u64 {
         self.config.borrow().file_delete_delay_ms
     }
 
@@ -674,7 +674,7 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// The disk has failed.
-    pub async fn remove_old_segments(&self, below: Offset) -> std::io::Result<usize> {
+    pub(crate) async fn remove_old_segments(&self, below: Offset) -> std::io::Result<usize> {
         let removed = self.log.remove_old_segments(below).await?;
         self.replication.changed.mark();
         // Aborts are dropped no sooner, or a snapshot could lack the aborts of records that a crash brings back.

@@ -153,11 +153,11 @@ impl PartitionState {
         self.assignment.leader_epoch
     }
 
-    pub fn assignment(&self) -> &Assignment {
+    pub(crate) fn assignment(&self) -> &Assignment {
         &self.assignment
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.assignment.leader == Some(self.node)
     }
 
@@ -170,14 +170,14 @@ impl PartitionState {
     }
 
     /// The log start that clients see. Records below the local one are in the object store.
-    pub fn earliest_offset(&self) -> Offset {
+    pub(crate) fn earliest_offset(&self) -> Offset {
         match &self.tier {
             Some(tier) if self.log_start <= tier.end.offset => tier.start,
             _ => self.log_start,
         }
     }
 
-    pub fn tier(&self) -> Option<TierState> {
+    pub(crate) fn tier(&self) -> Option<TierState> {
         self.tier.as_deref().copied()
     }
 
@@ -189,20 +189,20 @@ impl PartitionState {
         self.epoch_start
     }
 
-    pub fn min_in_sync(&self) -> usize {
+    pub(crate) fn min_in_sync(&self) -> usize {
         self.min_in_sync
     }
 
     /// The end of the contiguous prefix that is on stable media here.
-    pub fn durable(&self) -> Offset {
+    pub(crate) fn durable(&self) -> Offset {
         self.durable
     }
 
-    pub fn log_end(&self) -> Offset {
+    pub(crate) fn log_end(&self) -> Offset {
         self.log_end
     }
 
-    pub fn high_watermark(&self) -> Offset {
+    pub(crate) fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
@@ -222,7 +222,7 @@ impl PartitionState {
     // --- events ------------------------------------------------------------------------------
 
     /// Records were appended up to `log_end`; not durable yet.
-    pub fn appended(&mut self, log_end: Offset) {
+    pub(crate) fn appended(&mut self, log_end: Offset) {
         assert!(log_end >= self.log_end, "an append moved the log end back");
         self.log_end = log_end;
         self.assert_invariants();
@@ -230,7 +230,7 @@ impl PartitionState {
 
     /// The log was truncated or reset, and is flushed. Its records below `kept_below` are unchanged, and `open` has the
     /// first offsets of the transactions without a marker in it.
-    pub fn truncated(
+    pub(crate) fn truncated(
         &mut self,
         log: LogRange,
         kept_below: Offset,
@@ -309,7 +309,10 @@ impl PartitionState {
     ///
     /// # Errors
     /// `OffsetOutOfRange` above the high watermark or below zero.
-    pub(crate) fn move_log_start(&mut self, offset: Option<Offset>) -> Result<Offset, PartitionError> {
+    pub(crate) fn move_log_start(
+        &mut self,
+        offset: Option<Offset>,
+    ) -> Result<Offset, PartitionError> {
         self.log_start = self.log_start.max(self.check_log_start(offset)?);
         self.assert_invariants();
         Ok(self.log_start)
@@ -330,7 +333,11 @@ impl PartitionState {
 
     /// Applies a change of leader, epoch, replicas or ISR. Ignores an epoch older than the current one. Returns the new
     /// high watermark, if it moved: a smaller ISR may raise it.
-    pub(crate) fn reassigned(&mut self, assignment: Assignment, now: TimestampMs) -> Option<Offset> {
+    pub(crate) fn reassigned(
+        &mut self,
+        assignment: Assignment,
+        now: TimestampMs,
+    ) -> Option<Offset> {
         if assignment.leader_epoch < self.assignment.leader_epoch {
             return None;
         }
@@ -445,7 +452,7 @@ impl PartitionState {
     ///
     /// # Errors
     /// Those of `check_leader_epoch`, and `NotLeader`.
-    pub fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
+    pub(crate) fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         self.check_leader_epoch(claimed)?;
         if self.is_leader() {
             Ok(())
@@ -493,7 +500,7 @@ impl PartitionState {
     }
 
     /// The offset after the last one that may be seen.
-    pub fn visible_end(&self, isolation: Isolation) -> Offset {
+    pub(crate) fn visible_end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::HighWatermark => self.high_watermark,
             Isolation::Committed => self.last_stable_offset(),

@@ -28,7 +28,7 @@ impl Transactions {
         self.aborted.iter()
     }
 
-    pub fn begin(&mut self, first_offset: Offset) {
+    pub(crate) fn begin(&mut self, first_offset: Offset) {
         self.open.insert(first_offset);
     }
 

@@ -62,7 +62,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs the background work until the task is dropped.
-    pub async fn run_maintenance(self, config: Arc<BrokerConfig>) {
+    pub(crate) async fn run_maintenance(self, config: Arc<BrokerConfig>) {
         let expiry_interval_ms = config.producer_id_expiration_check_interval_ms;
         let interval_ms = config.checkpoint_interval_ms;
         let stores =
@@ -103,7 +103,7 @@ impl<R: Runtime> ReplicaManager<R> {
         metrics.set_commit_log(usage);
     }
 
-    pub fn expire_producers(&self, now: TimestampMs) {
+    pub(crate) fn expire_producers(&self, now: TimestampMs) {
         let expiration_ms = self.config().producer_id_expiration_ms;
         let expired: usize = self
             .online()

@@ -204,7 +204,7 @@ impl<R: Runtime> ReplicaManager<R> {
         Arc::clone(&self.0.config.borrow())
     }
 
-    pub fn topic_name(&self, key: PartitionKey) -> Option<Arc<str>> {
+    pub(crate) fn topic_name(&self, key: PartitionKey) -> Option<Arc<str>> {
         let image = self.0.image.borrow();
         Some(Arc::clone(&image.topic_by_id(key.topic_id)?.name))
     }
@@ -258,7 +258,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.0.hooks.topic_config(&self.0.config.borrow(), topic)
     }
 
-    pub fn log_dirs(&self) -> &Arc<LogDirs> {
+    pub(crate) fn log_dirs(&self) -> &Arc<LogDirs> {
         &self.0.dirs
     }
 

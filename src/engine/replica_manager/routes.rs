@@ -57,14 +57,14 @@ impl Routes {
     }
 
     /// Returns the partition's initial owner.
-    pub fn home_of(&self, key: PartitionKey) -> ShardId {
+    pub(crate) fn home_of(&self, key: PartitionKey) -> ShardId {
         match &*self.homes.borrow() {
             None => placement::shard_of(key.topic_id, key.partition, self.shard_count),
             Some(homes) => homes.home_of(key),
         }
     }
 
-    pub fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
+    pub(crate) fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
         match &*self.homes.borrow() {
             None => Some(DirIndex(0)),
             Some(homes) => homes.dir_of(key),
@@ -133,7 +133,7 @@ impl Routes {
     }
 
     /// Returns the number of holds so far. A call that failed while this count grew may have reached a former owner.
-    pub fn holds(&self) -> u64 {
+    pub(crate) fn holds(&self) -> u64 {
         self.holds.get()
     }
 
@@ -158,7 +158,7 @@ impl Routes {
     }
 
     /// Removes the route of a deleted partition.
-    pub fn forget(&self, key: PartitionKey) {
+    pub(crate) fn forget(&self, key: PartitionKey) {
         self.moved.borrow_mut().remove(&key);
     }
 }

@@ -163,7 +163,7 @@ impl<R: Runtime> Store<R> {
     }
 
     /// Starts the flushes that were postponed, retries the writes that had no space, and frees unused memory.
-    pub fn tick(&self, now: TimestampMs) {
+    pub(crate) fn tick(&self, now: TimestampMs) {
         self.logs.tick(now);
         self.storage.tail.pool().trim();
     }

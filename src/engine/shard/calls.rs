@@ -302,7 +302,7 @@ impl Shard {
 }
 
 /// Undoes [`Shard::split_by_owner`] for the replies of each shard.
-pub fn merge<T>(
+pub(crate) fn merge<T>(
     owners: &[ShardId],
     mut replies: Vec<std::vec::IntoIter<T>>,
     missing: fn() -> T,
@@ -312,7 +312,7 @@ pub fn merge<T>(
 }
 
 /// Runs the call for all items, and retries those that failed while a partition was moving between cores.
-pub async fn retry_after_moves<Item, Answer, E>(
+pub(crate) async fn retry_after_moves<Item, Answer, E>(
     shard: &Shard,
     items: impl Fn() -> Vec<Item>,
     ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, E>>,

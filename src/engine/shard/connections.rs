@@ -174,7 +174,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         self.shard.metrics().connection_closed();
     }
 
-    pub fn close_all(&self) {
+    pub(crate) fn close_all(&self) {
         for connection in self.open.borrow().values() {
             connection.socket.shutdown();
         }
@@ -201,7 +201,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     }
 
     /// Closes connections that have been idle for `idle_max`.
-    pub async fn close_idle(self: Rc<Self>, idle_max: Duration) {
+    pub(crate) async fn close_idle(self: Rc<Self>, idle_max: Duration) {
         const CHECKS: u32 = 10;
         const PAUSE_MIN: Duration = Duration::from_millis(10);
         loop {

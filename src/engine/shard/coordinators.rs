@@ -11,7 +11,7 @@ pub(crate) mod verification;
 pub(crate) mod watermarks;
 
 pub use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
-pub(crate) use crate::replica_manager::coordinators::{partition_of_group};
+pub(crate) use crate::replica_manager::coordinators::partition_of_group;
 pub use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 pub(super) use lag::publish_lag;
 pub(super) use rewinds::{ReadLeaderStarts, run_rewinds};

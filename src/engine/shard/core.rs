@@ -166,7 +166,7 @@ impl Shard {
         &self.peers
     }
 
-    pub fn security(&self) -> &Arc<NodeSecurity> {
+    pub(crate) fn security(&self) -> &Arc<NodeSecurity> {
         &self.security
     }
 
@@ -212,11 +212,11 @@ impl Shard {
         self.router.shard_count()
     }
 
-    pub fn router(&self) -> &Router {
+    pub(crate) fn router(&self) -> &Router {
         &self.router
     }
 
-    pub fn metrics(&self) -> &ShardMetrics {
+    pub(crate) fn metrics(&self) -> &ShardMetrics {
         &self.metrics
     }
 
@@ -247,7 +247,7 @@ impl Shard {
     }
 
     /// Returns the memory accounting for this core's unsent replies.
-    pub fn unsent(&self) -> &Rc<CoreUnsent> {
+    pub(crate) fn unsent(&self) -> &Rc<CoreUnsent> {
         &self.unsent
     }
 
@@ -270,7 +270,7 @@ impl Shard {
         self.recent_changes.borrow()
     }
 
-    pub fn owner_of(&self, key: PartitionKey) -> ShardId {
+    pub(crate) fn owner_of(&self, key: PartitionKey) -> ShardId {
         self.router.routes().owner_of(key)
     }
 
@@ -328,7 +328,7 @@ impl Shard {
 
     /// Sends the request to its group's coordinator. Resolves when it has been sent, in request order. The returned
     /// future resolves with the reply, which may take a whole rebalance.
-    pub async fn coordinate(&self, request: Request) -> impl Future<Output = Reply> + use<> {
+    pub(crate) async fn coordinate(&self, request: Request) -> impl Future<Output = Reply> + use<> {
         self.coordinate_by(GroupCoordinators::take, request).await
     }
 
@@ -390,7 +390,7 @@ impl Shard {
 
     /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a
     /// retriable error, and may still be written.
-    pub async fn commit_offsets(&self, request: Request) -> Reply {
+    pub(crate) async fn commit_offsets(&self, request: Request) -> Reply {
         self.commit_offsets_by(GroupCoordinators::take, request)
             .await
     }

@@ -71,7 +71,7 @@ impl Address {
     }
 
     /// Returns the number of queued messages, for the metrics.
-    pub fn depth(&self) -> usize {
+    pub(crate) fn depth(&self) -> usize {
         self.requests.len() + self.answers.len() + self.jobs.len()
     }
 }
@@ -84,7 +84,7 @@ pub struct Inbox {
 }
 
 /// Makes the channels of `shard_count` shards.
-pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
+pub(crate) fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
     const CONTROL_MESSAGES_MAX: usize = 64;
     (0..shard_count)
         .map(|_| {
@@ -138,7 +138,7 @@ impl Router {
         self.shard
     }
 
-    pub fn routes(&self) -> &Rc<Routes> {
+    pub(crate) fn routes(&self) -> &Rc<Routes> {
         &self.routes
     }
 
@@ -161,7 +161,7 @@ impl Router {
     }
 
     /// Delivers a coordinator's reply to its caller. Each caller gets one reply.
-    pub fn deliver(&self, to: Caller, reply: Reply) {
+    pub(crate) fn deliver(&self, to: Caller, reply: Reply) {
         if to.shard == self.shard {
             self.fulfil(to.id, reply);
         } else {

@@ -95,7 +95,6 @@ impl Shards {
             let settings = ExecutorSettings {
                 name: format!("shard-{shard}"),
                 core: *core,
-                first_file: None,
                 poll: setup.config.of_core(metrics.core()).poll,
                 on_heartbeat: Some(Box::new(move |beat: Beat| {
                     beating.set_tasks(executor::started_tasks());

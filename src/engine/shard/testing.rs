@@ -26,7 +26,7 @@ use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::backlog::BacklogSetup;
 
-pub const TOPIC: &str = "orders";
+pub(crate) const TOPIC: &str = "orders";
 const INCARNATION: Incarnation = Incarnation(1);
 
 pub struct Leader {
@@ -36,7 +36,7 @@ pub struct Leader {
     pub partition: Rc<Partition<ShardDisk>>,
 }
 
-pub fn with_leader(test: impl AsyncFnOnce(Leader) + Send + 'static) {
+pub(crate) fn with_leader(test: impl AsyncFnOnce(Leader) + Send + 'static) {
     let directory = tempfile::tempdir().unwrap();
     let overrides = Overrides {
         data_dir: Some(directory.path().to_owned()),
@@ -129,7 +129,7 @@ pub fn registered(node: NodeId, listener: &str, fenced: bool) -> [MetadataEntry;
 }
 
 /// One record for each value.
-pub fn batch_of(mut builder: BatchBuilder, values: &[&[u8]], codec: Compression) -> Bytes {
+pub(crate) fn batch_of(mut builder: BatchBuilder, values: &[&[u8]], codec: Compression) -> Bytes {
     for value in values {
         builder.push(NOW, None, Some(value), &[]);
     }

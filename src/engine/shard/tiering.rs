@@ -55,7 +55,7 @@ pub struct ShardHost {
 }
 
 impl ShardHost {
-    pub fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
+    pub(crate) fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
         let config = shard.replicas().config();
         let tuning = config.tier;
         let settings = TieringSettings {

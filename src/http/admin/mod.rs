@@ -33,6 +33,6 @@ pub(crate) use error::ApiError;
 pub(crate) use guard::is_local;
 pub(crate) use listener::{HttpListener, Peer};
 pub(crate) use negotiation::{Negotiation, negotiate};
-pub use origin::{known_hosts};
+pub use origin::known_hosts;
 pub(crate) use origin::{check_host, check_origin};
 pub use server::{AdminError, serve_until, serve_with};

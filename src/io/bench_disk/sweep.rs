@@ -133,7 +133,7 @@ impl Shape {
 }
 
 impl Trial {
-    pub fn bytes_per_second(&self) -> f64 {
+    pub(crate) fn bytes_per_second(&self) -> f64 {
         self.transfer.bytes_per_second()
     }
 

@@ -104,7 +104,7 @@ thread_local! {
 }
 
 /// Returns the number of task polls on this thread's executor.
-pub fn task_runs() -> u64 {
+pub(crate) fn task_runs() -> u64 {
     let running = RUNNING.get();
     running.map_or(0, |running| running.runs.load(Ordering::Relaxed))
 }

@@ -25,7 +25,7 @@ pub(super) fn cores() -> Vec<usize> {
 }
 
 /// Runs `make` on an executor and returns its output.
-pub fn run<F, T>(make: impl FnOnce() -> F + Send + 'static) -> T
+pub(crate) fn run<F, T>(make: impl FnOnce() -> F + Send + 'static) -> T
 where
     F: Future<Output = T> + 'static,
     T: Send + 'static,

@@ -106,7 +106,7 @@ fn blocking_work_runs_beside_the_executor() {
 
 #[test]
 fn a_panic_shows_at_join_with_its_message() {
-    let error = spawn_pinned(settings("doomed", cores()[0]), || async {
+    let error = spawn(settings("doomed", cores()[0]), true, || async {
         panic!("the invariant broke");
     })
     .and_then(ExecutorHandle::<()>::join)
@@ -119,20 +119,10 @@ fn a_panic_shows_at_join_with_its_message() {
 
 #[test]
 fn a_core_that_does_not_exist_is_refused() {
-    let error = spawn_pinned(settings("nowhere", 4_000), || async {})
+    let error = spawn(settings("nowhere", 4_000), true, || async {})
         .and_then(ExecutorHandle::join)
         .expect_err("there is no core 4000");
     assert!(error.to_string().contains("core 4000"), "{error}");
-}
-
-#[test]
-fn a_first_file_without_direct_io_is_refused() {
-    let mut with_file = settings("first", cores()[0]);
-    with_file.first_file = Some("/proc/version".into());
-    let error = spawn_pinned(with_file, || async {})
-        .and_then(ExecutorHandle::join)
-        .expect_err("procfs has no direct I/O");
-    assert!(error.to_string().contains("O_DIRECT"), "{error}");
 }
 
 #[test]
@@ -152,7 +142,7 @@ fn an_executor_that_polls_longer_uses_more_processor() {
     let used = |poll: Duration| {
         let mut polling = settings("polling", cores()[0]);
         polling.poll = poll;
-        spawn_pinned(polling, || async {
+        spawn(polling, true, || async {
             let before = thread_cpu_time();
             for _ in 0..100 {
                 yield_to_ring().await;
@@ -175,7 +165,7 @@ fn the_heartbeat_reports_how_late_it_fires() {
     reporting.on_heartbeat = Some(Box::new(move |beat| {
         let _ = sender.send(beat);
     }));
-    spawn_pinned(reporting, move || async move {
+    spawn(reporting, true, move || async move {
         wait_until("a heartbeat", || receiver.try_recv().is_ok()).await;
         thread::sleep(Duration::from_millis(300)); // a task that blocks its core
         wait_until("a late heartbeat", || {
@@ -203,7 +193,7 @@ fn a_task_that_stalls_its_executor_is_named_while_it_does_and_after() {
         let _ = report.send(());
         let _ = stalls.send(stall);
     }));
-    spawn_pinned(watched, move || async move {
+    spawn(watched, true, move || async move {
         spawn_local(wait_for_the_report(reported)).await;
         // The watchdog's next check may be late, and find the executor in another task.
         while reports.recv().expect("the executor is watched").is_over {}

@@ -22,7 +22,7 @@ pub struct Scheduled {
 }
 
 impl ThreadTimes {
-    pub fn of_this_thread() -> Self {
+    pub(crate) fn of_this_thread() -> Self {
         Self(File::open("/proc/thread-self/schedstat").ok())
     }
 
@@ -97,7 +97,7 @@ impl TimeAccount {
         self.active += active;
     }
 
-    pub fn is_due(&self, is_idle: bool) -> bool {
+    pub(crate) fn is_due(&self, is_idle: bool) -> bool {
         self.last.at.elapsed() >= if is_idle { IDLE_PART_MIN } else { PART_MIN }
     }
 
@@ -117,7 +117,7 @@ impl TimeAccount {
     }
 
     /// Up to the last [update](Self::update).
-    pub fn total(&self) -> CoreTime {
+    pub(crate) fn total(&self) -> CoreTime {
         self.total
     }
 }

@@ -197,11 +197,11 @@ impl WatchdogHandle {
         Self(beats)
     }
 
-    pub fn beat(&self) {
+    pub(crate) fn beat(&self) {
         self.0.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn set_dormant(&self, is_dormant: bool) {
+    pub(crate) fn set_dormant(&self, is_dormant: bool) {
         self.0.is_dormant.store(is_dormant, Ordering::Relaxed);
     }
 }

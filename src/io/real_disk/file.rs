@@ -125,11 +125,6 @@ impl RealFile {
     }
 }
 
-/// Fails unless the file exists and can be read directly. Blocks.
-pub(crate) fn check_direct_io(path: &Path) -> io::Result<()> {
-    bypass_page_cache(std::fs::File::open(path)?.as_fd())
-}
-
 fn bypass_page_cache(descriptor: BorrowedFd<'_>) -> io::Result<()> {
     // Before Linux 6.6 tmpfs rejects the flag. That is harmless, because tmpfs has no device behind its cache.
     let is_tmpfs =

@@ -9,14 +9,6 @@ use crate::disk::DiskFile;
 use crate::executor::testing::{on_an_executor, run, wait_until};
 
 #[test]
-fn a_probe_file_without_direct_io_is_refused() {
-    on_an_executor(|_| async move {
-        let error = RealDisk::new("/proc/version".as_ref()).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
-    });
-}
-
-#[test]
 fn listing_the_files_of_a_directory_leaves_its_access_time() {
     on_an_executor(|dir| async move {
         let dir = dir.join("partition");
@@ -45,7 +37,7 @@ fn blocking_work_is_repeated_after_a_shortage() {
 #[test]
 fn unaligned_reads_bring_exactly_the_bytes_asked_for_and_fewer_at_the_end() {
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let file = disk.open(&dir.join("a"), OpenMode::Create).await.unwrap();
         let mut buffer = file.allocate(8192);
         for (index, byte) in buffer.iter_mut().enumerate() {
@@ -75,7 +67,7 @@ fn unaligned_reads_bring_exactly_the_bytes_asked_for_and_fewer_at_the_end() {
 #[test]
 fn cached_and_direct_writes_of_a_block_replace_each_other() {
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let file = disk.open(&dir.join("a"), OpenMode::Create).await.unwrap();
         file.preallocate(1 << 16).await.unwrap();
         let pool = crate::blocks::BlockPool::new(1 << 20);
@@ -93,7 +85,7 @@ fn cached_and_direct_writes_of_a_block_replace_each_other() {
 #[test]
 fn a_shared_file_is_read_by_another_executor() {
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let file = disk
             .open(&dir.join("probe"), OpenMode::Existing)
             .await
@@ -115,7 +107,7 @@ fn a_shared_file_is_read_by_another_executor() {
 #[test]
 fn writing_a_file_again_leaves_no_former_bytes() {
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let path = dir.join("small");
         disk.write_file(&path, b"a longer text").await.unwrap();
         disk.write_file(&path, b"short").await.unwrap();
@@ -139,7 +131,7 @@ fn removed_descriptors(dir: &Path) -> usize {
 fn a_removed_file_keeps_its_bytes_while_it_has_a_reader() {
     const LEN: usize = 12 << 20;
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let path = dir.join("large.log");
         std::fs::write(&path, vec![7; LEN]).unwrap();
         let reader = std::fs::File::open(&path).unwrap();
@@ -162,7 +154,7 @@ fn a_removed_file_keeps_its_bytes_while_it_has_a_reader() {
 fn a_removed_file_keeps_its_bytes_under_another_name() {
     const LEN: u64 = 12 << 20;
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let (path, copy) = (dir.join("large.log"), dir.join("copy"));
         std::fs::File::create(&path).unwrap().set_len(LEN).unwrap();
         std::fs::hard_link(&path, &copy).unwrap();
@@ -175,7 +167,7 @@ fn a_removed_file_keeps_its_bytes_under_another_name() {
 #[test]
 fn a_folder_with_more_large_files_than_the_queue_holds_is_removed() {
     on_an_executor(|dir| async move {
-        let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+        let disk = RealDisk::default();
         let folder = dir.join("folder");
         std::fs::create_dir_all(folder.join("below")).unwrap();
         for number in 0..100 {

@@ -63,24 +63,24 @@ impl CrossThreadWaker {
     }
 
     /// How often another thread has ended the driver's sleep.
-    pub fn wakeups(&self) -> u64 {
+    pub(crate) fn wakeups(&self) -> u64 {
         self.lock().wakeups
     }
 
     /// Moves the queued wakers to `wakers`. The driver counts as awake from now on.
-    pub fn take_woken(&self, wakers: &mut Vec<Waker>) {
+    pub(crate) fn take_woken(&self, wakers: &mut Vec<Waker>) {
         let mut shared = self.lock();
         shared.driver = Some(Driver::Awake);
         wakers.append(&mut shared.woken);
     }
 
     /// Whether the driver may wait in the ring. If so, the next wake-up signals the eventfd.
-    pub fn may_wait_in_ring(&self) -> bool {
+    pub(crate) fn may_wait_in_ring(&self) -> bool {
         self.may_sleep(Driver::InRing)
     }
 
     /// Resolves when a waker is queued. For a driver that sleeps in the runtime.
-    pub async fn notified(&self) {
+    pub(crate) async fn notified(&self) {
         poll_fn(
             |context| match self.may_sleep(Driver::InRuntime(context.waker().clone())) {
                 true => Poll::Pending,
@@ -91,7 +91,7 @@ impl CrossThreadWaker {
     }
 
     /// Wakes the queued tasks, and leaves later wakeups to the runtime. The driver calls this last.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut shared = self.lock();
         shared.driver = None;
         let woken = std::mem::take(&mut shared.woken);
@@ -108,7 +108,7 @@ impl CrossThreadWaker {
         is_empty
     }
 
-    pub fn ring(&self, task: &Waker) {
+    pub(crate) fn ring(&self, task: &Waker) {
         let mut shared = self.lock();
         let driver = shared.driver.take();
         if let Some(driver) = &driver {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::executor::testing::{TEST_TIMEOUT, wait_until};
-use crate::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn_local, spawn_pinned};
+use crate::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn, spawn_local};
 use crate::pipe::open_pipes;
 use crate::real_disk::{RealDisk, RealFile};
 use crate::socket::BoundListener;
@@ -29,18 +29,16 @@ where
 {
     let dir = crate::test_dir();
     let path = dir.path().to_owned();
-    std::fs::write(path.join("first"), [1; 4096]).expect("the directory is writable");
     let core = core_affinity::get_core_ids().expect("the affinity mask is readable")[0].id;
     let settings = ExecutorSettings {
         name: "splice".to_owned(),
         core,
-        first_file: Some(path.join("first")),
         ..ExecutorSettings::default()
     };
     let address = crate::socket::probe_address("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = BoundListener::bind(address).unwrap();
     let peer = std::thread::spawn(move || peer(TcpStream::connect(address).unwrap()));
-    let served = spawn_pinned(settings, move || async move {
+    let served = spawn(settings, true, move || async move {
         let socket = Rc::new(listener.into_listener().unwrap().accept().await.unwrap());
         serve(socket, path).await
     })
@@ -286,7 +284,7 @@ fn bytes_written_directly_into_a_cached_block_are_what_the_next_splice_sends() {
     let expected = contents.clone();
     let ((), received) = with_peer(
         move |socket, dir| async move {
-            let disk = RealDisk::probed_elsewhere();
+            let disk = RealDisk::default();
             let path = dir.join("segment");
             let file = disk.open(&path, OpenMode::Create).await.unwrap();
             file.preallocate(1 << 20).await.unwrap();

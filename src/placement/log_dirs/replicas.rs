@@ -91,7 +91,7 @@ impl ReplicaDirs {
     }
 
     /// Applies the result of [`Self::changes_since`].
-    pub fn apply(&mut self, changes: Rows) {
+    pub(crate) fn apply(&mut self, changes: Rows) {
         for (topic, row) in changes {
             self.remove_topic(topic);
             row.iter().flatten().for_each(|dir| self.totals.add(*dir));

@@ -72,7 +72,7 @@ impl Schema {
             .transpose()
     }
 
-    pub fn record_names(&self) -> Vec<String> {
+    pub(crate) fn record_names(&self) -> Vec<String> {
         vec![self.types.list[self.types.root.0].full_name().to_owned()]
     }
 
@@ -94,7 +94,7 @@ impl Schema {
         encode::encode(&self.types, json, notation)
     }
 
-    pub fn has_logical_types(&self) -> bool {
+    pub(crate) fn has_logical_types(&self) -> bool {
         self.types.has_logical_types
     }
 }

@@ -65,7 +65,7 @@ impl Schema {
         Ok(None)
     }
 
-    pub fn record_names(&self) -> Vec<String> {
+    pub(crate) fn record_names(&self) -> Vec<String> {
         Vec::from_iter(
             self.json
                 .get("title")

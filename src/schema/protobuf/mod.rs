@@ -99,7 +99,7 @@ impl Schema {
     }
 
     /// Includes nested messages.
-    pub fn record_names(&self) -> Vec<String> {
+    pub(crate) fn record_names(&self) -> Vec<String> {
         let (Ok(types), Ok(messages)) = (self.types(), self.top_messages()) else {
             return Vec::new();
         };
@@ -122,7 +122,7 @@ impl Schema {
         compare::incompatibilities(self.types()?, writer.types()?, sides, steps)
     }
 
-    pub fn decode_record(
+    pub(crate) fn decode_record(
         &self,
         payload: &[u8],
         message: Option<&str>,

@@ -160,7 +160,7 @@ impl Writer {
         self.0.len()
     }
 
-    pub fn close(&mut self, start: usize) {
+    pub(crate) fn close(&mut self, start: usize) {
         let mut length = Self::default();
         length.varint((self.0.len() - start) as u64);
         self.0.splice(start..start, length.0);

@@ -22,7 +22,7 @@ pub struct Authorizer {
 
 impl Authorizer {
     /// `None` where `authorizer.class.name` is not set.
-    pub fn from_settings(settings: &BrokerSettings) -> Result<Option<Self>, SecurityError> {
+    pub(crate) fn from_settings(settings: &BrokerSettings) -> Result<Option<Self>, SecurityError> {
         let text = |key| match settings.value(key) {
             Some(Value::Text(text)) => text,
             _ => String::new(),

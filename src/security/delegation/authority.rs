@@ -36,7 +36,7 @@ struct Current {
 
 impl TokenAuthority {
     /// `None` without a secret.
-    pub fn from_settings(settings: &BrokerSettings) -> Option<Self> {
+    pub(crate) fn from_settings(settings: &BrokerSettings) -> Option<Self> {
         let entries = SecuritySettings::of_client(settings.static_entries.clone());
         let secret = entries.get(SECRET_KEY)?;
         let integer = |name: &str| settings.value(name)?.as_integer();

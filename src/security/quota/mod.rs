@@ -107,7 +107,7 @@ impl QuotaSet {
     }
 
     /// Returns whether anything has changed.
-    pub fn edit(&mut self, entity: &QuotaEntity, edits: &QuotaEdits) -> bool {
+    pub(crate) fn edit(&mut self, entity: &QuotaEntity, edits: &QuotaEdits) -> bool {
         let before = self.get(entity).cloned().unwrap_or_default();
         let mut values = before.clone();
         for (key, value) in edits {

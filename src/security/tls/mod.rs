@@ -133,7 +133,7 @@ impl ServerTls {
 
     /// The principal of a finished handshake, such as `User:CN=app`; [`ANONYMOUS`] without a
     /// certificate. The error says that no mapping rule applies.
-    pub fn principal(&self, connection: &CommonState) -> Result<String, String> {
+    pub(crate) fn principal(&self, connection: &CommonState) -> Result<String, String> {
         // A certificate proves nothing until the client has signed the handshake with its key.
         if connection.is_handshaking() {
             return Err("the TLS handshake is not finished".to_owned());

@@ -145,7 +145,7 @@ impl<D: Disk> CoreBacklog<D> {
     }
 
     /// `written_bytes` is what the writers of the core's logs have written since startup.
-    pub fn tick(&self, now: TimestampMs, is_overloaded: bool, written_bytes: u64) {
+    pub(crate) fn tick(&self, now: TimestampMs, is_overloaded: bool, written_bytes: u64) {
         let (Some(node), Some((setup, _))) = (self.node(), self.setup.get()) else {
             return;
         };
@@ -176,7 +176,7 @@ impl<D: Disk> CoreBacklog<D> {
     }
 
     /// Whether large appends or fetches keep the disk busy. The I/O scheduler does not see that load.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.get()
     }
 

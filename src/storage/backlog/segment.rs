@@ -83,7 +83,7 @@ impl SegmentBacklog {
         }
     }
 
-    pub fn has_marker(&self) -> bool {
+    pub(crate) fn has_marker(&self) -> bool {
         self.marker.get() != Marker::Absent
     }
 
@@ -98,7 +98,7 @@ impl SegmentBacklog {
         spans.iter().map(|it| u64::from(it.end - it.start)).sum()
     }
 
-    pub fn add_run(&self, node: &Backlog, file: &Arc<BacklogFile>, run: Range<u32>) {
+    pub(crate) fn add_run(&self, node: &Backlog, file: &Arc<BacklogFile>, run: Range<u32>) {
         let mut spans = self.spans.borrow_mut();
         match spans.last_mut() {
             Some(last) if last.end == run.start && Arc::ptr_eq(&last.file, file) => {
@@ -235,7 +235,7 @@ impl<F: DiskFile> OpenFile<F> {
     }
 
     /// Without a backlog marker, no byte written so far will ever be in a run.
-    pub fn has_marker(&self) -> bool {
+    pub(crate) fn has_marker(&self) -> bool {
         self.backlog.has_marker()
     }
 
@@ -294,7 +294,7 @@ impl<F: DiskFile> OpenFile<F> {
 
     /// Returns the extents of a range. While responses are at their limit of open files, the bytes of further files are
     /// read into memory.
-    pub async fn extents(&self, range: Range<u64>) -> io::Result<Vec<Extent<F::Shared>>> {
+    pub(crate) async fn extents(&self, range: Range<u64>) -> io::Result<Vec<Extent<F::Shared>>> {
         let pieces = self.pieces(range.clone()).await?;
         let pieces = pieces.unwrap_or_else(|| Piece::in_segment(range).into_iter().collect());
         let mut extents = Vec::with_capacity(pieces.len());

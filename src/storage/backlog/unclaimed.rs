@@ -71,7 +71,7 @@ impl Backlog {
         spans.get(&id).cloned().unwrap_or_default()
     }
 
-    pub fn claim(&self, id: MarkerId) -> Vec<Span> {
+    pub(crate) fn claim(&self, id: MarkerId) -> Vec<Span> {
         self.state().unclaimed.spans.remove(&id).unwrap_or_default()
     }
 
@@ -99,7 +99,7 @@ impl Backlog {
         }
     }
 
-    pub fn awaited(&self) -> Vec<PartitionKey> {
+    pub(crate) fn awaited(&self) -> Vec<PartitionKey> {
         self.state().unclaimed.awaited.iter().copied().collect()
     }
 

@@ -29,7 +29,7 @@ use ringmain_protocol::wire::{Reader, WireError};
 #[cfg(test)]
 mod tests;
 
-pub const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 2;
 /// The format in which the header had no log id, and the generation served as the id. Still readable.
 const VERSION_WITHOUT_ID: u32 = 1;
 const FILE_MAGIC: &[u8; 4] = b"RMCL";

@@ -137,7 +137,7 @@ impl Group<'_> {
         self.entries.push_inline(place, batches)
     }
 
-    pub fn acknowledge(&mut self, member: Rc<dyn CommitMember>, ack: Ack) {
+    pub(crate) fn acknowledge(&mut self, member: Rc<dyn CommitMember>, ack: Ack) {
         self.completions.acks.push((member, ack));
     }
 
@@ -346,12 +346,13 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Records that a participating log has a new batch to log, for which a producer is waiting.
+    #[cfg(test)]
     pub(crate) fn note_arrival(&self) {
         self.state.borrow_mut().lane_mut(Lane::Commit).has_arrivals = true;
     }
 
     /// Queues a log that has entries to write. The log must not call this again until its `fill` has been called.
-    pub fn submit(self: &Rc<Self>, member: Rc<dyn CommitMember>) {
+    pub(crate) fn submit(self: &Rc<Self>, member: Rc<dyn CommitMember>) {
         self.submit_to(Lane::Commit, Some(member), 0);
     }
 
@@ -406,7 +407,7 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Whether commit groups are blocked until the disk has free space.
-    pub fn is_out_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         self.is_write_stuck() || (self.state.borrow().release_failed && self.is_out_of_capacity())
     }
 
@@ -451,7 +452,7 @@ impl<D: Disk> CommitLog<D> {
     ///
     /// # Errors
     /// The device failed. The next startup then reads the entries, and finds them already in the segments.
-    pub async fn close(&self, core_dir: &Path, header: FileHeader) -> io::Result<()> {
+    pub(crate) async fn close(&self, core_dir: &Path, header: FileHeader) -> io::Result<()> {
         self.idle.pass().await;
         self.tick_backlog(u64::MAX);
         files::prepare(&self.disk, core_dir, header, self.file_bytes).await?;

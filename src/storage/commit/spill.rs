@@ -25,7 +25,7 @@ pub const SPILL_FILE: &str = "commit-log-entries";
 ///
 /// # Errors
 /// The device failed or is full, or the existing spill file is damaged.
-pub async fn append_to_spill_file<D: Disk>(
+pub(crate) async fn append_to_spill_file<D: Disk>(
     disk: &D,
     dir: &Path,
     logged: &[Entry],
@@ -73,7 +73,7 @@ pub(crate) async fn spill<D: Disk>(
 ///
 /// # Errors
 /// As [`append_to_spill_file`].
-pub async fn spill_wal_only<D: Disk>(
+pub(crate) async fn spill_wal_only<D: Disk>(
     disk: &D,
     core_dir: &Path,
     wal_only: Vec<Entry>,
@@ -94,7 +94,7 @@ pub async fn spill_wal_only<D: Disk>(
 ///
 /// # Errors
 /// The device failed.
-pub async fn remove_wal_only_spill<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()> {
+pub(crate) async fn remove_wal_only_spill<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()> {
     match disk.remove_file(&core_dir.join(SPILL_FILE)).await {
         Ok(()) => disk.sync_dir(core_dir).await,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -106,7 +106,7 @@ pub async fn remove_wal_only_spill<D: Disk>(disk: &D, core_dir: &Path) -> io::Re
 ///
 /// # Errors
 /// The file cannot be read, or is damaged.
-pub async fn read_entries<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<Entry>> {
+pub(crate) async fn read_entries<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<Entry>> {
     let path = dir.join(SPILL_FILE);
     match disk.read_file(&path).await {
         Ok(bytes) => read_spill_file(bytes).map_err(|reason| {

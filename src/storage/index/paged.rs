@@ -61,7 +61,7 @@ impl PagedIndex {
     }
 
     /// Creates the index of a rolled segment that ends before `end`. `last` must have at least the last time entry.
-    pub fn in_files(last: SegmentIndex, stored: Counts, end: Offset) -> Self {
+    pub(crate) fn in_files(last: SegmentIndex, stored: Counts, end: Offset) -> Self {
         let ends = match last.max_timestamp {
             // Zeros would look like the entry of a segment with one record.
             Some((time, offset)) if time.0 > 0 && offset.next() == end => Ends::Sound,
@@ -77,7 +77,7 @@ impl PagedIndex {
     }
 
     /// Drops the oldest recent entries, which are now in the files.
-    pub fn mark_stored(&mut self, added: Counts) {
+    pub(crate) fn mark_stored(&mut self, added: Counts) {
         let recent = &mut self.recent;
         if let Some(last) = recent.times[..added.times].last() {
             recent.stored_time = last.timestamp;
@@ -89,7 +89,7 @@ impl PagedIndex {
     }
 
     /// Whether either index has reached Kafka's limit for the file.
-    pub fn is_full(&self, index_bytes_max: usize) -> bool {
+    pub(crate) fn is_full(&self, index_bytes_max: usize) -> bool {
         let all = Counts {
             offsets: self.stored.offsets + self.recent.offsets.len(),
             times: self.stored.times + self.recent.times.len(),
@@ -98,7 +98,7 @@ impl PagedIndex {
     }
 
     /// All entries, given the stored ones.
-    pub fn into_whole(self, mut stored: SegmentIndex) -> SegmentIndex {
+    pub(crate) fn into_whole(self, mut stored: SegmentIndex) -> SegmentIndex {
         stored.offsets.extend(&self.recent.offsets);
         stored.times.extend(&self.recent.times);
         SegmentIndex {
@@ -111,7 +111,12 @@ impl PagedIndex {
 
     /// Returns the replacement for this index. `scanned` covers the first `scanned_bytes` of a segment of `size_bytes`,
     /// which includes all stored entries.
-    pub fn rebuilt(&self, mut scanned: SegmentIndex, scanned_bytes: u64, size_bytes: u64) -> Self {
+    pub(crate) fn rebuilt(
+        &self,
+        mut scanned: SegmentIndex,
+        scanned_bytes: u64,
+        size_bytes: u64,
+    ) -> Self {
         if scanned_bytes < size_bytes {
             let recent = &self.recent;
             scanned.note_time();

@@ -703,7 +703,7 @@ pub struct Replacement {
 }
 
 /// The suffix of a replacement that is being written.
-pub const IN_WORK: &str = "compacting";
+pub(crate) const IN_WORK: &str = "compacting";
 /// The suffix of a complete replacement.
 const COMPLETE: &str = "compacted";
 

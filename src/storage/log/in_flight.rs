@@ -36,7 +36,7 @@ impl Default for InFlight {
 impl InFlight {
     /// Resolves when a write of `bytes` may begin. The caller holds the permit until the write ends. `groups` is the
     /// number of commit groups written so far.
-    pub async fn begin(&self, bytes: usize, groups: u64) -> Permit {
+    pub(crate) async fn begin(&self, bytes: usize, groups: u64) -> Permit {
         if self.groups.replace(groups) != groups {
             self.bytes_since_group.set(0);
         }
@@ -50,7 +50,7 @@ impl InFlight {
     }
 
     /// Returns the multiplier for the write size. A large write saves fsyncs, but would delay a commit group.
-    pub fn write_factor(&self, groups: u64) -> usize {
+    pub(crate) fn write_factor(&self, groups: u64) -> usize {
         let is_resting = self.groups.get() == groups && self.bytes_since_group.get() > REST_BYTES;
         if is_resting { WEIGHT_BESIDE_GROUPS } else { 1 }
     }

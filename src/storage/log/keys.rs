@@ -20,7 +20,7 @@ const TABLES: usize = 64;
 pub const KEY_BYTES: usize = 64;
 
 /// How many keys are inserted without yielding. Small in tests, whose segments are small.
-pub fn noted_at_a_time() -> usize {
+pub(crate) fn noted_at_a_time() -> usize {
     ringmain_base::limits::small_in_tests(3, 1024)
 }
 
@@ -59,7 +59,7 @@ impl Keys {
     }
 
     /// The last offset of each key wins.
-    pub fn note(&mut self, noted: &[NotedKey]) {
+    pub(crate) fn note(&mut self, noted: &[NotedKey]) {
         self.fetch(noted.iter().map(|(key, _)| *key));
         for (key, offset) in noted {
             self.tables[key.table()].set(*key, *offset);
@@ -68,7 +68,7 @@ impl Keys {
 
     /// Returns, for each record, whether no later record supersedes it. Records without a key are meaningless in a
     /// compacted log, and are dropped.
-    pub fn are_newest(&self, records: &[RecordContents<'_>]) -> Vec<bool> {
+    pub(crate) fn are_newest(&self, records: &[RecordContents<'_>]) -> Vec<bool> {
         let keys: Vec<_> = records.iter().map(|it| it.key.map(KeyHash::of)).collect();
         self.fetch(keys.iter().flatten().copied());
         let is_newest = |(record, key): (&RecordContents<'_>, Option<KeyHash>)| {
@@ -82,7 +82,7 @@ impl Keys {
 }
 
 /// The keys of a batch's records.
-pub fn keys_of(records: Records<'_>) -> Result<Vec<NotedKey>, ContentsError> {
+pub(crate) fn keys_of(records: Records<'_>) -> Result<Vec<NotedKey>, ContentsError> {
     records
         .filter_map(|record| record.map(noted_key).transpose())
         .collect()
@@ -134,7 +134,7 @@ impl NotedKeys {
 
     /// Collects a batch's keys. Returns false if the memory limit is reached, the batch is compressed, its transaction
     /// may be aborted, or it has too many records.
-    pub fn note_batch(&mut self, batch: &[u8]) -> bool {
+    pub(crate) fn note_batch(&mut self, batch: &[u8]) -> bool {
         let Ok(header) = BatchHeader::parse(batch) else {
             return false;
         };
@@ -180,7 +180,7 @@ impl Drop for NotedKeys {
     }
 }
 
-pub fn is_aborted(header: &BatchHeader, derived: &impl DerivedState) -> bool {
+pub(crate) fn is_aborted(header: &BatchHeader, derived: &impl DerivedState) -> bool {
     header.attributes.is_transactional()
         && derived.is_aborted(header.producer_id, header.base_offset)
 }

@@ -41,7 +41,7 @@ const REMOVED_AT_A_TIME: usize = 32;
 const REMOVED_BYTES_AT_A_TIME: u64 = 256 << 20;
 
 /// The suffix of folders that are pending deletion.
-pub const DELETE_SUFFIX: &str = "-delete";
+pub(crate) const DELETE_SUFFIX: &str = "-delete";
 
 /// A segment as tests see it.
 #[cfg(any(test, feature = "testing"))]

@@ -306,7 +306,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             self.save_index_early().await;
         }
         let mut state = self.state.borrow_mut();
-        state.commit.stages_all = false;
+        (state.commit.stages_all, state.commit.blocks_commit_log) = (false, false);
         while state
             .commit
             .files
@@ -478,7 +478,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
                 return;
             };
             state.commit.stage_through = Some(end);
-            state.commit.stages_all = true;
+            (state.commit.stages_all, state.commit.blocks_commit_log) = (true, true);
             state.flush_wanted = state.flush_wanted.max(end);
         }
         self.wake_writer();
@@ -516,6 +516,7 @@ impl CommitState {
             stage_through: None,
             deferring: Deferring::default(),
             stages_all: false,
+            blocks_commit_log: false,
             is_queued: false,
             has_staged: false,
             has_large_batches: false,

@@ -43,7 +43,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let (state, commit_log) = (self.state.borrow(), self.core.commit_log());
         !state.is_staging(commit_log.is_some())
             || self.is_staging_overdue(&state)
-            || state.commit.stages_all
+            || state.commit.blocks_commit_log
             || state.flushed.offset < state.flush_awaited
             || commit_log.is_some_and(|it| it.is_recycling_urgent())
             || self.is_awaited()

@@ -113,7 +113,7 @@ pub struct SegmentParts {
 
 impl<F: DiskFile> Segment<F> {
     /// Closes the file, and moves the remaining state out.
-    pub fn take_apart(&self) -> SegmentParts {
+    pub(crate) fn take_apart(&self) -> SegmentParts {
         self.close();
         SegmentParts {
             base: self.base,
@@ -135,7 +135,7 @@ impl<F: DiskFile> Segment<F> {
         }
     }
 
-    pub fn of_parts(parts: SegmentParts) -> Self {
+    pub(crate) fn of_parts(parts: SegmentParts) -> Self {
         let segment = Self::rolled(parts.base, parts.created, parts.size_bytes);
         segment.allocated_bytes.set(parts.allocated_bytes);
         segment.exists.set(parts.exists);
@@ -187,7 +187,7 @@ impl<F: DiskFile> Segment<F> {
     }
 
     /// A segment whose file holds `size_bytes`. Its index counts as damaged until the caller sets it.
-    pub fn rolled(base: Offset, created: TimestampMs, size_bytes: u64) -> Self {
+    pub(crate) fn rolled(base: Offset, created: TimestampMs, size_bytes: u64) -> Self {
         let segment = Self::new(base, created);
         segment.size_bytes.set(size_bytes);
         segment.written_bytes.set(size_bytes);
@@ -207,18 +207,18 @@ impl<F: DiskFile> Segment<F> {
     }
 
     /// The segment's size on disk, including what is yet to be written.
-    pub fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         match self.is_missing.get() {
             true => 0,
             false => self.size_bytes.get(),
         }
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.file.get().is_some()
     }
 
-    pub fn file_name(&self, kind: FileKind) -> String {
+    pub(crate) fn file_name(&self, kind: FileKind) -> String {
         file_name(self.base, kind)
     }
 
@@ -263,13 +263,13 @@ impl<F: DiskFile> Segment<F> {
     }
 
     /// Closes the file if it is open, once its users are done.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.file.clear();
     }
 
     /// Marks the segment as pending deletion, which prevents further opens. Resolves when no open is in progress, so
     /// that the file can be removed.
-    pub async fn mark_pending_deletion(&self) {
+    pub(crate) async fn mark_pending_deletion(&self) {
         self.is_pending_deletion.set(true);
         while self.opening.get() > 0 {
             yield_now().await;
@@ -277,21 +277,21 @@ impl<F: DiskFile> Segment<F> {
         self.close();
     }
 
-    pub fn is_saving(&self) -> bool {
+    pub(crate) fn is_saving(&self) -> bool {
         self.savers.get() > 0
     }
 
-    pub fn index_id(&self) -> u64 {
+    pub(crate) fn index_id(&self) -> u64 {
         self.index.borrow().id
     }
 
     /// The memory used by index entries that are not saved yet.
-    pub fn pinned_bytes(&self) -> usize {
+    pub(crate) fn pinned_bytes(&self) -> usize {
         self.index.borrow().recent.entry_bytes()
     }
 
     /// Changes the index, and charges its memory to the core.
-    pub fn change_index<D: Disk>(
+    pub(crate) fn change_index<D: Disk>(
         &self,
         core: &CoreStorage<D>,
         change: impl FnOnce(&mut PagedIndex),

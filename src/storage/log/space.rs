@@ -177,7 +177,7 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Returns whether the value changed.
-    pub fn set_stalled(&self, is_stalled: bool) -> bool {
+    pub(crate) fn set_stalled(&self, is_stalled: bool) -> bool {
         let was_stalled = self.is_stalled.replace(is_stalled);
         self.capacity_changed.notify_all();
         was_stalled != is_stalled

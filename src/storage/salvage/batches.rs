@@ -120,7 +120,7 @@ impl<F: DiskFile> Reader<F> {
     }
 
     /// The batch at `position`, if it is whole and its CRC is right.
-    pub async fn batch_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
+    pub(crate) async fn batch_at(&mut self, position: u64) -> io::Result<Option<Bytes>> {
         let header = self.bytes_at(position, BATCH_HEADER_BYTES).await?;
         let len = BatchView::header(&header).map(|it| it.len()).ok();
         let Some(len) = len.filter(|len| position + *len as u64 <= self.size_bytes) else {

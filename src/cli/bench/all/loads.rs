@@ -163,7 +163,11 @@ impl Bench<'_> {
     }
 
     /// Runs consumers that repeatedly read the end of `dataset`, which must hold the newest records.
-    pub(crate) fn read_tail(&mut self, dataset: &Dataset, bar: &ProgressBar) -> Result<(), Failure> {
+    pub(crate) fn read_tail(
+        &mut self,
+        dataset: &Dataset,
+        bar: &ProgressBar,
+    ) -> Result<(), Failure> {
         let partitions = dataset.end.len().max(1) as u64;
         let bytes = match self.eviction_bytes() {
             0 => TAIL_BYTES_MAX,

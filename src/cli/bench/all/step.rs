@@ -62,7 +62,7 @@ struct Window {
     has_enough_responses: bool,
 }
 
-pub(super) fn run(
+pub fn run(
     workers: Vec<Worker>,
     plan: Plan,
     setup: &Setup,

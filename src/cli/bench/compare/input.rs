@@ -31,7 +31,7 @@ pub fn read(path: &Path) -> Result<Vec<Value>, Failure> {
 }
 
 /// `problem` completes a sentence about the file.
-pub fn refusal(path: &Path, problem: &str) -> Failure {
+pub(crate) fn refusal(path: &Path, problem: &str) -> Failure {
     Failure::usage(format!(
         "{} {problem}; give the output of a benchmark, as from `ringmain bench all --json > FILE`",
         path.display()

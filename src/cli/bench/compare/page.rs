@@ -8,7 +8,7 @@ use ringmain_base::text::counted;
 
 const TONES: [&str; 2] = ["violet", "accent"];
 
-pub fn page(comparison: &Comparison) -> Page {
+pub(crate) fn page(comparison: &Comparison) -> Page {
     let [a, b] = &comparison.names;
     let outcomes = [
         Outcome::ABetter,

@@ -15,7 +15,7 @@ use ringmain_base::units::show_bytes;
 use ringmain_config::cores::core_list;
 use ringmain_loadgen::report::Report;
 
-pub fn page(run: &Run, report: &Report) -> Page {
+pub(crate) fn page(run: &Run, report: &Report) -> Page {
     let headlines = run.loads.iter().filter_map(|load| {
         let rate = number(load.best.as_ref()?.megabytes_per_second);
         Some(stat(

@@ -4,7 +4,7 @@ use super::html::{Html, html};
 use super::number;
 
 /// The classes that colour the series of a chart, in order.
-pub const TONES: [&str; 6] = ["accent", "violet", "warning", "neutral", "critical", "good"];
+pub(crate) const TONES: [&str; 6] = ["accent", "violet", "warning", "neutral", "critical", "good"];
 
 #[derive(Debug, Clone)]
 pub struct Series {
@@ -22,7 +22,7 @@ pub fn lines(x_title: &str, y_title: &str, series: &[Series]) -> Html {
 }
 
 /// Lines over named positions: a point's x is an index into `names`.
-pub fn lines_over(names: &[&str], x_title: &str, y_title: &str, series: &[Series]) -> Html {
+pub(crate) fn lines_over(names: &[&str], x_title: &str, y_title: &str, series: &[Series]) -> Html {
     let points = series.iter().flat_map(|it| &it.points);
     let y = Axis::fitting(&points.map(|point| point.1).collect::<Vec<_>>());
     plot(x_title, y_title, &Axis::named(names), &y, series)
@@ -81,7 +81,7 @@ pub struct Column {
 }
 
 /// Columns from zero, on an axis that reaches at least `y_min_top`.
-pub fn columns(
+pub(crate) fn columns(
     (x_title, y_title): (&str, &str),
     y_min_top: f64,
     keys: &[(&'static str, &str)],
@@ -151,7 +151,7 @@ fn frame(
     )
 }
 
-pub fn legend(keys: &[(&'static str, &str)]) -> Html {
+pub(crate) fn legend(keys: &[(&'static str, &str)]) -> Html {
     let keys = keys
         .iter()
         .map(|(tone, name)| html!("<span><i class='{}'></i>{}</span>", tone, name));
@@ -171,7 +171,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    pub fn html(&self) -> Html {
+    pub(crate) fn html(&self) -> Html {
         let range = self.range.map(|(low, high)| {
             let (low, high) = (percent(low), percent(high));
             html!("<u style='left:{}%;width:{}%'></u>", low, high - low)

@@ -9,7 +9,7 @@ pub struct Html(String);
 
 impl Html {
     /// For [`html!`] only.
-    pub fn from_escaped(markup: String) -> Self {
+    pub(crate) fn from_escaped(markup: String) -> Self {
         Self(markup)
     }
 
@@ -30,7 +30,7 @@ macro_rules! html {
 pub(in crate::bench) use html;
 
 /// Renders text in which pairs of backticks mark code, as in terminal output.
-pub fn prose(text: &str) -> Html {
+pub(crate) fn prose(text: &str) -> Html {
     let parts: Vec<&str> = text.split('`').collect();
     let marked = parts.chunks(2).enumerate().map(|(at, pair)| match pair {
         [plain, code] if 2 * at + 2 < parts.len() => html!("{}<code>{}</code>", plain, code),

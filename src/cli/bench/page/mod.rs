@@ -12,7 +12,7 @@ pub mod html;
 mod single;
 
 use super::results::{Bound, Host, RUN_KEY, Run, Verdict};
-pub(crate) use all::{capitalized};
+pub(crate) use all::capitalized;
 use html::{Html, html, prose};
 use ringmain_base::text::grouped;
 use ringmain_base::units::show_bytes;
@@ -63,7 +63,7 @@ impl Page {
 }
 
 /// `aside` appears to the right of the title.
-pub fn card(title: &str, aside: Html, body: Html) -> Html {
+pub(crate) fn card(title: &str, aside: Html, body: Html) -> Html {
     html!(
         "<section class='card'><header><h2>{}</h2>{}</header>{}</section>\n",
         title,
@@ -73,7 +73,7 @@ pub fn card(title: &str, aside: Html, body: Html) -> Html {
 }
 
 /// Titled parts of a card, side by side if they fit. Empty parts are omitted.
-pub fn panels<T: AsRef<str>>(panels: impl IntoIterator<Item = (T, Html)>) -> Html {
+pub(crate) fn panels<T: AsRef<str>>(panels: impl IntoIterator<Item = (T, Html)>) -> Html {
     let filled = panels.into_iter().filter(|(_, body)| !body.is_empty());
     let panels =
         filled.map(|(title, body)| html!("<div><h3>{}</h3>{}</div>", title.as_ref(), body));
@@ -81,7 +81,7 @@ pub fn panels<T: AsRef<str>>(panels: impl IntoIterator<Item = (T, Html)>) -> Htm
 }
 
 /// A headline figure.
-pub fn stat(label: &str, value: &str, unit: &str, note: impl html::Part) -> Html {
+pub(crate) fn stat(label: &str, value: &str, unit: &str, note: impl html::Part) -> Html {
     html!(
         "<div><dt>{}</dt><dd class='value'>{} <small>{}</small></dd><dd class='note'>{}</dd></div>",
         label,
@@ -91,7 +91,7 @@ pub fn stat(label: &str, value: &str, unit: &str, note: impl html::Part) -> Html
     )
 }
 
-pub fn stats(stats: impl IntoIterator<Item = Html>) -> Html {
+pub(crate) fn stats(stats: impl IntoIterator<Item = Html>) -> Html {
     let stats: Html = stats.into_iter().collect();
     match stats.is_empty() {
         true => stats,
@@ -99,11 +99,11 @@ pub fn stats(stats: impl IntoIterator<Item = Html>) -> Html {
     }
 }
 
-pub fn badge(tone: &str, text: &str) -> Html {
+pub(crate) fn badge(tone: &str, text: &str) -> Html {
     html!("<span class='badge {}'>{}</span>", tone, text)
 }
 
-pub fn warnings(warnings: &[String]) -> Html {
+pub(crate) fn warnings(warnings: &[String]) -> Html {
     let items: Html = warnings
         .iter()
         .map(|it| html!("<li>{}</li>", prose(it)))
@@ -118,7 +118,7 @@ pub fn warnings(warnings: &[String]) -> Html {
 }
 
 /// Names and values; an empty value is unknown and left out.
-pub fn facts(title: &str, facts: &[(String, String)]) -> Html {
+pub(crate) fn facts(title: &str, facts: &[(String, String)]) -> Html {
     let known = facts.iter().filter(|(_, value)| !value.is_empty());
     let facts = known.map(|(name, value)| html!("<div><dt>{}</dt><dd>{}</dd></div>", name, value));
     card(
@@ -142,7 +142,7 @@ pub fn table(titles: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Ht
     )
 }
 
-pub fn host_facts(host: &Host) -> Vec<(String, String)> {
+pub(crate) fn host_facts(host: &Host) -> Vec<(String, String)> {
     let cpu = format!("{} × {}", host.cores, host.cpu_model);
     let facts = [
         ("Host", host.name.clone()),
@@ -154,7 +154,7 @@ pub fn host_facts(host: &Host) -> Vec<(String, String)> {
 }
 
 /// A limit of the broker's hardware is a valid result; any other bound is a flaw of the setup.
-pub fn bound_tone(bound: Bound) -> &'static str {
+pub(crate) fn bound_tone(bound: Bound) -> &'static str {
     match bound {
         Bound::Disk | Bound::Link | Bound::Core => "accent",
         Bound::Unknown => "neutral",
@@ -162,7 +162,7 @@ pub fn bound_tone(bound: Bound) -> &'static str {
     }
 }
 
-pub fn verdict_badge(verdict: &Verdict) -> Html {
+pub(crate) fn verdict_badge(verdict: &Verdict) -> Html {
     match verdict.label.is_empty() {
         true => Html::default(),
         false => badge(

@@ -35,7 +35,7 @@ const HEADLINES: [(&str, &str, &str); 11] = [
     ("/limit/write_iops", "Writes of 4 KiB", "IOPS"),
 ];
 
-pub fn page(report: &Report) -> Page {
+pub(crate) fn page(report: &Report) -> Page {
     let (kind, title) = (report.text("/kind"), report.text("/title"));
     let conditions = title.strip_prefix(&format!("{kind}: ")).unwrap_or(&title);
     let is_loopback = report.json().get("loopback") == Some(&Value::Bool(true));
@@ -92,7 +92,7 @@ pub(crate) fn doubts(json: &serde_json::Map<String, Value>) -> Vec<String> {
 }
 
 /// The percentiles of every latency in a report's JSON form.
-pub fn latencies(json: &serde_json::Map<String, Value>) -> Html {
+pub(crate) fn latencies(json: &serde_json::Map<String, Value>) -> Html {
     const KEYS: [&str; 6] = ["p50", "p90", "p99", "p99_9", "p99_99", "max"];
     const NAMES: [&str; 6] = ["p50", "p90", "p99", "p99.9", "p99.99", "max"];
     let latencies = json.iter().filter_map(|(key, value)| {

@@ -73,7 +73,7 @@ fn parse_sample_seconds(text: &str) -> Result<f64, String> {
     seconds.ok_or_else(|| "give 0.1 to 3600 seconds".to_owned())
 }
 
-pub fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
+pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
     let available = features::allowed_cores();
     let resolve = |option: &str, list: &str| {
         let cores = CoreSelection::parse(list).and_then(|it| it.resolve(&available));

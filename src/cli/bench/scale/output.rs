@@ -160,7 +160,7 @@ fn cores(step: &Step) -> String {
     counted(step.cores as u64, "core")
 }
 
-pub fn page(scaling: &Scaling) -> Page {
+pub(crate) fn page(scaling: &Scaling) -> Page {
     let tone = |step: &Step| {
         if step.verdict.bound == Bound::Core {
             "accent"

@@ -79,7 +79,7 @@ impl Planner {
     }
 
     /// Whether one of `cores` is another hardware thread of the physical core of one of `others`.
-    pub fn any_sibling(&self, cores: &[usize], others: &[usize]) -> bool {
+    pub(crate) fn any_sibling(&self, cores: &[usize], others: &[usize]) -> bool {
         cores.iter().any(|core| self.has_sibling(*core, others))
     }
 

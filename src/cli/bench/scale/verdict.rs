@@ -16,7 +16,7 @@ const STEAL_SHARE: f64 = 0.1;
 /// that a cgroup or a hypervisor throttles may not look busy.
 const IDLE_SHARE: f64 = 0.6;
 
-pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -> Verdict {
+pub(crate) fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -> Verdict {
     let found = |bound, label: &str, text: String, next_step: &str| Verdict {
         bound,
         label: label.to_owned(),

@@ -18,7 +18,7 @@ const STEAL_SHARE_MAX: f64 = 0.02;
 const ADVICE: &str = "so the results may be wrong; repeat this on an idle host";
 
 /// Watches `cores` for a moment, and returns a warning if any is in use.
-pub fn before_start(cores: &[usize]) -> Option<String> {
+pub(crate) fn before_start(cores: &[usize]) -> Option<String> {
     let read = || std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let before = read();
     std::thread::sleep(SAMPLE);
@@ -51,7 +51,7 @@ impl Disturbance {
         self.steal.extend(report["steal_share"].as_f64());
     }
 
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let (foreign, steal) = (summary(&self.foreign).0, summary(&self.steal).0);
         let (who, share) = if foreign > FOREIGN_SHARE_MAX {
             ("other programs", foreign)

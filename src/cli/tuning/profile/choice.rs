@@ -68,14 +68,14 @@ impl Difference {
 }
 
 /// Returns the sum of the improvements, if there are any and no figure got worse.
-pub fn gain(differences: &[Difference]) -> Option<f64> {
+pub(crate) fn gain(differences: &[Difference]) -> Option<f64> {
     let with = |effect| differences.iter().filter(move |it| it.effect == effect);
     let sum: f64 = with(Effect::Better).map(|it| it.change.abs()).sum();
     (sum > 0.0 && with(Effect::Worse).next().is_none()).then_some(sum)
 }
 
 /// The median and the interquartile range.
-pub fn summary(values: &[f64]) -> (f64, f64) {
+pub(crate) fn summary(values: &[f64]) -> (f64, f64) {
     let mut sorted = values.to_vec();
     sorted.sort_compact_by(f64::total_cmp);
     let quartile = |which| sorted.get(sorted.len() * which / 4).copied().unwrap_or(0.0);

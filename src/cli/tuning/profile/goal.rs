@@ -58,7 +58,7 @@ impl Goal {
     }
 
     /// Returns the loads, which run in sequence on one broker and scale with its cores.
-    pub fn loads(self, cores: usize) -> Vec<Load> {
+    pub(crate) fn loads(self, cores: usize) -> Vec<Load> {
         let figure = |name, unit, better, pointer| Figure {
             name,
             unit,
@@ -116,7 +116,7 @@ impl Goal {
     }
 
     /// The candidates include the defaults, in case the configuration has changed them.
-    pub fn candidates(self, config: &BrokerConfig) -> Vec<Candidate> {
+    pub(crate) fn candidates(self, config: &BrokerConfig) -> Vec<Candidate> {
         let (poll, direct): (&[u64], &[u64]) = match self {
             Self::Latency => (&[0, 50, 200, 1000], &[32 << 10, 128 << 10]),
             Self::Throughput => (&[0, 50], &[32 << 10, 128 << 10, 512 << 10]),

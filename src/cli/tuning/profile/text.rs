@@ -26,7 +26,7 @@ pub struct Profile {
 
 impl Profile {
     /// Describes the trials and their results.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let Outcome {
             tried,
             winners,

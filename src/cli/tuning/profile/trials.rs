@@ -10,7 +10,7 @@ use super::goal::{Candidate, Figure};
 use ringmain_command::Failure;
 
 /// Each variant runs once per round.
-pub const ROUNDS: usize = 5;
+pub(crate) const ROUNDS: usize = 5;
 
 #[derive(Debug, Serialize)]
 pub struct Outcome {
@@ -31,7 +31,7 @@ pub struct Trial {
 }
 
 /// Returns the most measurements that [`run`] takes.
-pub fn runs_max(candidates: &[Candidate]) -> usize {
+pub(crate) fn runs_max(candidates: &[Candidate]) -> usize {
     ROUNDS * (candidates.len() + 1 + 2)
 }
 

@@ -20,7 +20,7 @@ pub struct PartitionOutcome {
 }
 
 impl PartitionOutcome {
-    pub fn may_have_lost_records(&self) -> bool {
+    pub(crate) fn may_have_lost_records(&self) -> bool {
         self.election == Some(Election::Unclean)
             || (self.after.leader == NO_LEADER && self.eligible.is_empty())
     }
@@ -28,7 +28,10 @@ impl PartitionOutcome {
 
 impl Drafts {
     /// `image` must be the image on which the drafts were decided.
-    pub(crate) fn into_outcomes(self, image: &MetadataImage) -> impl Iterator<Item = PartitionOutcome> {
+    pub(crate) fn into_outcomes(
+        self,
+        image: &MetadataImage,
+    ) -> impl Iterator<Item = PartitionOutcome> {
         self.0.into_iter().filter_map(|(key, draft)| {
             let (topic, before) = image.partition(key)?;
             let PartitionDraft {

@@ -41,7 +41,11 @@ impl PartitionDraft {
 
     /// Starts a [rebuild](ReplicaStates::awaits_rebuild) of each offline replica that can be copied from an intact
     /// leader.
-    pub(crate) fn begin_rebuilds(&mut self, former: &ReplicaStates, can_copy: impl Fn(NodeId) -> bool) {
+    pub(crate) fn begin_rebuilds(
+        &mut self,
+        former: &ReplicaStates,
+        can_copy: impl Fn(NodeId) -> bool,
+    ) {
         for node in self.replica_states.offline.clone() {
             if can_copy(node) {
                 self.disqualify(node);

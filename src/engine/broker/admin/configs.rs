@@ -62,7 +62,7 @@ fn unknown_topic(name: &str) -> Refusal {
     }
 }
 
-pub async fn describe_configs(
+pub(crate) async fn describe_configs(
     broker: &AdminAccess,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
@@ -426,7 +426,7 @@ fn refuse_repeated(alterations: &mut [Alteration]) {
     }
 }
 
-pub async fn alter_configs(
+pub(crate) async fn alter_configs(
     broker: &AdminAccess,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
@@ -462,7 +462,7 @@ pub async fn alter_configs(
     AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-pub async fn incremental_alter_configs(
+pub(crate) async fn incremental_alter_configs(
     broker: &AdminAccess,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
@@ -560,7 +560,7 @@ async fn alter_all(
 }
 
 /// Lists the resources that have settings.
-pub fn list_config_resources(
+pub(crate) fn list_config_resources(
     broker: &AdminAccess,
     version: i16,
     request: ListConfigResourcesRequest,

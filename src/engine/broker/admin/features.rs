@@ -20,7 +20,11 @@ use ringmain_protocol::versions::{
 };
 
 /// Handles ApiVersions, which has special rules (KIP-511).
-pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
+pub(crate) fn handshake(
+    broker: &Broker,
+    header: &RequestHeader,
+    frame: &[u8],
+) -> Result<Bytes, String> {
     let image = broker.image();
     let apis = APIS
         .iter()
@@ -89,7 +93,7 @@ pub(crate) fn handshake_for(
     ))
 }
 
-pub async fn update_features(
+pub(crate) async fn update_features(
     broker: &AdminAccess,
     version: i16,
     request: UpdateFeaturesRequest,

@@ -31,7 +31,7 @@ use ringmain_protocol::transcode::set_added_field;
 /// By topic and partition.
 type Replicas = BTreeMap<TopicName, BTreeMap<PartitionIndex, DescribeLogDirsPartition>>;
 
-pub async fn describe_log_dirs(
+pub(crate) async fn describe_log_dirs(
     broker: &Broker,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
@@ -167,7 +167,7 @@ fn saturated(number: u64) -> i64 {
 }
 
 /// Starts, redirects or cancels moves. A move to a replica's current directory cancels its move.
-pub fn alter_replica_log_dirs(
+pub(crate) fn alter_replica_log_dirs(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {

@@ -64,7 +64,7 @@ pub fn wanted(
     }
 }
 
-pub fn alter_response(
+pub(crate) fn alter_response(
     image: &MetadataImage,
     request: AlterPartitionReassignmentsRequest,
     result: Result<ReassignErrors, ControllerError>,

@@ -25,7 +25,7 @@ impl Refusal {
         }
     }
 
-    pub fn invalid(message: &str) -> Self {
+    pub(crate) fn invalid(message: &str) -> Self {
         Self::new(ResponseError::InvalidRequest, message)
     }
 }

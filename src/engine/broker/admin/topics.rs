@@ -128,7 +128,7 @@ fn as_requested(configs: Overrides) -> Vec<(String, Option<String>)> {
     configs.map(|(key, value)| (key, Some(value))).collect()
 }
 
-pub async fn create_topics(
+pub(crate) async fn create_topics(
     broker: &Broker,
     mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {

@@ -13,7 +13,7 @@ use crate::broker::groups::{consumers, members};
 use ringmain_security::acl::Operation::{Describe, Read};
 use ringmain_security::acl::ResourceType::{Group, Topic};
 
-pub fn refuse_join(
+pub(crate) fn refuse_join(
     context: &RequestContext,
     version: i16,
     request: &JoinGroupRequest,
@@ -27,7 +27,7 @@ pub fn refuse_join(
     )
 }
 
-pub fn refuse_sync(
+pub(crate) fn refuse_sync(
     context: &RequestContext,
     version: i16,
     request: &SyncGroupRequest,

@@ -30,7 +30,7 @@ use ringmain_security::acl::Operation::{ClusterAction, Delete, Describe, Read, W
 use ringmain_security::acl::ResourceType::{Cluster, Topic, TransactionalId};
 
 /// Transactional batches need a transactional id, even without an authorizer.
-pub fn may_produce_transaction(context: &RequestContext, request: &ProduceRequest) -> bool {
+pub(crate) fn may_produce_transaction(context: &RequestContext, request: &ProduceRequest) -> bool {
     let is_allowed = |id: &str| context.allows(Write, TransactionalId, id);
     let id = request.transactional_id.as_deref();
     let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -40,7 +40,11 @@ pub fn may_produce_transaction(context: &RequestContext, request: &ProduceReques
 }
 
 /// An unknown topic id has no name to check, and is refused as unknown.
-pub fn may_produce(context: &RequestContext, topic: &TopicRef, known: Option<&TopicImage>) -> bool {
+pub(crate) fn may_produce(
+    context: &RequestContext,
+    topic: &TopicRef,
+    known: Option<&TopicImage>,
+) -> bool {
     match (topic, known) {
         (TopicRef::Name(name), _) => context.authorize(Write, Topic, name),
         (TopicRef::Id(_), Some(known)) => context.authorize(Write, Topic, &known.name),

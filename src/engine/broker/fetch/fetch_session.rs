@@ -33,11 +33,11 @@ mod tests;
 pub(crate) use cache::Session;
 
 /// The id of "no session".
-pub const NO_SESSION: i32 = 0;
+pub(crate) const NO_SESSION: i32 = 0;
 /// Requests a full response and a new session.
-pub const INITIAL_EPOCH: i32 = 0;
+pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// Requests a full response without a session, and closes the named session.
-pub const FINAL_EPOCH: i32 = -1;
+pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// From this version on, Fetch names topics by their ids.
 pub(crate) const TOPIC_ID_VERSION_MIN: i16 = 13;
@@ -207,21 +207,25 @@ impl FetchSessionCache {
         self.cores = cores;
     }
 
+    #[cfg(test)]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
+    #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
     /// Returns the total number of partitions in all sessions.
-    pub fn partition_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn partition_count(&self) -> usize {
         self.partitions
     }
 
     /// Returns the number of sessions evicted so far.
-    pub fn evictions(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn evictions(&self) -> u64 {
         self.evictions
     }
 

@@ -61,7 +61,7 @@ pub(crate) fn exists(image: &MetadataImage, topic: &str, partition: i32) -> bool
     topic.is_some_and(|topic| topic.partition(partition).is_some())
 }
 
-pub async fn offset_commit(
+pub(crate) async fn offset_commit(
     broker: &Broker,
     version: i16,
     request: OffsetCommitRequest,
@@ -133,7 +133,7 @@ pub async fn offset_commit(
 /// partitions (`None` for all).
 type RequestedGroup = (GroupId, Option<(Text, i32)>, Option<Vec<TopicPartitions>>);
 
-pub async fn offset_fetch(
+pub(crate) async fn offset_fetch(
     broker: &Broker,
     version: i16,
     request: OffsetFetchRequest,
@@ -273,7 +273,10 @@ fn single_response(
         .with_topics(topics.collect())
 }
 
-pub async fn offset_delete(broker: &Broker, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub(crate) async fn offset_delete(
+    broker: &Broker,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
     let image = broker.image();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|it| it.partition_index);

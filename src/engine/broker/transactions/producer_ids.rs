@@ -43,7 +43,7 @@ impl ProducerIds {
     }
 }
 
-pub async fn init_producer_id(
+pub(crate) async fn init_producer_id(
     broker: &Broker,
     version: i16,
     request: InitProducerIdRequest,
@@ -94,7 +94,7 @@ pub(crate) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError
     }
 }
 
-pub async fn describe_producers(
+pub(crate) async fn describe_producers(
     broker: &Broker,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {

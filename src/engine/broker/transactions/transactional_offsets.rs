@@ -19,7 +19,7 @@ use ringmain_coordinator::{GroupError, Reply, Request, Text};
 /// From this version, the commit itself adds the group to the transaction (KIP-890).
 const ADDING_VERSION: i16 = 5;
 
-pub async fn txn_offset_commit(
+pub(crate) async fn txn_offset_commit(
     broker: &Broker,
     version: i16,
     request: TxnOffsetCommitRequest,

@@ -27,7 +27,7 @@ fn contents() -> Vec<u8> {
 async fn open(dir: &Path, name: &str) -> RealShared {
     let path = dir.join(name);
     std::fs::write(&path, contents()).unwrap();
-    let disk = RealDisk::probed_elsewhere();
+    let disk = RealDisk::default();
     let file = disk.open(&path, OpenMode::Existing).await.unwrap();
     file.share().unwrap()
 }

@@ -72,7 +72,7 @@ impl EarlyBatches {
         })
     }
 
-    pub fn expire(&self, now: TimestampMs) {
+    pub(crate) fn expire(&self, now: TimestampMs) {
         if now.0.abs_diff(self.expired_at_ms.get()) >= 1000 {
             self.expired_at_ms.set(now.0);
             self.refused

@@ -38,7 +38,7 @@ impl MemberWatch {
         }
     }
 
-    pub fn subscriber(&self) -> &Subscriber {
+    pub(crate) fn subscriber(&self) -> &Subscriber {
         self.set.subscriber()
     }
 
@@ -119,7 +119,7 @@ impl MemberWatch {
 
     /// Marks the partitions that have notified the member as needing a read. The next wait then sees only later
     /// notifications.
-    pub fn take_changes(&mut self) {
+    pub(crate) fn take_changes(&mut self) {
         self.set.take_changes(|slot| {
             self.notified.insert(slot);
         });

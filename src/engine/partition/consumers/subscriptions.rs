@@ -51,7 +51,7 @@ impl Subscriber {
     }
 
     /// Empties the list of changes. `visit` runs under the lock.
-    pub fn take_changes(&self, visit: impl FnMut(Slot)) {
+    pub(crate) fn take_changes(&self, visit: impl FnMut(Slot)) {
         lock(&self.0).slots.drain(..).for_each(visit);
     }
 
@@ -77,7 +77,7 @@ impl Subscriber {
     }
 
     /// Ends the wait that is in progress.
-    pub fn interrupt(&self) {
+    pub(crate) fn interrupt(&self) {
         let mut changes = lock(&self.0);
         changes.generation += 1;
         let waker = changes.waker.take();

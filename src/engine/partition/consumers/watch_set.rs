@@ -44,7 +44,7 @@ struct Entry {
 }
 
 impl WatchSet {
-    pub fn subscriber(&self) -> &Subscriber {
+    pub(crate) fn subscriber(&self) -> &Subscriber {
         &self.subscriber
     }
 

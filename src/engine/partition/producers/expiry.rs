@@ -45,7 +45,7 @@ pub(crate) struct LastWrite {
 impl ProducerStates {
     /// Removes the producers that have appended nothing for `expiration_ms` (`producer.id.expiration.ms`) and have no
     /// open transaction. Returns how many were removed.
-    pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
+    pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
         self.verifications.expire(now, expiration_ms);
         let mut below = self.expired_below;
         let count = self.forget_if(|_, producer| {

@@ -140,7 +140,7 @@ impl ProducerStates {
 
     /// Returns the guard that the coordinator must confirm before the batch may be appended, or `None` if no
     /// verification is needed.
-    pub fn begin_verification(
+    pub(crate) fn begin_verification(
         &mut self,
         opening: TransactionStart,
         now: TimestampMs,
@@ -155,7 +155,7 @@ impl ProducerStates {
     ///
     /// # Errors
     /// `NotInTransaction`: the transaction has ended meanwhile.
-    pub fn confirm(&mut self, guard: Guard) -> Result<(), PartitionError> {
+    pub(crate) fn confirm(&mut self, guard: Guard) -> Result<(), PartitionError> {
         let Guard { producer, number } = guard;
         if self.is_open(producer) {
             return Ok(());

@@ -44,7 +44,7 @@ pub struct FrozenPartition<'a, D: Disk> {
 
 impl<D: Disk> FrozenPartition<'_, D> {
     /// Closes the partition here, and returns its parts with the sealed copy as its log.
-    pub fn into_parts(self, seal: Seal<D::File>, now: TimestampMs) -> PartitionParts {
+    pub(crate) fn into_parts(self, seal: Seal<D::File>, now: TimestampMs) -> PartitionParts {
         self.partition.end_with(self.log.into_parts(seal, now))
     }
 }

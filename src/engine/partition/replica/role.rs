@@ -143,7 +143,7 @@ impl<D: Disk> Partition<D> {
     /// Takes the role that `image` assigns to the process `incarnation` of `node`. An image from before that process
     /// registered assigns no role, because a replica that lost an unflushed tail must not write again in the same
     /// epoch. Returns true if the leader epoch changed.
-    pub async fn follow_image(
+    pub(crate) async fn follow_image(
         &self,
         image: &MetadataImage,
         node: NodeId,
@@ -305,7 +305,7 @@ impl<D: Disk> Partition<D> {
 
     /// Expires waits, sends followers the high watermark, and returns the ISR change to send. Must be called a few
     /// times a second unless the replica [is idle](Self::is_idle).
-    pub fn tick(
+    pub(crate) fn tick(
         &self,
         image: &MetadataImage,
         lag_max: Duration,
@@ -382,7 +382,7 @@ impl<D: Disk> Partition<D> {
         former != is_cut_off
     }
 
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.replication.state.borrow().is_cut_off
     }
 

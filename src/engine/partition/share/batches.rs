@@ -60,7 +60,7 @@ impl Batches {
     }
 
     /// The batches that a read at `from` with these limits would return.
-    pub fn within(&self, from: Offset, bytes_max: usize, at_least_one: bool) -> &[Span] {
+    pub(crate) fn within(&self, from: Offset, bytes_max: usize, at_least_one: bool) -> &[Span] {
         let (first, start) = self.find(from);
         let count = self.ends[first..].partition_point(|end| end - start <= bytes_max);
         let end = first + count.max(at_least_one.into());
@@ -80,7 +80,7 @@ impl Batches {
     }
 
     /// The batches that have acquired records.
-    pub fn select(&self, acquired: &[AcquiredRange]) -> Vec<Bytes> {
+    pub(crate) fn select(&self, acquired: &[AcquiredRange]) -> Vec<Bytes> {
         let mut parts = Vec::<std::ops::Range<usize>>::new();
         let (first, mut start) = self.find(acquired.first().map_or(Offset::ZERO, |it| it.first));
         for (span, &end) in self.spans[first..].iter().zip(&self.ends[first..]) {

@@ -15,7 +15,7 @@ use ringmain_protocol::builder::BatchBuilder;
 use ringmain_protocol::contents::{BatchContents, RecordContents};
 
 /// The topic config that lets share groups write to a topic. They do so without their members' ACLs.
-pub const ENABLE: &str = "errors.deadletterqueue.group.enable";
+pub(crate) const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// The size of a dead letter's framing and headers, excluding the topic and group names, in bytes.
 const LETTER_BYTES: usize = 300;

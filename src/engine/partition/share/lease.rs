@@ -74,7 +74,7 @@ impl Leased {
     }
 
     /// The serial number of the window's current state.
-    pub fn serial(&self) -> u64 {
+    pub(crate) fn serial(&self) -> u64 {
         self.serial
     }
 
@@ -138,7 +138,11 @@ impl Leased {
 
     /// Whether the window is fresh enough to report that there are no records. Only a write detects that the group was
     /// reset.
-    pub fn is_current(&mut self, session_grown_at: Duration, requested_at: Duration) -> bool {
+    pub(crate) fn is_current(
+        &mut self,
+        session_grown_at: Duration,
+        requested_at: Duration,
+    ) -> bool {
         self.confirm_since(session_grown_at.max(requested_at.saturating_sub(RESET_CHECK_INTERVAL)))
     }
 

@@ -42,7 +42,7 @@ pub struct Session {
 pub struct SessionEnd(Arc<AtomicBool>);
 
 impl SessionEnd {
-    pub fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 
@@ -81,7 +81,7 @@ impl Sessions {
     }
 
     /// Opens, continues or closes a session, and returns it. After an error nothing has changed.
-    pub fn handle(
+    pub(crate) fn handle(
         &mut self,
         request: &SessionRequest<'_>,
         sessions_max: usize,
@@ -142,7 +142,7 @@ impl Sessions {
     }
 
     /// Ends the sessions that a connection has opened, and returns them with their groups.
-    pub fn disconnect(&mut self, connection: u64) -> Vec<(Text, Session)> {
+    pub(crate) fn disconnect(&mut self, connection: u64) -> Vec<(Text, Session)> {
         let ended = self
             .by_member
             .extract_if(|_, it| it.connection == connection);

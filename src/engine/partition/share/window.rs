@@ -219,7 +219,7 @@ impl Window {
     }
 
     /// Where to read for the next acquisition; `None` while the window is full.
-    pub fn next_offset(&self, config: &ShareConfig) -> Option<Offset> {
+    pub(crate) fn next_offset(&self, config: &ShareConfig) -> Option<Offset> {
         let available = self.runs.iter().find(|it| it.state == State::Available);
         let next = Some(self.end()).filter(|end| *end < self.start.plus(config.locks_max));
         available.map(|it| it.first).or(next)
@@ -234,7 +234,7 @@ impl Window {
 
     /// Locks available records of `batches`, which a read at `from` has returned. Offsets that the read skipped have no
     /// records.
-    pub fn acquire(
+    pub(crate) fn acquire(
         &mut self,
         from: Offset,
         batches: &[Span],
@@ -377,7 +377,12 @@ impl Window {
     }
 
     /// Releases expired locks, and advances past deleted records. Returns true if anything changed.
-    pub fn expire(&mut self, now: Duration, log_start: Offset, config: &ShareConfig) -> bool {
+    pub(crate) fn expire(
+        &mut self,
+        now: Duration,
+        log_start: Offset,
+        config: &ShareConfig,
+    ) -> bool {
         let mut has_changed = log_start > self.start;
         if has_changed {
             let deleted = self.isolate(self.start..log_start);

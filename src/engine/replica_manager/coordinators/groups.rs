@@ -367,7 +367,11 @@ impl<R: Runtime> Coordinators<Groups, R> {
     }
 
     /// See [`GroupCoordinator::linked_offsets`]. `None` unless the partition is loaded here.
-    pub fn linked_offsets(&self, key: PartitionKey, after: &LinkedKey) -> Option<Vec<LinkedKey>> {
+    pub(crate) fn linked_offsets(
+        &self,
+        key: PartitionKey,
+        after: &LinkedKey,
+    ) -> Option<Vec<LinkedKey>> {
         let hosted = self.hosted(key).filter(|it| it.is_active())?;
         Some(hosted.machine.borrow().linked_offsets(after))
     }

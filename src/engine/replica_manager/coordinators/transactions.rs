@@ -300,7 +300,11 @@ impl<R: Runtime> Coordinators<Transactions, R> {
     }
 
     /// Records that the partitions have their marker, or have been deleted.
-    pub(crate) fn note_marked(&self, ending: &HostedPendingMarkers, partitions: Vec<TopicPartition>) {
+    pub(crate) fn note_marked(
+        &self,
+        ending: &HostedPendingMarkers,
+        partitions: Vec<TopicPartition>,
+    ) {
         if ending.hosted.is_active() && !partitions.is_empty() {
             let marked = Event::Marked {
                 transactional_id: ending.ending.transactional_id.clone(),

@@ -34,7 +34,7 @@ impl<R: Runtime> ReplicaManager<R> {
     ///
     /// # Errors
     /// The reason why the partition stays. It also stays if the future is dropped.
-    pub async fn detach(&self, key: PartitionKey) -> Result<Departed, MoveRefusal> {
+    pub(crate) async fn detach(&self, key: PartitionKey) -> Result<Departed, MoveRefusal> {
         let partition = self.get(key)?;
         let topic = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
         let topic = topic.ok_or(MoveRefusal::TopicGone)?;
@@ -72,7 +72,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Opens partitions that another shard has detached, and routes this shard's calls to them. A partition that was
     /// deleted or reassigned meanwhile is dropped.
-    pub async fn adopt(&self, departed: Vec<Departed>) {
+    pub(crate) async fn adopt(&self, departed: Vec<Departed>) {
         self.0.routes.follow_dirs(&self.0.dirs);
         let (mut adopted, mut gone) = (Vec::new(), Vec::new());
         for Departed {

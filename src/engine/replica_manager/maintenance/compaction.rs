@@ -129,11 +129,6 @@ impl Default for DiskShare {
 }
 
 impl DiskShare {
-    /// Takes effect immediately, including for compactions that are already waiting.
-    pub(crate) fn set_rate(&self, bytes_per_second: f64) {
-        self.set_rate_at(bytes_per_second, RealRuntime::now());
-    }
-
     fn set_rate_at(&self, bytes_per_second: f64, now: Duration) {
         self.charge(0, now);
         // Kafka has no lower limit for it.
@@ -143,11 +138,6 @@ impl DiskShare {
     fn charge(&self, bytes: u64, now: Duration) -> Duration {
         let (bucket, rate) = &mut *lock(&self.throttle);
         bucket.charge(bytes, Some(*rate), now)
-    }
-
-    /// Returns the throttle callback for a core's logs.
-    pub fn pace(self: &Arc<Self>) -> CompactionThrottle {
-        self.pace_on::<RealRuntime>()
     }
 
     pub(crate) fn pace_on<R: Runtime>(self: &Arc<Self>) -> CompactionThrottle {

@@ -144,7 +144,10 @@ impl Hosted {
     }
 
     /// Returns the partition, if this core has led it continuously.
-    pub fn replica<C: ShareHost>(&self, shard: &C) -> Result<Replica<C::Runtime>, PartitionError> {
+    pub(crate) fn replica<C: ShareHost>(
+        &self,
+        shard: &C,
+    ) -> Result<Replica<C::Runtime>, PartitionError> {
         let replica = shard.leading(self.key)?;
         let is_current = replica.leading_since() == self.leading_since && !self.has_departed.get();
         is_current
@@ -185,7 +188,7 @@ impl Hosted {
     }
 
     /// Releases expired locks and skips deleted records.
-    pub fn expire<C: ShareHost>(
+    pub(crate) fn expire<C: ShareHost>(
         &self,
         shard: &C,
         replica: &Replica<C::Runtime>,
@@ -202,7 +205,7 @@ impl Hosted {
     }
 
     /// Makes the next commit to the partition wake a member.
-    pub fn watch<C: ShareHost>(&self, shard: &C) {
+    pub(crate) fn watch<C: ShareHost>(&self, shard: &C) {
         if self.subscription.borrow().is_none()
             && let Ok(replica) = shard.replicas().get(self.key)
         {
@@ -222,7 +225,7 @@ impl Hosted {
         }
     }
 
-    pub fn has_records<C: ShareHost>(&self, shard: &C) -> bool {
+    pub(crate) fn has_records<C: ShareHost>(&self, shard: &C) -> bool {
         let config = shard.share_config(&self.group);
         let next = self
             .state

@@ -78,7 +78,7 @@ impl Shares {
     }
 
     /// The guard must not be held across an await.
-    pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
+    pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
         lock(self.sessions.get_or_init(Default::default))
     }
 

@@ -130,7 +130,7 @@ impl Hosted {
     }
 
     /// The bytes from `offset` on, up to `enough`. An error counts as enough, so that the acquisition reports it.
-    pub async fn measure<C: ShareHost>(
+    pub(crate) async fn measure<C: ShareHost>(
         &self,
         shard: &C,
         offset: Offset,

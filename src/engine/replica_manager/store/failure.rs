@@ -30,7 +30,7 @@ pub(crate) struct FailureScan {
 
 impl<R: Runtime> Store<R> {
     /// True even before the shard has handled the failure.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         let device = self.device.as_ref();
         device.is_some_and(|it| it.failure().is_some())
     }

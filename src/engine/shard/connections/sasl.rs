@@ -121,7 +121,7 @@ impl SaslSession {
     }
 
     /// `None` unless the client is logged in, and is not re-authenticating.
-    pub fn login(&self) -> Option<SaslLogin> {
+    pub(crate) fn login(&self) -> Option<SaslLogin> {
         let identity = self.identity.as_ref()?;
         self.is_logged_in().then(|| SaslLogin {
             mechanism: identity.mechanism,
@@ -131,7 +131,7 @@ impl SaslSession {
     }
 
     /// Continues a session that began on another core.
-    pub fn resume(&mut self, principal: &Rc<str>, login: SaslLogin) {
+    pub(crate) fn resume(&mut self, principal: &Rc<str>, login: SaslLogin) {
         self.identity = Some(Identity {
             principal: Rc::clone(principal),
             mechanism: login.mechanism,
@@ -141,7 +141,7 @@ impl SaslSession {
         self.state = State::LoggedIn;
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         matches!(self.state, State::Failed)
     }
 
@@ -162,7 +162,7 @@ impl SaslSession {
             .is_some()
     }
 
-    pub fn failure_delay(&self) -> Duration {
+    pub(crate) fn failure_delay(&self) -> Duration {
         self.listener.current().failure_delay
     }
 
@@ -348,7 +348,7 @@ impl SaslSession {
         Ok(lifetime)
     }
 
-    pub fn audit(&self, mechanism: &str, user: Option<&str>, reason: &str) {
+    pub(crate) fn audit(&self, mechanism: &str, user: Option<&str>, reason: &str) {
         audit::login_failed(self.address, self.listener.name(), mechanism, user, reason);
     }
 }

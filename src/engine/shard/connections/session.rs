@@ -132,7 +132,7 @@ impl<S: Service<File>> Session<S> {
     }
 
     /// As [`SaslSession::login`]; `None` without SASL.
-    pub fn login(&self) -> Option<SaslLogin> {
+    pub(crate) fn login(&self) -> Option<SaslLogin> {
         self.sasl.as_ref()?.borrow().login()
     }
 
@@ -146,7 +146,7 @@ impl<S: Service<File>> Session<S> {
     }
 
     /// As [`SaslSession::resume`].
-    pub fn resume(&self, principal: &Rc<str>, login: SaslLogin) {
+    pub(crate) fn resume(&self, principal: &Rc<str>, login: SaslLogin) {
         if let Some(sasl) = &self.sasl {
             sasl.borrow_mut().resume(principal, login);
         }
@@ -154,7 +154,7 @@ impl<S: Service<File>> Session<S> {
 
     /// Serves one small request at a time until the client has logged in, and sets the principal. `reader` must have
     /// the pre-login limits. An error is the reason to close the connection.
-    pub async fn log_in(
+    pub(crate) async fn log_in(
         &self,
         reader: &mut FrameReader,
         context: &mut ConnectionContext,

@@ -22,7 +22,7 @@ use ringmain_io::runtime::RealRuntime;
 use ringmain_protocol::marker::EndMarker;
 
 /// Runs as long as the shard does.
-pub async fn send_markers(shard: Rc<Shard>) {
+pub(crate) async fn send_markers(shard: Rc<Shard>) {
     markers::send_markers(shard).await;
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct AppendedBatch {
 }
 
 impl AppendedBatch {
-    pub fn commit_wait(&self, deadline: Duration) -> CommitWait {
+    pub(crate) fn commit_wait(&self, deadline: Duration) -> CommitWait {
         CommitWait {
             target: CommitTarget::Records(self.produced.last_offset.next()),
             leader_epoch: self.leader_epoch,

@@ -45,7 +45,7 @@ pub struct PendingVerifications {
 
 impl PendingVerifications {
     /// Whether a batch of the partition waits for a coordinator.
-    pub fn is_expected(&self, key: PartitionKey) -> bool {
+    pub(crate) fn is_expected(&self, key: PartitionKey) -> bool {
         self.expected.borrow().contains_key(&key)
     }
 

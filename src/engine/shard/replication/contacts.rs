@@ -83,12 +83,12 @@ impl Shard {
     }
 
     /// Always false on a standalone node.
-    pub fn has_lost_quorum(&self) -> bool {
+    pub(crate) fn has_lost_quorum(&self) -> bool {
         self.lapsed_quorum_contact().is_some()
     }
 
     /// Whether this node leads the partition, on whichever core, and is cut off.
-    pub fn is_cut_off(&self, key: PartitionKey) -> bool {
+    pub(crate) fn is_cut_off(&self, key: PartitionKey) -> bool {
         self.lapsed_quorum_contact().is_some_and(|quorum| {
             let replica = (key, self.replicas().config().node_id);
             self.node_contacts()

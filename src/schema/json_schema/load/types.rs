@@ -20,7 +20,8 @@ pub(super) enum Type {
 }
 
 impl Type {
-    pub(crate) const WITH_KEYWORDS: [Self; 4] = [Self::String, Self::Number, Self::Object, Self::Array];
+    pub(crate) const WITH_KEYWORDS: [Self; 4] =
+        [Self::String, Self::Number, Self::Object, Self::Array];
 
     pub fn of_name(name: &str) -> Option<Self> {
         Some(match name {

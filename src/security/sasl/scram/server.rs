@@ -68,14 +68,19 @@ impl Credentials {
         found.iter().any(Option::is_some)
     }
 
-    pub(crate) fn verify_password(&self, mechanism: ScramMechanism, user: &str, password: &str) -> bool {
+    pub(crate) fn verify_password(
+        &self,
+        mechanism: ScramMechanism,
+        user: &str,
+        password: &str,
+    ) -> bool {
         let (credential, is_known) = self.find(mechanism, user);
         let salted = mechanism.salt_password(password, &credential.salt, credential.iterations);
         is_known & is_client_key(mechanism, &credential, &mechanism.client_key(&salted))
     }
 
     /// Takes the client's first message and returns the server's.
-    pub fn challenge(
+    pub(crate) fn challenge(
         &self,
         mechanism: ScramMechanism,
         message: &str,
@@ -147,7 +152,7 @@ pub struct Challenged {
 
 impl Challenged {
     /// Takes the client's final message and returns the server's. As in Kafka, a failure is not an `e=` message.
-    pub fn verify(self, message: &str) -> Result<(String, Login), LoginError> {
+    pub(crate) fn verify(self, message: &str) -> Result<(String, Login), LoginError> {
         let mechanism = self.mechanism;
         let known = self.is_known.then_some(&*self.user);
         let refuse = |reason| refuse(mechanism, reason).with_user(known);

@@ -59,12 +59,12 @@ impl Release {
         }
     }
 
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.busy = Some(Duration::ZERO);
     }
 
     /// Records that `left` of `count` logs have yet to release their entries.
-    pub fn note_progress(&mut self, left: usize, count: usize) {
+    pub(crate) fn note_progress(&mut self, left: usize, count: usize) {
         self.part = 1.0 - left as f64 / count as f64;
     }
 

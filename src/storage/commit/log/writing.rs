@@ -170,7 +170,7 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    pub fn fail(&self, error: &io::Error) {
+    pub(crate) fn fail(&self, error: &io::Error) {
         let members: Vec<_> = {
             let state = &mut *self.state.borrow_mut();
             state.has_failed = true;

@@ -7,7 +7,7 @@ use ringmain_io::executor::testing::on_an_executor;
 use ringmain_io::real_disk::RealDisk;
 
 pub(super) async fn storage(dir: &Path, tail_bytes_max: usize) -> Rc<CoreStorage<RealDisk>> {
-    let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
+    let disk = RealDisk::default();
     let spawn: Spawn = Rc::new(|task| {
         spawn_local(task).detach();
     });

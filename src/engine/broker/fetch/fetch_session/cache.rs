@@ -87,7 +87,7 @@ impl Session {
     }
 
     /// All partitions, in the order in which they are fetched.
-    pub fn in_order(&self) -> Vec<Slot> {
+    pub(crate) fn in_order(&self) -> Vec<Slot> {
         let mut slots: Vec<Slot> = self.partitions.iter().map(|(slot, _)| slot).collect();
         slots.sort_by_key(|slot| self.partitions[*slot].order);
         slots
@@ -142,7 +142,12 @@ impl Session {
     }
 
     /// Marks the partition for the next fetch to visit, if the session has it.
-    pub(crate) fn make_due(&mut self, topic: &Arc<str>, topic_id: TopicId, partition: PartitionIndex) {
+    pub(crate) fn make_due(
+        &mut self,
+        topic: &Arc<str>,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) {
         let key = PartitionKey::new(self.uses_topic_ids, Some(topic), topic_id, partition);
         if let Some(&slot) = self.slots.get(&key) {
             self.watch.make_due(slot);
