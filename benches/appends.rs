@@ -6,7 +6,6 @@
 //! single file. That is unsafe while segments grow, so it is an upper bound for such a design.
 
 use std::cell::Cell;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

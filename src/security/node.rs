@@ -23,7 +23,6 @@ use super::sasl::credential::{
 use super::sasl::{CredentialLookup, set_replay_cache_dir};
 use super::{ANONYMOUS, FetchFailure, SecurityError, audit};
 use ringmain_base::sync::lock;
-use ringmain_config::listeners::security_protocol;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_config::security::{SecurityProtocol, SecuritySettings};
 use ringmain_config::{BrokerConfig, BrokerSettings};

@@ -4,7 +4,7 @@
 //! 1. The segments with backlog markers are verified, because a segment without one is trusted.
 //! 2. Each of them is completed and fsynced, and its backlog marker is removed.
 //! 3. The backlog files are removed, then the backlog markers of segments without backlog data, then the `backlog`
-//! folder.
+//!    folder.
 //! 4. The format version is lowered.
 //!
 //! After an unclean stop, the commit logs and checkpoints still refer to the right positions in the segments, and

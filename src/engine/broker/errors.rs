@@ -240,7 +240,7 @@ mod tests {
         for (failure, version, code) in [
             (NotStored(full().into()), 9, 56),
             (NotStored(full().into()), 3, 6),
-            (NotStored(PartitionError::NotLeader.into()), 9, 6),
+            (NotStored(PartitionError::NotLeader), 9, 6),
             (MayBeStored(PartitionError::from(full()).into()), 9, 7),
             (MayBeStored(PartitionError::NotLeader.into()), 9, 7),
             (MayBeStored(PartitionError::NotHere.into()), 9, 7),
@@ -257,7 +257,7 @@ mod tests {
             (StorageError::Stalled.into(), 56),
             (StorageError::NoObjectStore.into(), 56),
             (Busy::QueueFull.into(), 56),
-            (PartitionError::NotLeader.into(), 6),
+            (PartitionError::NotLeader, 6),
         ];
         for (error, code) in rows {
             let codes = [

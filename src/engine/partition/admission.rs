@@ -148,11 +148,10 @@ impl Admission {
                 producer_id: batch.producer.id,
                 found: batch.sequence,
                 last: NO_SEQUENCE,
-            }
-            .into());
+            });
         }
         if may_be_later && may_have_failed_over && !flaw!(NoFailoverCheck) {
-            return Err(PartitionError::NotLeader.into());
+            return Err(PartitionError::NotLeader);
         }
         Ok(())
     }
@@ -200,7 +199,7 @@ impl Admission {
     /// Records a refused batch that [`early::EarlyBatches::take`] returned.
     pub fn refused_early(&mut self, batch: FirstBatch, now: TimestampMs) {
         if !flaw!(EarlyBatchesForgotten) {
-            self.refused(batch, &PartitionError::NotHere.into(), now);
+            self.refused(batch, &PartitionError::NotHere, now);
         }
     }
 

@@ -417,7 +417,7 @@ impl<D: Disk> Partition<D> {
         // A former leader may have truncated meanwhile, and a move removes the aborted transactions from this replica.
         recheck()?;
         if self.replication.has_moved.get() {
-            return Err(PartitionError::NotLeader.into());
+            return Err(PartitionError::NotLeader);
         }
         let found = found?;
         let until = found.end.min(range.until);
@@ -516,7 +516,7 @@ impl<D: Disk> Partition<D> {
                 .unwrap_or(found.leader_epoch),
         });
         let state = self.state.borrow();
-        Ok(list_offsets::confine(found, below, isolation, &state)?)
+        list_offsets::confine(found, below, isolation, &state)
     }
 
     /// Handles OffsetForLeaderEpoch.

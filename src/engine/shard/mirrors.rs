@@ -103,7 +103,7 @@ impl MirrorPort {
             .start(ReadBatches, vec![(key, from, bytes_max)])
             .recv()
             .unwrap_or_default();
-        read.pop().unwrap_or(Err(PartitionError::Stopping.into()))
+        read.pop().unwrap_or(Err(PartitionError::Stopping))
     }
 
     /// Queries the leaders, on any node. Partitions whose leader does not respond are omitted.
@@ -366,7 +366,7 @@ impl PartitionCall for ReadPositions {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 
@@ -396,7 +396,7 @@ impl PartitionCall for ReadBatches {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 
@@ -501,6 +501,6 @@ impl PartitionCall for SealMirrors {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }

@@ -43,7 +43,7 @@ impl PartitionCall for ListOffsets {
                             .await
                             .and_then(|it| it)
                     }
-                    Err(error) => Err(error.into()),
+                    Err(error) => Err(error),
                 });
                 executor::yield_if_needed().await;
             }
@@ -52,7 +52,7 @@ impl PartitionCall for ListOffsets {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 
@@ -89,7 +89,7 @@ impl PartitionCall for SearchTiers {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 
@@ -203,7 +203,7 @@ impl PartitionCall for DeleteRecords {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 

@@ -89,7 +89,7 @@ impl PartitionCall for Read {
     }
 
     fn stopping() -> ReadResult {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 

@@ -84,14 +84,14 @@ fn a_new_producer_begins_with_its_lowest_refused_batch() {
                 KEY,
                 &header(1, 0, sequence),
                 |_| false,
-                error.clone().into(),
+                error.clone(),
                 START,
             );
         }
         let is_awaited = !refused.is_empty() && error == NotLeader;
         assert_eq!(admission.awaits_retry(KEY), is_awaited, "{row:?}");
         let checked = admission.check(first(1, epoch, sequence), has_failed_over);
-        assert_eq!(checked, expected.map_err(Into::into), "{row:?}");
+        assert_eq!(checked, expected, "{row:?}");
     }
 }
 
@@ -110,14 +110,13 @@ fn the_batch_behind_a_refused_one_gets_its_error() {
     ] {
         let (error, age_ms, (epoch, sequence), expected) = row.clone();
         let (mut admission, now) = (with_free_budget(), TimestampMs(age_ms));
-        let response =
-            admission.refuse(KEY, &header(1, 0, 5), |_| true, error.clone().into(), START);
-        assert_eq!(response, error.into(), "{row:?}");
+        let response = admission.refuse(KEY, &header(1, 0, 5), |_| true, error.clone(), START);
+        assert_eq!(response, error, "{row:?}");
         assert!(!admission.awaits_retry(KEY), "{row:?}");
         admission.update(1, 1 << 20, now);
         let later = header(1, epoch, sequence);
-        let response = admission.refuse(KEY, &later, |_| true, out_of_order(sequence).into(), now);
-        assert_eq!(response, expected.into(), "{row:?}");
+        let response = admission.refuse(KEY, &later, |_| true, out_of_order(sequence), now);
+        assert_eq!(response, expected, "{row:?}");
     }
 }
 
@@ -129,13 +128,13 @@ fn no_batch_behind_a_refused_one_is_out_of_order_however_many_were_refused() {
         admission.refused_early(first(id, 0, 0), START);
     }
     for (id, now_ms, expected) in [
-        (0, 0, PartitionError::from(PartitionError::NotHere)),
+        (0, 0, PartitionError::NotHere),
         (unremembered, 0, Busy::EarlierBatch.into()),
-        (unremembered, REFUSAL_RETENTION_MS, out_of_order(1).into()),
+        (unremembered, REFUSAL_RETENTION_MS, out_of_order(1)),
     ] {
         let (later, now) = (header(id as i64, 0, 1), TimestampMs(now_ms));
         admission.update(0, 1 << 20, now);
-        let response = admission.refuse(KEY, &later, |_| true, out_of_order(1).into(), now);
+        let response = admission.refuse(KEY, &later, |_| true, out_of_order(1), now);
         assert_eq!(response, expected, "{id} at {now_ms}");
     }
 }

@@ -28,10 +28,10 @@ impl<D: Disk> Partition<D> {
         if self.replication.state.borrow().may_lose_committed {
             let batches = &mut self.replication.state.borrow_mut().truncated_batches;
             if batches.delays(first, now) {
-                return Err(PartitionError::NotLeader.into());
+                return Err(PartitionError::NotLeader);
             }
         } else if let Some(truncated) = self.take_truncated_batch(first, now) {
-            let error = PartitionError::NotLeader.into();
+            let error = PartitionError::NotLeader;
             admission.borrow_mut().refused(truncated, &error, now);
         }
         admission

@@ -66,7 +66,7 @@ impl From<CommitError> for PartitionError {
         match error {
             CommitError::Partition(error) => error,
             CommitError::TimedOut | CommitError::IsrTooSmall | CommitError::Moved => {
-                PartitionError::NotLeader.into()
+                PartitionError::NotLeader
             }
         }
     }
@@ -143,7 +143,7 @@ impl<D: Disk> Partition<D> {
         let is_deposed = || {
             self.check_leadership(leader_epoch)
                 .err()
-                .map(|_| Err(PartitionError::NotLeader.into()))
+                .map(|_| Err(PartitionError::NotLeader))
         };
         futures_lite::future::or(self.replication.waiters.wait(i64::MAX, is_deposed), flush).await
     }

@@ -58,7 +58,7 @@ impl<D: Disk> Partition<D> {
         let committed = self.check_serving(leader_epoch, is_debugging)?;
         let current = self.leader_epoch();
         if self.log_end() < offset && offset <= committed {
-            return Err(PartitionError::OffsetNotAvailable { current }.into());
+            return Err(PartitionError::OffsetNotAvailable { current });
         }
         let range = self.state.borrow().local_range(offset, isolation)?;
         let recheck = || {

@@ -145,7 +145,7 @@ impl<D: Disk> Partition<D> {
             return Ok(None);
         };
         if !self.is_leader() {
-            return Err(PartitionError::NotLeader.into());
+            return Err(PartitionError::NotLeader);
         }
         let is_lost =
             self.is_sole_replica() || self.replication.state.borrow().lost_records.covers(&gap);

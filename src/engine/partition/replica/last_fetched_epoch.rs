@@ -59,8 +59,7 @@ impl<D: Disk> Partition<D> {
                 requested: offset,
                 log_start,
                 end: state.log_end(),
-            }
-            .into());
+            });
         }
         if common.epoch == last_fetched && offset <= common.end_offset {
             return Ok(None);

@@ -473,5 +473,5 @@ fn a_closed_log_sends_producers_to_another_leader() {
         };
         world.append(&partition, entry)
     });
-    assert_eq!(appended, Some(Err(PartitionError::NotLeader.into())));
+    assert_eq!(appended, Some(Err(PartitionError::NotLeader)));
 }

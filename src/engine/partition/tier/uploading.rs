@@ -110,14 +110,14 @@ impl<D: Disk> Partition<D> {
         before: Option<Offset>,
     ) -> Result<Offset, PartitionError> {
         let Some(tier) = self.tier() else {
-            return Ok(self.delete_records(before)?);
+            return self.delete_records(before);
         };
         let start = self.state.borrow().check_log_start(before)?;
         if start > tier.start {
             let step = tiering.and_then(|it| self.step(it));
             let step = step.ok_or(StorageError::NoObjectStore)?;
             if step.commit_start(start).await.is_err() || !step.is_leader() {
-                return Err(PartitionError::NotLeader.into());
+                return Err(PartitionError::NotLeader);
             }
         }
         self.delete_records(Some(start))?;

@@ -22,11 +22,11 @@ impl<R: Runtime> Coordinators<Groups, R> {
         let hosted = self.0.hosted.borrow().get(&key).cloned()?;
         let appended = match hosted.condition.get() {
             Condition::Active => self.append_marker(&hosted, marker),
-            Condition::Loading | Condition::Gone => Err(PartitionError::Loading.into()),
+            Condition::Loading | Condition::Gone => Err(PartitionError::Loading),
         };
         Some(async move {
             // This fails if the log rejected the marker, or another coordinator has taken over.
-            appended?.await.map_err(|_| PartitionError::Loading.into())
+            appended?.await.map_err(|_| PartitionError::Loading)
         })
     }
 

@@ -13,7 +13,7 @@ use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::sync::lock;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::{RealRuntime, Runtime};
+use ringmain_io::runtime::Runtime;
 use ringmain_storage::{CompactionThrottle, KEY_BYTES};
 
 /// How often a throttled compaction checks whether it has been cancelled.

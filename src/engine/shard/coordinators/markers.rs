@@ -127,7 +127,7 @@ impl PartitionCall for EndTransactions {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping.into())
+        Err(PartitionError::Stopping)
     }
 }
 

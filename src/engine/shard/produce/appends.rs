@@ -153,7 +153,7 @@ impl Shard {
                         let call = call.get_or_insert_default().clone();
                         queued.push((index, self.enqueue(item, call)?));
                         // A placeholder, until the queue's result replaces it.
-                        Err(PartitionError::Stopping.into())
+                        Err(PartitionError::Stopping)
                     }
                 }
             }));
@@ -215,9 +215,7 @@ impl Shard {
         let refuse =
             |error: PartitionError| self.refuse_batch(key, &header, error, TimestampMs::now());
         if let RecordsError::TooLarge { .. } | RecordsError::Records { .. } = error {
-            let partition = self
-                .writable(key, requires_all)
-                .map_err(|it| refuse(it.into()))?;
+            let partition = self.writable(key, requires_all).map_err(refuse)?;
             if let Some(produced) = partition.produced_before(&header) {
                 return Ok(AppendedBatch {
                     leader_epoch: partition.leader_epoch(),
@@ -369,9 +367,7 @@ impl Shard {
         });
         confirmed.await.map_err(refuse)?;
         // The topic may have been deleted meanwhile, or another leader elected.
-        let partition = self
-            .writable(key, requires_all)
-            .map_err(|error| refuse(error.into()))?;
+        let partition = self.writable(key, requires_all).map_err(refuse)?;
         // The topic's settings may have changed, or the partition may have forgotten the original of this retry.
         let demanded = partition.schema_validation_of(&ingested.records);
         if demanded.is_on() && demanded != validation {

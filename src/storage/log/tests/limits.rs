@@ -41,7 +41,7 @@ async fn write_more_pieces_than_one_call_takes<D: Disk>(core: Rc<CoreStorage<D>>
 #[test]
 fn a_write_of_any_number_of_pieces_reaches_the_real_disk() {
     on_an_executor(|dir| async move {
-        let core = super::real::storage(&dir, 0).await;
+        let core = super::real::storage(0);
         write_more_pieces_than_one_call_takes(core, dir.join("t-0")).await;
     });
 }

@@ -6,7 +6,7 @@ use ringmain_io::executor::spawn_local;
 use ringmain_io::executor::testing::on_an_executor;
 use ringmain_io::real_disk::RealDisk;
 
-pub(super) async fn storage(dir: &Path, tail_bytes_max: usize) -> Rc<CoreStorage<RealDisk>> {
+pub(super) fn storage(tail_bytes_max: usize) -> Rc<CoreStorage<RealDisk>> {
     let disk = RealDisk::default();
     let spawn: Spawn = Rc::new(|task| {
         spawn_local(task).detach();
@@ -48,7 +48,7 @@ fn batches_are_read_back_from_memory_and_from_rolled_files_and_after_reopening()
                 segment_bytes: 100_000,
                 ..LogConfig::default()
             };
-            let core = storage(&dir, tail_bytes_max).await;
+            let core = storage(tail_bytes_max);
             let log = open(&core, &dir, &name, config.clone(), None).await;
             for nth in 0..200 {
                 let end = append(&log, 1 + nth % 7, (nth as usize * 37) % 5_000);
@@ -75,7 +75,7 @@ fn batches_are_read_back_from_memory_and_from_rolled_files_and_after_reopening()
 #[test]
 fn many_partitions_append_at_the_same_time() {
     on_an_executor(|dir| async move {
-        let core = storage(&dir, 1 << 20).await;
+        let core = storage(1 << 20);
         let mut tasks = Vec::new();
         for partition in 0..20 {
             let (core, dir) = (core.clone(), dir.clone());
