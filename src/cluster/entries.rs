@@ -1,6 +1,6 @@
 //! The entries of the metadata log: a [`MetadataRecord`], or a kind of change that came later.
 //!
-//! `MetadataRecord` is exhaustive in the public API, so new kinds are variants here. A batch with
+//! `MetadataRecord` is what frame format 1 stores, so new kinds are variants here. A batch with
 //! one is stored in frame format 2, as a JSON array of entries:
 //!
 //! ```text
@@ -27,7 +27,6 @@ use ringmain_storage::log_manager::PartitionKey;
 /// One change of the metadata image; it takes one offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
 #[allow(
     private_interfaces,
     reason = "other crates only pass the controller's entries on"

@@ -210,9 +210,6 @@ struct IdentityFile {
 }
 
 /// Reads a directory's identity without locking it. Returns `None` if it has none.
-///
-/// # Errors
-/// `ringmain.json` exists and cannot be read.
 pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectoryError> {
     Ok(read_identity_on(&RealFiles, directory)?.map(|(identity, _)| identity))
 }

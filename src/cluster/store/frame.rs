@@ -123,21 +123,8 @@ pub struct Frame {
     pub len: usize,
 }
 
-/// The batch would not fit a frame.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the change takes {len} bytes of metadata, and one may take {len_max}: make it in parts")]
-pub struct FrameTooLarge {
-    pub len: usize,
-    pub(crate) len_max: usize,
-}
-
-/// Encodes a frame of at most `len_max` bytes. `len_max` must not exceed [`FRAME_BYTES_MAX`].
 #[cfg(any(test, fuzzing))]
-pub(crate) fn encode_frame(
-    base_offset: i64,
-    records: &[MetadataEntry],
-    len_max: usize,
-) -> Result<Vec<u8>, FrameTooLarge> {
+pub(crate) fn encode_frame(base_offset: i64, records: &[MetadataEntry]) -> Vec<u8> {
     use crate::{entries::encode_entries, records::encode_records};
 
     let plain = records.iter().map(|entry| match entry {
@@ -149,13 +136,8 @@ pub(crate) fn encode_frame(
         None => (ENTRIES_FORMAT_VERSION, encode_entries(records)),
     };
     let len = FRAME_HEADER_BYTES + payload.len();
-    let (Ok(body_len), Ok(count), true) = (
-        u32::try_from(len - 4),
-        u32::try_from(records.len()),
-        len <= len_max,
-    ) else {
-        return Err(FrameTooLarge { len, len_max });
-    };
+    assert!(len <= FRAME_BYTES_MAX, "the records do not fit a frame");
+    let (body_len, count) = (len as u32 - 4, records.len() as u32);
     let mut frame = Vec::with_capacity(len);
     frame.extend_from_slice(&body_len.to_be_bytes());
     frame.extend_from_slice(&[0; 4]);
@@ -165,7 +147,7 @@ pub(crate) fn encode_frame(
     frame.extend_from_slice(&payload);
     let crc = crc32c::crc32c(&frame[8..]);
     frame[4..8].copy_from_slice(&crc.to_be_bytes());
-    Ok(frame)
+    frame
 }
 
 /// The frame at the beginning of `bytes`, whose first record must have offset `expected_offset`.

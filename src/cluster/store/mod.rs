@@ -41,7 +41,7 @@ pub use frame::Damage;
 pub use writer::LocalMetadataStore;
 
 use files::{UntouchedFiles, publish_file};
-use frame::{FILE_HEADER_BYTES, FileHeader, FileKind, FrameTooLarge};
+use frame::{FILE_HEADER_BYTES, FileHeader, FileKind};
 
 /// The remedy for metadata that is damaged or missing, where no other node has it.
 pub(crate) const SINGLE_NODE_REMEDY: &str = "On a single node, restore metadata/ from a backup, which puts later \
@@ -64,8 +64,6 @@ pub enum StoreError {
         path.display()
     )]
     DiskFull { path: PathBuf },
-    #[error(transparent)]
-    TooLarge(#[from] FrameTooLarge),
     #[error(
         "the metadata is damaged: {}, position {position}: {damage}. Nothing was changed. \
          {SINGLE_NODE_REMEDY}. A node of a cluster copies it from the controller, if its configuration lists the other nodes",
@@ -98,17 +96,12 @@ pub enum StoreError {
         expected: String,
         found: String,
     },
-    #[error(
-        "the metadata store stopped after a failed write: restart the broker, so that recovery \
-         finds out what is on the disk"
-    )]
-    Stopped,
 }
 
 impl StoreError {
     /// Whether the change was rejected without any effect, so that the metadata store remains usable.
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self, Self::DiskFull { .. } | Self::TooLarge(_))
+        matches!(self, Self::DiskFull { .. })
     }
 }
 

@@ -2,20 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use super::files::{publish_file, temporary_path};
-use super::frame::{FILE_HEADER_BYTES, FRAME_BYTES_MAX, FileHeader, FileKind, encode_frame};
+use super::files::publish_file;
+use super::frame::{FILE_HEADER_BYTES, FileHeader, FileKind, encode_frame};
 use super::{
-    BATCH_BYTES_MAX, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, create_log,
-    file_name, io_error, is_disk_full, recover_format_1, recovery,
+    MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, create_log, file_name, io_error,
+    recover_format_1, recovery,
 };
 use crate::entries::MetadataEntry;
 use crate::{MetadataImage, MetadataRecord};
 
-/// Records per frame of a snapshot, where they fit: a frame is read into memory whole.
+/// Records per frame of a snapshot: a frame is read into memory whole.
 const SNAPSHOT_FRAME_RECORDS: usize = 256;
 
 /// The store of one directory, which must be locked by the caller (see
-/// [`identity`](crate::identity)). Its calls block.
+/// [`identity`](crate::identity)). Its calls block. After an error, it must be opened again.
 #[derive(Debug)]
 pub struct LocalMetadataStore<F: MetadataFiles> {
     files: F,
@@ -24,8 +24,6 @@ pub struct LocalMetadataStore<F: MetadataFiles> {
     policy: SnapshotPolicy,
     pub(super) log: ActiveLog<F::File>,
     last_snapshot_bytes: u64,
-    /// A write or a flush failed: what the disk holds is unknown until recovery.
-    is_stopped: bool,
 }
 
 /// The log that is appended to.
@@ -75,7 +73,6 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
             policy,
             log,
             last_snapshot_bytes,
-            is_stopped: false,
         };
         Ok((store, image))
     }
@@ -85,11 +82,8 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
     }
 
     pub fn append_entries(&mut self, records: &[MetadataEntry]) -> Result<i64, StoreError> {
-        if self.is_stopped {
-            return Err(StoreError::Stopped);
-        }
         if !records.is_empty() {
-            let frame = encode_frame(self.log.next_offset, records, BATCH_BYTES_MAX)?;
+            let frame = encode_frame(self.log.next_offset, records);
             self.append_frame(&frame)?;
             self.log.next_offset += records.len() as i64;
         }
@@ -104,69 +98,38 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
 
     pub fn snapshot(&mut self, image: &MetadataImage) -> Result<(), StoreError> {
         assert_eq!(image.version(), self.log.next_offset, "a stale image");
-        if self.is_stopped {
-            return Err(StoreError::Stopped);
-        }
         if self.log.base_offset == self.log.next_offset {
             return Ok(());
         }
         // Up to here the old log goes on as if nothing had happened. Behind it, a new log may be
         // there already, and recovery would no longer look at the end of the old one.
         let snapshot_bytes = self.publish_snapshot(image)?;
-        self.replace_log(image.version())
-            .inspect_err(|error| self.is_stopped = !error.is_refusal())?;
+        self.replace_log(image.version())?;
         self.last_snapshot_bytes = snapshot_bytes;
         Ok(())
     }
 
     fn append_frame(&mut self, frame: &[u8]) -> Result<(), StoreError> {
         let log = &mut self.log;
-        if let Err(error) = log.file.write_all_at(frame, log.end_position) {
-            // A full disk is no damage where the log's old end can be put back.
-            if is_disk_full(&error) && log.file.set_len(log.end_position).is_ok() {
-                return Err(StoreError::DiskFull {
-                    path: log.path.clone(),
-                });
-            }
-            self.is_stopped = true;
-            return Err(io_error("write to", &log.path, error));
-        }
-        // Never repeated: after a failed flush the kernel may have dropped the bytes.
-        log.file.sync_data().map_err(|error| {
-            self.is_stopped = true;
-            io_error("flush", &log.path, error)
-        })?;
+        log.file
+            .write_all_at(frame, log.end_position)
+            .and_then(|()| log.file.sync_data())
+            .map_err(|error| io_error("write to", &log.path, error))?;
         log.end_position += frame.len() as u64;
         Ok(())
     }
 
     fn publish_snapshot(&mut self, image: &MetadataImage) -> Result<u64, StoreError> {
-        let snapshot = encode_snapshot(image)?;
+        let snapshot = encode_snapshot(image);
         let name = file_name(FileKind::Snapshot, image.version());
         let path = self.directory.join(name);
-        publish_file(&self.files, &path, &snapshot).map_err(|error| {
-            if is_disk_full(&error) {
-                // Best effort: it would be removed at the next start.
-                let _ = self.files.remove(&temporary_path(&path));
-                return StoreError::DiskFull { path: path.clone() };
-            }
-            self.is_stopped = true;
-            io_error("write", &path, error)
-        })?;
+        publish_file(&self.files, &path, &snapshot)
+            .map_err(|error| io_error("write", &path, error))?;
         Ok(snapshot.len() as u64)
     }
 
     fn replace_log(&mut self, offset: i64) -> Result<(), StoreError> {
-        let created = create_log(&self.files, &self.directory, &self.cluster_id, offset);
-        let file = created.map_err(|error| match error {
-            // While it has its temporary name, the old log goes on.
-            StoreError::Io { path, error, .. }
-                if is_disk_full(&error) && self.files.remove(&temporary_path(&path)).is_ok() =>
-            {
-                StoreError::DiskFull { path }
-            }
-            error => error,
-        })?;
+        let file = create_log(&self.files, &self.directory, &self.cluster_id, offset)?;
         self.log = ActiveLog {
             path: self.directory.join(file_name(FileKind::Log, offset)),
             file,
@@ -179,7 +142,7 @@ impl<F: MetadataFiles> LocalMetadataStore<F> {
 }
 
 /// A snapshot's whole file.
-fn encode_snapshot(image: &MetadataImage) -> Result<Vec<u8>, StoreError> {
+fn encode_snapshot(image: &MetadataImage) -> Vec<u8> {
     let records = image.to_entries();
     let header = FileHeader {
         kind: FileKind::Snapshot,
@@ -190,25 +153,7 @@ fn encode_snapshot(image: &MetadataImage) -> Result<Vec<u8>, StoreError> {
     let mut bytes = header.encode().to_vec();
     for (index, chunk) in records.chunks(SNAPSHOT_FRAME_RECORDS).enumerate() {
         let base_offset = (index * SNAPSHOT_FRAME_RECORDS) as i64;
-        append_snapshot_frames(&mut bytes, base_offset, chunk)?;
+        bytes.extend(encode_frame(base_offset, chunk));
     }
-    Ok(bytes)
-}
-
-/// One frame, or several where the records are too large for one.
-fn append_snapshot_frames(
-    bytes: &mut Vec<u8>,
-    base_offset: i64,
-    records: &[MetadataEntry],
-) -> Result<(), StoreError> {
-    match encode_frame(base_offset, records, FRAME_BYTES_MAX) {
-        Ok(frame) => bytes.extend_from_slice(&frame),
-        Err(_) if records.len() > 1 => {
-            let (first, second) = records.split_at(records.len() / 2);
-            append_snapshot_frames(bytes, base_offset, first)?;
-            append_snapshot_frames(bytes, base_offset + first.len() as i64, second)?;
-        }
-        Err(error) => return Err(error.into()),
-    }
-    Ok(())
+    bytes
 }
