@@ -135,6 +135,8 @@ pub enum RecordError {
     Wire(#[from] WireError),
     #[error("a value of version {0} is newer than what this broker knows")]
     Version(i16),
+    #[error("there is no transaction state {0}")]
+    State(i8),
 }
 
 impl Record {
@@ -181,9 +183,6 @@ impl Record {
 
     /// Decodes a record. `transaction` is that of its batch, if any. Returns `None` for a record type that this broker
     /// does not keep.
-    ///
-    /// # Errors
-    /// The bytes are invalid for their version.
     pub fn decode(
         key: &[u8],
         value: Option<&[u8]>,

@@ -11,7 +11,7 @@ use super::rules::{EventContext, Live};
 use super::{TransactionError, records};
 use crate::Text;
 use crate::memory::{Charge, MemoryBudget};
-use crate::notices::{Fencing, FencingReason};
+use crate::notices::FencingReason;
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::STRING_BYTES_MAX;
 
@@ -26,13 +26,6 @@ pub struct TransactionSettings {
     pub expiry_interval_ms: i64,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request waits for the previous transaction to complete.
     pub retry_backoff_max_ms: u64,
-}
-
-/// A decision, and the producers that it fences.
-#[derive(Default)]
-pub struct Outcome {
-    pub decision: Decision,
-    pub fencings: Vec<Fencing>,
 }
 
 /// The state machine. Its stored state changes only in [`TransactionCoordinator::replay`].
@@ -125,15 +118,15 @@ impl TransactionCoordinator {
 
     /// Handles an event. The caller must replay the decision's records before the next event. `age` is the monotonic
     /// time since the load began.
-    pub fn decide(&mut self, now: TimestampMs, age: Duration, event: Event) -> Outcome {
+    pub fn decide(&mut self, now: TimestampMs, age: Duration, event: Event) -> Decision {
         self.age = age;
-        let mut out = Outcome::default();
+        let mut out = Decision::default();
         match event {
             Event::Request { from, request } => {
                 let id = request.transactional_id().clone();
                 if id.is_empty() || id.len() > STRING_BYTES_MAX {
                     let refusal = request.refuse(TransactionError::EmptyId);
-                    out.decision.outputs.push(Output::Reply(from, refusal));
+                    out.outputs.push(Output::Reply(from, refusal));
                 } else {
                     self.context(now, &id, &mut out, |context| context.answer(from, request));
                 }
@@ -166,7 +159,7 @@ impl TransactionCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        out: &mut Outcome,
+        out: &mut Decision,
         act: impl FnOnce(&mut EventContext<'_>),
     ) {
         let known = self.ids.get_mut(id);
@@ -179,8 +172,7 @@ impl TransactionCoordinator {
             id,
             stored,
             live: live.unwrap_or_default(),
-            decision: &mut out.decision,
-            fencings: &mut out.fencings,
+            decision: out,
         };
         act(&mut context);
         let live = context.live;
@@ -220,17 +212,16 @@ impl TransactionCoordinator {
         }
     }
 
-    fn time_out(&mut self, now: TimestampMs, id: &Text, out: &mut Outcome) {
+    fn time_out(&mut self, now: TimestampMs, id: &Text, out: &mut Decision) {
         self.context(now, id, out, |context| {
             context.note_fencing(FencingReason::TransactionTimeout);
             context.abort();
         });
     }
 
-    fn tick(&mut self, now: TimestampMs, out: &mut Outcome) {
+    fn tick(&mut self, now: TimestampMs, out: &mut Decision) {
         // Done first, so that the record of an abort comes after these records.
-        out.decision
-            .records
+        out.records
             .extend(self.correct_start_times(now, self.age).records);
         let age = self.age;
         let ms_since = |then: Duration| age.saturating_sub(then).as_millis() as i128;
@@ -256,7 +247,7 @@ impl TransactionCoordinator {
             let is_idle = ms_since(known.changed_at_age) >= expiration_ms.into();
             !stored.state.is_open() && (stored.changed_at.0 <= used_since || is_idle)
         });
-        out.decision.records.extend(unused.map(|(id, _)| Record {
+        out.records.extend(unused.map(|(id, _)| Record {
             transactional_id: id.clone(),
             value: None,
         }));

@@ -4,6 +4,7 @@
 use super::TransactionError;
 use super::records::{Record, State};
 use crate::Text;
+use crate::notices::Fencing;
 use ringmain_base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use ringmain_protocol::marker::TransactionResult;
 
@@ -127,6 +128,8 @@ pub struct Decision {
     pub outputs: Vec<Output>,
     /// The timers of ids, in milliseconds from now; `None` cancels.
     pub timers: Vec<(Text, Option<u64>)>,
+    /// The producers that the event has fenced.
+    pub fencings: Vec<Fencing>,
 }
 
 impl Request {

@@ -15,9 +15,10 @@ use std::rc::Rc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::Text;
+use crate::records::{Encoded, RecordError};
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
 use ringmain_protocol::marker::TransactionResult;
-use ringmain_protocol::wire::{Reader, WireError, Writer};
+use ringmain_protocol::wire::{Reader, Writer};
 
 /// A transactional id's new state. A value of `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,20 +91,8 @@ const PREVIOUS_ID_TAG: u32 = 0;
 const NEXT_ID_TAG: u32 = 1;
 const CLIENT_VERSION_TAG: u32 = 2;
 
-/// Why a record cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RecordError {
-    #[error(transparent)]
-    Wire(#[from] WireError),
-    #[error("a value of version {0} is newer than what this broker knows")]
-    Version(i16),
-    #[error("there is no transaction state {0}")]
-    State(i8),
-}
-
 impl Record {
-    /// Key and value of the record.
-    pub fn encode(&self) -> (Bytes, Option<Bytes>) {
+    pub fn encode(&self) -> Encoded {
         let mut key = BytesMut::with_capacity(4 + self.transactional_id.len());
         key.put_i16(KEY_VERSION);
         key.put_string(&self.transactional_id, false);
@@ -111,9 +100,6 @@ impl Record {
     }
 
     /// Decodes a record. Returns `None` for a record type that this broker does not keep.
-    ///
-    /// # Errors
-    /// The bytes are invalid for their version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
         let mut reader = Reader::new(key);
         if reader.read_i16()? != KEY_VERSION {

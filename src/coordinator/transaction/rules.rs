@@ -58,7 +58,6 @@ pub(super) struct EventContext<'a> {
     pub stored: Option<Rc<Stored>>,
     pub live: Live,
     pub decision: &'a mut Decision,
-    pub fencings: &'a mut Vec<Fencing>,
 }
 
 impl EventContext<'_> {
@@ -328,7 +327,7 @@ impl EventContext<'_> {
         if let Some(stored) = &self.stored
             && !std::mem::replace(&mut self.live.is_fenced, true)
         {
-            self.fencings.push(Fencing {
+            self.decision.fencings.push(Fencing {
                 transactional_id: self.id.clone(),
                 producer: stored.producer,
                 reason,

@@ -120,10 +120,7 @@ impl Scene {
     }
 
     fn handle(&mut self, event: Event) -> Decision {
-        let decision = self
-            .machine
-            .decide(self.now, self.machine.age, event)
-            .decision;
+        let decision = self.machine.decide(self.now, self.machine.age, event);
         for record in &decision.records {
             self.machine.replay(record);
             let (key, value) = record.encode();

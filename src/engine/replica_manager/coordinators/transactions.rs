@@ -77,9 +77,7 @@ impl Kind for Transactions {
         age: Duration,
         event: Event,
     ) -> Decided<Self> {
-        let outcome = machine.decide(now, age, event);
-        outcome.fencings.into_iter().for_each(events::log_fencing);
-        decided(outcome.decision)
+        decided(machine.decide(now, age, event))
     }
 
     fn replay(machine: &mut TransactionCoordinator, record: &Record) {
@@ -317,6 +315,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
 }
 
 fn decided(decision: Decision) -> Decided<Transactions> {
+    decision.fencings.into_iter().for_each(events::log_fencing);
     let timers = decision.timers.into_iter();
     Decided {
         records: decision.records,
