@@ -33,9 +33,6 @@ impl Endpoint {
     }
 
     /// Resolves the address to bind, preferring the first that is local to this machine. Blocks during the DNS lookup.
-    ///
-    /// # Errors
-    /// The host has no address.
     pub fn resolve(&self) -> io::Result<SocketAddr> {
         if self.host.is_empty() {
             return Ok(SocketAddr::new(every_interface(), self.port));

@@ -122,7 +122,6 @@ pub struct TopicConfig {
     pub message_timestamp_type: TimestampType,
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: u64,
-    pub min_insync_replicas: u32,
     pub preallocate: bool,
     pub retention_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
@@ -131,7 +130,6 @@ pub struct TopicConfig {
     pub segment_index_bytes: u32,
     pub segment_jitter_ms: u64,
     pub segment_ms: u64,
-    pub unclean_leader_election_enable: bool,
 }
 
 impl TopicConfig {
@@ -172,7 +170,6 @@ impl TopicConfig {
             },
             min_cleanable_dirty_ratio: reader.double("min.cleanable.dirty.ratio"),
             min_compaction_lag_ms: reader.unsigned("min.compaction.lag.ms"),
-            min_insync_replicas: reader.unsigned("min.insync.replicas"),
             preallocate: reader.boolean("preallocate"),
             retention_bytes: reader.limit("retention.bytes"),
             retention_ms: reader.limit("retention.ms"),
@@ -182,7 +179,6 @@ impl TopicConfig {
             // The broker synonyms of these settings have no lower limit either.
             segment_jitter_ms: reader.limit("segment.jitter.ms").unwrap_or(0),
             segment_ms: reader.limit("segment.ms").unwrap_or(1).max(1),
-            unclean_leader_election_enable: reader.boolean("unclean.leader.election.enable"),
         }
     }
 }

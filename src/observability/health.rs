@@ -25,11 +25,6 @@ impl Health {
         self.with(|reasons| reasons.remove(part));
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_ready(&self) -> bool {
-        self.with(|reasons| reasons.is_empty())
-    }
-
     /// Returns the components that are not ready, with their reasons.
     pub fn reasons(&self) -> BTreeMap<String, String> {
         self.with(|reasons| reasons.clone())
@@ -48,12 +43,12 @@ mod tests {
     #[test]
     fn the_broker_is_ready_when_no_reason_remains() {
         let health = Health::starting();
-        assert!(!health.is_ready());
+        assert!(!health.reasons().is_empty());
         health.set("shard 1", "its core does not answer");
         health.clear("broker");
-        assert!(!health.is_ready());
+        assert!(!health.reasons().is_empty());
         assert_eq!(health.reasons()["shard 1"], "its core does not answer");
         health.clear("shard 1");
-        assert!(health.is_ready());
+        assert!(health.reasons().is_empty());
     }
 }

@@ -169,9 +169,10 @@ fn the_values_described_are_the_values_in_force() {
             .unwrap_or_default()
     };
     assert_eq!(value("segment.ms"), topic.segment_ms.to_string());
+    assert_eq!(value("min.insync.replicas"), "2");
     assert_eq!(
-        value("min.insync.replicas"),
-        topic.min_insync_replicas.to_string()
+        broker.topic_defaults.effective("min.insync.replicas", &own),
+        Some(crate::value::Value::Int(2))
     );
     assert_eq!(value("retention.ms"), "77");
     assert_eq!(topic.retention_ms, Some(77));

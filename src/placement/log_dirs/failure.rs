@@ -124,9 +124,6 @@ impl LogDirs {
     }
 
     /// Takes a failed directory and its replicas, which must be released, out of the map. Blocks.
-    ///
-    /// # Errors
-    /// As [`Self::update`].
     pub fn forget_dir(&self, dir: DirIndex) -> io::Result<()> {
         let is_forgotten = &self.get(dir).is_forgotten;
         is_forgotten.store(true, SeqCst);

@@ -261,9 +261,6 @@ impl LogDirs {
     }
 
     /// Changes the map durably, and only then exposes the change through [`Self::homes`]. Blocks.
-    ///
-    /// # Errors
-    /// As [`file::write`].
     pub fn update<T>(&self, change: impl FnOnce(&mut ReplicaDirs) -> T) -> io::Result<T> {
         let mut written = lock(&self.updating);
         *written = None;
@@ -271,9 +268,6 @@ impl LogDirs {
     }
 
     /// Leaves the file in the format that earlier releases can read. Blocks.
-    ///
-    /// # Errors
-    /// As [`Self::update`].
     pub fn close(&self) -> io::Result<()> {
         self.is_closed.store(true, SeqCst);
         let is_whole = lock(&self.updating)
