@@ -28,6 +28,7 @@ use ringmain_protocol::fetch::{
 };
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::ingest::Ingest;
+use ringmain_protocol::leader_hints::LeaderHints;
 use ringmain_protocol::produce::ProduceRequest;
 use ringmain_protocol::records::{ValidationRules, validate};
 use ringmain_storage::index::{IndexedBatch, SegmentIndex};
@@ -263,7 +264,7 @@ fn requests(criterion: &mut Criterion) {
     group.bench_function("encode_fetch_8_partitions", |bencher| {
         bencher.iter_batched(
             || fetch_response(&records),
-            |response| encode_response(&header(1, 12), response),
+            |response| encode_response(&header(1, 12), response, &LeaderHints::default()),
             BatchSize::SmallInput,
         );
     });

@@ -186,8 +186,9 @@ impl Bench {
         };
         let later = TimestampMs(NOW.0 + 10_000);
         let end = log
-            .expired_below(retention, log.durable_offset(), later)
-            .await?;
+            .expiry(retention, log.durable_offset(), later)
+            .await?
+            .below;
         log.advance_log_start(end);
         log.checkpoint().await;
         let removed = log.remove_old_segments(end).await?;
@@ -228,7 +229,13 @@ async fn compact(log: &Log<RealDisk, ()>) -> Result<u64, Failure> {
         keys_max: KEYS_MAX,
     };
     let compacted = log
-        .compact(&rules, log.durable_offset(), &HashSet::new(), NOW)
+        .compact(
+            &rules,
+            log.durable_offset(),
+            Offset(i64::MAX),
+            &HashSet::new(),
+            NOW,
+        )
         .await?;
     let compacted = compacted.ok_or("nothing was due")?;
     Ok(compacted.read_bytes)

@@ -262,9 +262,6 @@ impl<S> Extent<S> {
     }
 
     /// Returns the bytes, reading them from the file if necessary.
-    ///
-    /// # Errors
-    /// The file cannot be read.
     pub async fn bytes<F: DiskFile<Shared = S>>(self) -> io::Result<Bytes> {
         match self {
             Self::Memory(bytes) => Ok(bytes),

@@ -294,9 +294,6 @@ impl SimDisk {
     }
 
     /// Corrupts bytes of a file, bypassing the disk's interface.
-    ///
-    /// # Errors
-    /// There is no such file.
     pub fn damage(&self, path: &Path, position: usize, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.lock();
         let inode = state.find(path)?;

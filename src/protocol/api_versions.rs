@@ -81,17 +81,8 @@ pub struct Features<'a> {
 }
 
 /// Writes the whole response frame. It lists the ranges even if the request's version is unsupported.
+/// `newer_apis` are rows of [`NEWER_APIS`](super::versions::NEWER_APIS).
 pub fn encode_response(
-    request: &RequestHeader,
-    error_code: i16,
-    apis: &[ApiRange],
-    features: Option<&Features>,
-) -> Bytes {
-    encode_response_with(request, error_code, apis, &[], features)
-}
-
-/// Like [`encode_response`], and adds rows of [`NEWER_APIS`](super::versions::NEWER_APIS).
-pub fn encode_response_with(
     request: &RequestHeader,
     error_code: i16,
     apis: &[ApiRange],
@@ -195,7 +186,7 @@ mod tests {
             (77, 0),
             (-1, 0),
         ] {
-            let mut bytes = encode_response(&header(version), 35, APIS, None);
+            let mut bytes = encode_response(&header(version), 35, APIS, &[], None);
             assert_eq!(bytes.get_i32() as usize, bytes.len());
             assert_eq!(bytes.get_i32(), 1);
             let response = ApiVersionsResponse::decode(&mut bytes, read_as).unwrap();
@@ -214,7 +205,7 @@ mod tests {
             epoch: 77,
         };
         for version in 0..=4 {
-            let mut bytes = encode_response(&header(version), 0, APIS, Some(&features));
+            let mut bytes = encode_response(&header(version), 0, APIS, &[], Some(&features));
             bytes.advance(8);
             let response = ApiVersionsResponse::decode(&mut bytes, version).unwrap();
             assert!(bytes.is_empty(), "version {version}");

@@ -100,9 +100,6 @@ pub fn compact_contents(
 
 /// Compacts the marker of a transaction that has no records left in the log. It is removed `delete.retention.ms` after
 /// that was first detected, unless `is_needed`.
-///
-/// # Errors
-/// As for [`compact`].
 pub fn compact_marker(
     batch: &[u8],
     markers: Markers,

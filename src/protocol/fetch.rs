@@ -179,13 +179,6 @@ pub enum Piece<Records> {
 pub fn encode_response<Records>(
     request: &RequestHeader,
     response: FetchResponse<Records>,
-) -> Vec<Piece<Records>> {
-    encode_with_hints(request, response, &LeaderHints::default())
-}
-
-pub fn encode_with_hints<Records>(
-    request: &RequestHeader,
-    response: FetchResponse<Records>,
     hints: &LeaderHints,
 ) -> Vec<Piece<Records>> {
     let mut places = 0..;
@@ -346,7 +339,7 @@ mod tests {
             let topics = vec![FetchTopicResponse { topic: topic_ref(version), partitions: partitions.collect() }];
             let response = FetchResponse { error_code: 0, session_id: 12, topics };
             let mut bytes = BytesMut::new();
-            for piece in encode_response(&header(version), response) {
+            for piece in encode_response(&header(version), response, &LeaderHints::default()) {
                 match piece {
                     Piece::Bytes(piece) => bytes.put_slice(&piece),
                     Piece::Records(records) => bytes.put_slice(&records),

@@ -64,13 +64,8 @@ impl ResponseFrame {
     }
 
     /// Returns the complete frame.
-    pub fn finish(self) -> Bytes {
-        self.finish_with(0)
-    }
-
-    /// Returns the start of a frame whose remaining `external_bytes` bytes are sent separately.
-    pub(crate) fn finish_with(mut self, external_bytes: usize) -> Bytes {
-        patch_length(&mut self.buffer, external_bytes);
+    pub fn finish(mut self) -> Bytes {
+        patch_length(&mut self.buffer, 0);
         self.buffer.freeze()
     }
 }

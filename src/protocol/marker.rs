@@ -67,18 +67,12 @@ impl EndMarker {
     }
 
     /// Reads a whole control batch; see [`EndMarker::of`].
-    ///
-    /// # Errors
-    /// Its record is not what Kafka writes.
     pub fn decode(batch: &Bytes) -> Result<Option<Self>, MarkerError> {
         Self::of(&BatchContents::read(batch)?)
     }
 
     /// Decodes a control batch. Returns `None` if it is not a transaction marker, or if compaction left only its
     /// header.
-    ///
-    /// # Errors
-    /// Its record is not what Kafka writes.
     pub fn of(contents: &BatchContents) -> Result<Option<Self>, MarkerError> {
         let Some(record) = contents.records().next() else {
             return Ok(None);

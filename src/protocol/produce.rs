@@ -171,7 +171,7 @@ pub struct ProducePartitionResponse {
 }
 
 /// Writes the whole response frame. `buffer` is scratch space.
-pub fn encode_with_hints(
+pub fn encode_response(
     request: &RequestHeader,
     topics: &[ProduceTopicResponse],
     hints: &LeaderHints,
@@ -295,7 +295,7 @@ mod tests {
                 error_message: Some("all of it".to_owned()),
             };
             let response = [ProduceTopicResponse { topic, partitions: vec![partition] }];
-            let mut bytes = encode_with_hints(&header(version), &response, &LeaderHints::default(), 0, &mut BytesMut::new());
+            let mut bytes = encode_response(&header(version), &response, &LeaderHints::default(), 0, &mut BytesMut::new());
             prop_assert_eq!(bytes.get_i32() as usize, bytes.len());
             prop_assert_eq!(bytes.get_i32(), 5);
             if version >= FLEXIBLE_FROM {

@@ -62,8 +62,6 @@ pub fn encode_aborted<'a>(aborted: impl IntoIterator<Item = &'a AbortedTransacti
     bytes
 }
 
-/// # Errors
-/// Returns the reason if the bytes are not a valid list.
 pub fn decode_aborted(bytes: &[u8]) -> Result<Vec<AbortedTransaction>, String> {
     let (entries, rest) = bytes.as_chunks::<ABORTED_BYTES>();
     if !rest.is_empty() {

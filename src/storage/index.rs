@@ -293,9 +293,6 @@ impl SegmentIndex {
 }
 
 /// The entries of an `.index` file, which must ascend and lie in a segment of `size_bytes`.
-///
-/// # Errors
-/// Returns the reason if the entries are invalid.
 pub fn decode_offsets(bytes: &[u8], size_bytes: u64) -> Result<Vec<OffsetEntry>, String> {
     let (entries, rest) = bytes.as_chunks::<OFFSET_ENTRY_BYTES>();
     if !rest.is_empty() {
@@ -324,9 +321,6 @@ pub fn decode_offsets(bytes: &[u8], size_bytes: u64) -> Result<Vec<OffsetEntry>,
 }
 
 /// The entries of a `.timeindex` file, which must ascend.
-///
-/// # Errors
-/// Returns the reason if the entries are invalid.
 pub fn decode_times(bytes: &[u8]) -> Result<Vec<TimeEntry>, String> {
     let (entries, rest) = bytes.as_chunks::<TIME_ENTRY_BYTES>();
     if !rest.is_empty() {

@@ -4,7 +4,7 @@
 //! the log itself ([`log`]), the per-core WAL that group-commits small appends ([`commit`]), the batches that are not
 //! yet in their segments under load (`backlog`), and the metadata files ([`checkpoint`], [`partition_files`]).
 //! `log_manager` starts, checkpoints and closes the logs of a core. [`salvage`] repairs a stopped node's logs after
-//! data loss. [`trial`] benchmarks the storage engine.
+//! data loss.
 //!
 //! The high watermark, leader epochs and producer state belong to the partition layer, not to this crate.
 
@@ -32,7 +32,6 @@ pub mod partition_files;
 pub mod salvage;
 pub mod segment_files;
 mod tail;
-pub mod trial;
 pub mod truncation;
 
 pub mod waiters;

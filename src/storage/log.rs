@@ -179,6 +179,9 @@ pub struct CoreStorage<D: Disk> {
     /// A deliberately injected bug, so that tests can show that it is detected.
     #[cfg(test)]
     flaw: Cell<Flaw>,
+    /// Most tests fill their batches with noise. Lookups by time then treat a batch as one record.
+    #[cfg(test)]
+    has_opaque_records: Cell<bool>,
 }
 
 /// See [`CoreStorage`].
@@ -260,6 +263,8 @@ impl<D: Disk> CoreStorage<D> {
             compaction_throttle: RefCell::new(Rc::new(|_| Box::pin(async { true }))),
             #[cfg(test)]
             flaw: Cell::default(),
+            #[cfg(test)]
+            has_opaque_records: Cell::new(false),
         })
     }
 

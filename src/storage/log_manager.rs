@@ -288,9 +288,6 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Closes all logs and writes the last checkpoint. Returns the errors of the logs that did not close, which the
     /// next startup recovers.
-    ///
-    /// # Errors
-    /// The checkpoint or the commit log could not be written.
     pub async fn close(&self) -> io::Result<Vec<io::Error>> {
         self.storage.backlog.is_stopping.set(true);
         if let Some(commit_log) = self.storage.commit_log() {

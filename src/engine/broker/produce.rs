@@ -31,7 +31,7 @@ use ringmain_observability::request_trace::{AppendTimes, RequestTrace};
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::leader_hints::PRODUCE_HINTS_FROM;
 use ringmain_protocol::produce::{
-    ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_with_hints,
+    ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_response,
 };
 use ringmain_protocol::records::{RecordError, RecordsError};
 
@@ -267,7 +267,7 @@ impl Response {
             let hints =
                 (header.api_version >= PRODUCE_HINTS_FROM).then(|| redirects.hints(partitions));
             let mut buffer = self.buffers.encoded.take();
-            let frame = encode_with_hints(
+            let frame = encode_response(
                 header,
                 topics,
                 &hints.unwrap_or_default(),

@@ -125,7 +125,10 @@ impl SharedFile {
             let path = format!("/proc/self/fd/{}", self.descriptor.as_fd().as_raw_fd());
             let flags = OFlags::RDWR | OFlags::CLOEXEC;
             let descriptor = rustix::fs::open(path, flags, Mode::empty()).ok()?;
-            Some(SpliceSource::on(descriptor, self.descriptor.device.clone()))
+            Some(SpliceSource::new(
+                descriptor,
+                self.descriptor.device.clone(),
+            ))
         };
         self.cached.get_or_init(open).clone()
     }

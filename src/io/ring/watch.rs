@@ -58,17 +58,11 @@ impl Watch {
     }
 
     /// Ready if a read or an accept may succeed.
-    ///
-    /// # Errors
-    /// The kernel does not watch the socket.
     pub fn poll_readable(&self, context: &Context<'_>) -> Poll<io::Result<()>> {
         self.watched.poll(&self.watched.input, context)
     }
 
     /// Ready if a write may succeed.
-    ///
-    /// # Errors
-    /// The kernel does not watch the socket.
     pub fn poll_writable(&self, context: &Context<'_>) -> Poll<io::Result<()>> {
         self.watched.poll(&self.watched.output, context)
     }

@@ -22,11 +22,7 @@ pub struct SpliceSource {
 }
 
 impl SpliceSource {
-    pub fn new(descriptor: OwnedFd) -> Self {
-        Self::on(descriptor, None)
-    }
-
-    pub(crate) fn on(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
+    pub(crate) fn new(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
         Self {
             descriptor: Descriptor::new(descriptor, device),
             ends: Arc::default(),

@@ -56,7 +56,7 @@ fn pattern(len: usize) -> Vec<u8> {
 fn source(dir: &Path, contents: &[u8]) -> SpliceSource {
     let path = dir.join("segment");
     std::fs::write(&path, contents).unwrap();
-    SpliceSource::new(File::open(&path).unwrap().into())
+    SpliceSource::new(File::open(&path).unwrap().into(), None)
 }
 
 fn read_to_end(mut stream: TcpStream) -> Vec<u8> {
@@ -253,7 +253,7 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
             assert!(sending.await.is_err());
             // The same holds for a task that is dropped midway.
             let ring = ring::current().unwrap();
-            let source = SpliceSource::new(File::open(dir.join("segment")).unwrap().into());
+            let source = SpliceSource::new(File::open(dir.join("segment")).unwrap().into(), None);
             for _ in 0..20 {
                 let mut splicer = Splicer::default();
                 splicer.plan(&source, 0, 16 << 20);

@@ -25,9 +25,6 @@ pub fn file_paths(core_dir: &Path) -> impl Iterator<Item = PathBuf> {
 
 /// Creates the files that are missing or have another size, and writes this generation's header to each, which
 /// invalidates the commit groups that they hold. Durable when it resolves.
-///
-/// # Errors
-/// The device failed or is full.
 pub async fn prepare<D: Disk>(
     disk: &D,
     core_dir: &Path,

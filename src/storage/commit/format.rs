@@ -283,9 +283,6 @@ pub enum EntryFault {
 }
 
 /// Decodes the entries of an intact commit group.
-///
-/// # Errors
-/// Fails if an entry is not in this version's format.
 pub fn decode_entries(group: &Bytes, header: &GroupHeader) -> Result<Vec<Entry>, EntryFault> {
     let (entries, fault) = decode_some_entries(group, header);
     fault.map_or(Ok(entries), Err)

@@ -267,9 +267,6 @@ fn add<T: Copy + std::ops::Add<Output = T>>(cell: &Cell<T>, more: T) {
 impl<D: Disk> CommitLog<D> {
     /// Prepares the files in the core's folder, which must exist. Their previous entries must all be in flushed
     /// segments or spill files, and covered by a checkpoint.
-    ///
-    /// # Errors
-    /// The device failed or is full.
     pub async fn start(
         disk: &D,
         spawn: Spawn,
@@ -343,12 +340,6 @@ impl<D: Disk> CommitLog<D> {
     pub fn used_bytes(&self) -> u64 {
         let state = self.state.borrow();
         (state.files.len() as u64 - 1) * self.file_bytes + state.lane(Lane::Commit).position
-    }
-
-    /// Records that a participating log has a new batch to log, for which a producer is waiting.
-    #[cfg(test)]
-    pub(crate) fn note_arrival(&self) {
-        self.state.borrow_mut().lane_mut(Lane::Commit).has_arrivals = true;
     }
 
     /// Queues a log that has entries to write. The log must not call this again until its `fill` has been called.

@@ -70,9 +70,6 @@ pub(crate) async fn spill<D: Disk>(
 /// Saves the WAL-only batches of a core's logs in its folder, until [`remove_wal_only_spill`]. Durable when it resolves.
 /// Entries saved by an interrupted startup are retained, except for partitions that match `is_own`, whose logs have
 /// already recovered them.
-///
-/// # Errors
-/// As [`append_to_spill_file`].
 pub(crate) async fn spill_wal_only<D: Disk>(
     disk: &D,
     core_dir: &Path,
@@ -91,9 +88,6 @@ pub(crate) async fn spill_wal_only<D: Disk>(
 
 /// Removes the core's spill file. Call this once this generation's commit log has the WAL-only batches of the core's
 /// logs.
-///
-/// # Errors
-/// The device failed.
 pub(crate) async fn remove_wal_only_spill<D: Disk>(disk: &D, core_dir: &Path) -> io::Result<()> {
     match disk.remove_file(&core_dir.join(SPILL_FILE)).await {
         Ok(()) => disk.sync_dir(core_dir).await,
@@ -103,9 +97,6 @@ pub(crate) async fn remove_wal_only_spill<D: Disk>(disk: &D, core_dir: &Path) ->
 }
 
 /// Reads the spill file in a folder. Returns no entries if the file does not exist.
-///
-/// # Errors
-/// The file cannot be read, or is damaged.
 pub(crate) async fn read_entries<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<Entry>> {
     let path = dir.join(SPILL_FILE);
     match disk.read_file(&path).await {
@@ -138,9 +129,6 @@ async fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
 }
 
 /// Decodes the contents of a [`SPILL_FILE`] file.
-///
-/// # Errors
-/// Returns a description of the damage.
 pub fn read_spill_file(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
     let header = GroupHeader::decode_whole(&bytes).ok_or("its checksum does not match")?;
     decode_entries(&Bytes::from(bytes), &header).map_err(|fault| format!("it has {fault}"))

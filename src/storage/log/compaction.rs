@@ -105,23 +105,12 @@ struct Candidate<F: DiskFile> {
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Compacts the log if the rules require it. Returns `None` if they do not, or if a compaction is already running.
     /// All transactions with records below `stable_end` must have ended. Batches that end at one of `kept_ends` keep
-    /// their headers, which hold the producers' last sequence numbers.
+    /// their headers, which hold the producers' last sequence numbers. Tombstones and transaction markers expire only
+    /// below `removable_below`.
     ///
     /// # Errors
     /// A file is damaged, or the device failed or is full. The log is unchanged, or partly compacted.
     pub async fn compact(
-        &self,
-        rules: &CompactionRules,
-        stable_end: Offset,
-        kept_ends: &HashSet<Offset>,
-        now: TimestampMs,
-    ) -> io::Result<Option<Compacted>> {
-        self.compact_below(rules, stable_end, Offset(i64::MAX), kept_ends, now)
-            .await
-    }
-
-    /// Like [`compact`](Self::compact), but tombstones and transaction markers expire only below `removable_below`.
-    pub async fn compact_below(
         &self,
         rules: &CompactionRules,
         stable_end: Offset,

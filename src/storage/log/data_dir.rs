@@ -29,9 +29,6 @@ impl Default for DataDirFlushes {
 
 impl<D: Disk> CoreStorage<D> {
     /// Makes the directory entry of a log's folder durable.
-    ///
-    /// # Errors
-    /// The device failed.
     pub(super) async fn sync_folder_entry(&self, folder: &Path) -> io::Result<()> {
         let Some(data_dir) = folder.parent() else {
             return Ok(());

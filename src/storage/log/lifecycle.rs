@@ -460,9 +460,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Stops the log, renames its folder to `….<uuid>-delete` as Kafka does, and logs the deletion in the commit log.
     /// When it resolves, that is durable and the folder's name is free for another topic. The caller must remove the
     /// returned folder. The next startup removes or sets aside what a crash leaves behind.
-    ///
-    /// # Errors
-    /// The device failed.
     pub async fn retire(&self) -> io::Result<PathBuf> {
         let inner = &self.inner;
         inner.stop().await;

@@ -45,23 +45,10 @@ pub struct Expiry {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Returns the offset below which records have expired, by Kafka's rules: whole segments, oldest first, with
+    /// Finds the offset below which records have expired, by Kafka's rules: whole segments, oldest first, with
     /// nothing at or beyond `visible_end`. A segment that is missing, or too damaged to determine its age, expires with
     /// a later segment. If the whole log has expired, a new segment is rolled. The caller advances the log start to the
     /// result.
-    ///
-    /// # Errors
-    /// A file is damaged, or the device failed or is full.
-    pub async fn expired_below(
-        &self,
-        retention: Retention,
-        visible_end: Offset,
-        now: TimestampMs,
-    ) -> io::Result<Offset> {
-        Ok(self.expiry(retention, visible_end, now).await?.below)
-    }
-
-    /// Like [`Log::expired_below`], but also returns the reasons.
     pub async fn expiry(
         &self,
         retention: Retention,

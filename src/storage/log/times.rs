@@ -25,33 +25,22 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Returns a batch's first record that is not older than the timestamp and not below the offset. An error gives the
-/// reason why the records cannot be read.
-pub type FindRecord<'a> = &'a dyn Fn(
-    &BatchView<'_>,
-    TimestampMs,
-    Offset,
-) -> Result<Option<(TimestampMs, Offset)>, String>;
-
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The first record that is not older than `timestamp`, among those from the log start up to `visible_end`.
-    /// Without `find_record` the log decodes the batches, large ones on a worker thread.
+    /// Large batches are decoded on a worker thread.
     pub async fn search_time(
         &self,
         timestamp: TimestampMs,
         visible_end: Offset,
-        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let _permit = self.inner.core.time_searches.acquire(1).await;
-        self.first_from_time(timestamp, visible_end, find_record)
-            .await
+        self.first_from_time(timestamp, visible_end).await
     }
 
     async fn first_from_time(
         &self,
         timestamp: TimestampMs,
         visible_end: Offset,
-        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let log_start = self.log_start_offset();
         let segments = self.segments_below(visible_end);
@@ -65,7 +54,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         for segment in segments.iter().filter(|it| !is_older(it)) {
             let from = self.inner.offset_before_time(segment, timestamp).await;
             if from.is_err() && self.inner.is_replaced(segment).await {
-                let again = self.first_from_time(timestamp, visible_end, find_record);
+                let again = self.first_from_time(timestamp, visible_end);
                 return Box::pin(again).await;
             }
             let from = from?;
@@ -76,7 +65,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             let end = self.segment_end(&segment.base).min(visible_end);
             let find = async |batch: &BatchView<'_>| match batch.max_timestamp() >= timestamp {
-                true => self.record_in(batch, timestamp, find_record).await,
+                true => self.record_in(batch, timestamp).await,
                 false => Ok(None),
             };
             let found = self.find_batch(from.max(log_start), end, find).await?;
@@ -88,14 +77,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The first record with the greatest timestamp (KIP-734), which may not be flushed yet. See [`search_time`](Self::search_time).
-    pub async fn search_max_timestamp(
-        &self,
-        find_record: Option<FindRecord<'_>>,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
+    pub async fn search_max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
         let _permit = self.inner.core.time_searches.acquire(1).await;
         loop {
             let log_start = self.log_start_offset();
-            let found = self.max_timestamp_from(log_start, find_record).await;
+            let found = self.max_timestamp_from(log_start).await;
             if matches!(found, Ok(Some(_))) || self.log_start_offset() == log_start {
                 return found;
             }
@@ -105,7 +91,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     async fn max_timestamp_from(
         &self,
         log_start: Offset,
-        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let segments = self.segments_below(Offset(i64::MAX));
         self.confirm_last(&segments).await;
@@ -113,22 +98,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         for segment in segments {
             let found = self.inner.max_timestamp_of(&segment).await;
             if self.inner.is_replaced(&segment).await {
-                return Box::pin(self.max_timestamp_from(log_start, find_record)).await;
+                return Box::pin(self.max_timestamp_from(log_start)).await;
             }
             let mut found = found?;
             if let Some((timestamp, last_offset)) = found
                 && segment.base < log_start
                 && (last_offset < log_start
-                    || self
-                        .record_at(last_offset, timestamp, find_record)
-                        .await?
-                        .is_none())
+                    || self.record_at(last_offset, timestamp).await?.is_none())
             {
                 // The record that the index points to is deleted, so scan the rest of the segment.
                 found = None;
                 let end = self.segment_end(&segment.base);
                 let note = async |batch: &BatchView<'_>| {
-                    let newest = self.newest_undeleted(batch, find_record).await?;
+                    let newest = self.newest_undeleted(batch).await?;
                     if newest > found.map(|(known, _)| known) {
                         found = newest.map(|newest| (newest, batch.last_offset()));
                     }
@@ -145,7 +127,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let Some((timestamp, last_offset)) = greatest else {
             return Ok(None);
         };
-        self.record_at(last_offset, timestamp, find_record).await
+        self.record_at(last_offset, timestamp).await
     }
 
     /// Returns the segments with batches that begin below `end`.
@@ -169,25 +151,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     async fn newest_undeleted(
         &self,
         batch: &BatchView<'_>,
-        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampMs>, ReadError> {
         if batch.base_offset() >= self.log_start_offset() {
             return Ok(Some(batch.max_timestamp()));
         }
         // Bisects: a record with `newest` exists, and none above `high`.
-        let first = self
-            .record_in(batch, TimestampMs::NONE, find_record)
-            .await?;
+        let first = self.record_in(batch, TimestampMs::NONE).await?;
         let Some(mut newest) = first.map(|first| first.timestamp.0) else {
             return Ok(None);
         };
         let mut high = batch.max_timestamp().0;
         while newest < high {
             let middle = (newest + 1).midpoint(high);
-            match self
-                .record_in(batch, TimestampMs(middle), find_record)
-                .await?
-            {
+            match self.record_in(batch, TimestampMs(middle)).await? {
                 Some(found) => newest = found.timestamp.0.max(middle),
                 None => high = middle - 1,
             }
@@ -200,10 +176,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         &self,
         last_offset: Offset,
         timestamp: TimestampMs,
-        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let find =
-            async |batch: &BatchView<'_>| self.record_in(batch, timestamp, find_record).await;
+        let find = async |batch: &BatchView<'_>| self.record_in(batch, timestamp).await;
         self.find_batch(last_offset, last_offset.next(), find).await
     }
 
@@ -212,28 +186,29 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         &self,
         batch: &BatchView<'_>,
         timestamp: TimestampMs,
-        find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let from = self.log_start_offset();
-        let found = match find_record {
-            Some(find_record) => find_record(batch, timestamp, from),
-            None => {
-                let found = self
-                    .inner
-                    .core
-                    .with_contents(batch.bytes(), move |_, contents| {
-                        for record in contents.records() {
-                            let record = record?;
-                            if record.timestamp >= timestamp && record.offset >= from {
-                                return Ok(Some((record.timestamp, record.offset)));
-                            }
-                        }
-                        Ok(None)
-                    });
-                found.await.map_err(|error| error.to_string())
+        let core = &self.inner.core;
+        #[cfg(test)]
+        if core.has_opaque_records.get() {
+            return Ok(Some(TimestampedOffset {
+                timestamp: batch.max_timestamp(),
+                offset: batch.base_offset(),
+                leader_epoch: batch.leader_epoch(),
+            }));
+        }
+        let found = core.with_contents(batch.bytes(), move |_, contents| {
+            for record in contents.records() {
+                let record = record?;
+                if record.timestamp >= timestamp && record.offset >= from {
+                    return Ok(Some((record.timestamp, record.offset)));
+                }
             }
-        };
-        let found = found.map_err(|reason| self.damaged(reason))?;
+            Ok(None)
+        });
+        let found = found
+            .await
+            .map_err(|error| self.damaged(error.to_string()))?;
         Ok(found.map(|(timestamp, offset)| TimestampedOffset {
             timestamp,
             offset,

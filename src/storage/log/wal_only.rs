@@ -72,9 +72,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Resolves when the log's WAL-only batches, if any, are in the commit log, which must be running.
-    ///
-    /// # Errors
-    /// The device failed or is full.
     pub(crate) async fn log_wal_only_batches(&self) -> io::Result<()> {
         self.inner.clone().release(FORMER_FILES).await
     }

@@ -374,9 +374,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// Writes back as much as possible of the segments in a range of base offsets. The log must be drained, and the
     /// caller must hold `maintenance`.
-    ///
-    /// # Errors
-    /// The first failure.
     pub(super) async fn write_back_segments(
         self: &Rc<Self>,
         from: Offset,

@@ -74,9 +74,6 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     }
 
     /// Writes this generation's first checkpoint beside the previous generation's.
-    ///
-    /// # Errors
-    /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
         self.settle_unclaimed().await;
         let _permit = self.checkpoints.writing.acquire(1).await;
@@ -87,9 +84,6 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Records that the commit log may hold partitions whose startup shard is among `from`. Resolves when a startup
     /// would look for them here.
-    ///
-    /// # Errors
-    /// The checkpoint could not be written.
     pub async fn expect_partitions_from(
         &self,
         from: impl IntoIterator<Item = ShardId>,

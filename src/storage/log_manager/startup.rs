@@ -218,9 +218,6 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     }
 
     /// Starts this generation's commit log, and logs the WAL-only batches in it.
-    ///
-    /// # Errors
-    /// The device failed or is full.
     pub async fn start_commit_log(self: &Rc<Self>) -> io::Result<()> {
         self.write_checkpoint().await?;
         let (storage, setup, core_dir) = (&self.storage, &self.setup, self.core_dir());

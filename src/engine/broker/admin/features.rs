@@ -50,7 +50,7 @@ pub(crate) fn handshake_for(
 ) -> Result<Bytes, String> {
     if !(0..=api_versions::VERSION_MAX).contains(&header.api_version) {
         let code = ResponseError::UnsupportedVersion.code();
-        return Ok(api_versions::encode_response_with(
+        return Ok(api_versions::encode_response(
             header, code, apis, newer_apis, None,
         ));
     }
@@ -59,7 +59,7 @@ pub(crate) fn handshake_for(
         .map_err(|error| format!("a malformed ApiVersions request: {error}"))?;
     if header.api_version >= 3 && !request.is_valid() {
         let code = ResponseError::InvalidRequest.code();
-        return Ok(api_versions::encode_response(header, code, &[], None));
+        return Ok(api_versions::encode_response(header, code, &[], &[], None));
     }
     debug!(
         name = request.software.name,
@@ -71,7 +71,7 @@ pub(crate) fn handshake_for(
     {
         // The client's metadata maps this address to another broker (KIP-1242).
         let code = ResponseError::RebootstrapRequired.code();
-        return Ok(api_versions::encode_response(header, code, &[], None));
+        return Ok(api_versions::encode_response(header, code, &[], &[], None));
     }
     let levels = FEATURES
         .iter()
@@ -84,7 +84,7 @@ pub(crate) fn handshake_for(
         finalized: levels.collect(),
         epoch: image.version(),
     };
-    Ok(api_versions::encode_response_with(
+    Ok(api_versions::encode_response(
         header,
         0,
         apis,

@@ -95,7 +95,7 @@ impl CommitMember for Member {
         if let Some(left) = self.is_busy_for.get().checked_sub(1) {
             self.is_busy_for.set(left);
             let log = self.log.borrow().clone().expect("it was started");
-            log.note_arrival();
+            log.state.borrow_mut().lane_mut(Lane::Commit).has_arrivals = true;
             self.append(1, 100);
         }
     }

@@ -311,13 +311,11 @@ fn a_search_by_time_finds_a_batch_that_lies_in_two_extents() {
             let backlog = node.storage(0).backlog.node().unwrap();
             spans.insert(1, backlog.new_span(&first.file, first.start + 1, first.end));
         }
-        let first_record = |batch: &BatchView<'_>, _: TimestampMs, _: Offset| {
-            Ok::<_, String>(Some((batch.max_timestamp(), batch.base_offset())))
-        };
+        log.inner.core.has_opaque_records.set(true);
         let (mut offset, end) = (Offset::ZERO, log.segments()[0].end);
         while offset < end {
             let batch = batch_of(0, offset);
-            let found = log.search_time(batch.max_timestamp, end, Some(&first_record));
+            let found = log.search_time(batch.max_timestamp, end);
             assert_eq!(found.await.unwrap().unwrap().offset, offset);
             offset = batch.last_offset.next();
         }
@@ -361,8 +359,8 @@ async fn expire_all(node: &Node, held: &Held) {
         ms: None,
         bytes: Some(0),
     };
-    let below = log.expired_below(retention, log.durable_offset(), TimestampMs(2_000));
-    log.advance_log_start(below.await.unwrap());
+    let expiry = log.expiry(retention, log.durable_offset(), TimestampMs(2_000));
+    log.advance_log_start(expiry.await.unwrap().below);
     node.checkpoint(0).await.unwrap();
     log.remove_old_segments(Offset(i64::MAX)).await.unwrap();
 }

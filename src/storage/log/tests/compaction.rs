@@ -125,7 +125,7 @@ async fn work(life: &SimProcess, log: &Log<SimDisk, Trace>, seed: u64) -> Result
         if step % 12 == 11 {
             let rules = rules([2, 1000][random.below(2) as usize]);
             let (end, kept_ends) = (log.durable_offset(), HashSet::new());
-            let compacting = log.compact(&rules, end, &kept_ends, NOW);
+            let compacting = log.compact(&rules, end, Offset(i64::MAX), &kept_ends, NOW);
             let (compacted, read) = futures_lite::future::zip(compacting, check(log)).await;
             read?;
             compacted.map_err(|error| error.to_string())?;
@@ -258,7 +258,9 @@ fn old_segments_are_removed_during_compaction() {
             let (end, kept_ends) = (log.log_end_offset(), HashSet::new());
             let (rules, has_ended) = (rules(1000), Cell::new(false));
             let compacting = async {
-                let compacted = log.compact(&rules, end, &kept_ends, NOW).await;
+                let compacted = log
+                    .compact(&rules, end, Offset(i64::MAX), &kept_ends, NOW)
+                    .await;
                 has_ended.set(true);
                 compacted.unwrap();
             };
@@ -274,7 +276,9 @@ fn old_segments_are_removed_during_compaction() {
             };
             let ((), was_in_time) = futures_lite::future::zip(compacting, removing).await;
             check(&log).await.unwrap();
-            log.compact(&rules, end, &kept_ends, NOW).await.unwrap();
+            log.compact(&rules, end, Offset(i64::MAX), &kept_ends, NOW)
+                .await
+                .unwrap();
             let left = check(&log).await.unwrap();
             let active = end.0 - log.segments().last().unwrap().base.0;
             assert!(
@@ -304,7 +308,9 @@ fn a_segment_whose_keys_were_collected_is_read_once() {
             let log = filled_with(&mut life, config).await;
             settle().await;
             let (end, reads) = (log.log_end_offset(), disk.reads());
-            let compacted = log.compact(&rules(1000), end, &HashSet::new(), NOW).await;
+            let compacted = log
+                .compact(&rules(1000), end, Offset(i64::MAX), &HashSet::new(), NOW)
+                .await;
             assert!(compacted.unwrap().is_some());
             let reads = disk.reads() - reads;
             (reads, records(&log, end).await.unwrap())
@@ -342,7 +348,9 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
             settle().await;
             log.set_config(large_segments());
             let (rules, kept_ends) = (rules(1000), HashSet::new());
-            let compacted = log.compact(&rules, end, &kept_ends, NOW).await;
+            let compacted = log
+                .compact(&rules, end, Offset(i64::MAX), &kept_ends, NOW)
+                .await;
             compacted.unwrap();
             end
         });
@@ -377,7 +385,9 @@ fn a_tombstone_is_removed_only_after_the_records_it_deletes() {
         let mut markers_gone = 0;
         for turn in 0.. {
             let now = TimestampMs(NOW.0 + turn);
-            let compacted = log.compact(&rules, end, &HashSet::new(), now).await;
+            let compacted = log
+                .compact(&rules, end, Offset(i64::MAX), &HashSet::new(), now)
+                .await;
             let mut left = BTreeMap::new();
             for (offset, (key, _)) in records(&log, end).await.unwrap() {
                 left.insert(key, offset);
@@ -407,7 +417,9 @@ fn only_eligible_segments_are_compacted() {
         let end = log.log_end_offset();
         let compact = async |rules: CompactionRules, visible_end| {
             let kept_ends = HashSet::new();
-            let compacted = log.compact(&rules, visible_end, &kept_ends, NOW).await;
+            let compacted = log
+                .compact(&rules, visible_end, Offset(i64::MAX), &kept_ends, NOW)
+                .await;
             compacted.unwrap().is_some()
         };
         let too_young = CompactionRules {
@@ -473,7 +485,7 @@ fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
             let end = log.log_end_offset();
             log.wait_durable(end).await.unwrap();
             settle().await;
-            log.compact(&rules, end, &HashSet::new(), NOW)
+            log.compact(&rules, end, Offset(i64::MAX), &HashSet::new(), NOW)
                 .await
                 .unwrap()
                 .unwrap();
@@ -517,7 +529,13 @@ fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside
             }
             let log = open().await;
             let compacted = log
-                .compact(&rules(1000), log.log_end_offset(), &HashSet::new(), NOW)
+                .compact(
+                    &rules(1000),
+                    log.log_end_offset(),
+                    Offset(i64::MAX),
+                    &HashSet::new(),
+                    NOW,
+                )
                 .await;
             let segments = compacted.ok().flatten().map(|it| it.segments);
             match state {

@@ -212,7 +212,13 @@ impl<'a> Machine<'a> {
             return new_copy();
         }
         let (rules, kept_ends) = (compaction::rules(1_000), HashSet::new());
-        let compacting = log.compact(&rules, log.durable_offset(), &kept_ends, TimestampMs(2_000));
+        let compacting = log.compact(
+            &rules,
+            log.durable_offset(),
+            Offset(i64::MAX),
+            &kept_ends,
+            TimestampMs(2_000),
+        );
         let copying = async {
             let mut copy = new_copy();
             for _ in 0..8 {

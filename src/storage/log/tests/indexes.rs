@@ -89,17 +89,10 @@ async fn locate(log: &TestLog, offset: i64) {
     );
 }
 
-fn first_record(
-    batch: &BatchView<'_>,
-    _: TimestampMs,
-    _: Offset,
-) -> Result<Option<(TimestampMs, Offset)>, String> {
-    Ok(Some((batch.max_timestamp(), batch.base_offset())))
-}
-
 async fn find_by_time(log: &TestLog, offset: i64) {
+    log.inner.core.has_opaque_records.set(true);
     let time = batch_at(Offset(offset), 1, 0).max_timestamp;
-    let found = log.search_time(time, log.log_end_offset(), Some(&first_record));
+    let found = log.search_time(time, log.log_end_offset());
     assert_eq!(found.await.unwrap().unwrap().offset, Offset(offset));
 }
 
@@ -160,8 +153,9 @@ fn the_first_look_up_by_time_reads_as_little_behind_200_segments_as_behind_2() {
         live(BUDGET_BYTES, async |life| {
             let log = reopened(life, filled(life, 16, 16 * segments + 17).await).await;
             let end = log.log_end_offset();
+            log.inner.core.has_opaque_records.set(true);
             let newest = async {
-                let found = log.search_max_timestamp(Some(&first_record)).await;
+                let found = log.search_max_timestamp().await;
                 assert_eq!(found.unwrap().unwrap().offset.next(), end);
             };
             let expired = async {
@@ -172,7 +166,7 @@ fn the_first_look_up_by_time_reads_as_little_behind_200_segments_as_behind_2() {
                 // All rolled segments are older; the time of their last append is that of the opening.
                 let now = batch_at(end.plus(-1), 1, 0).max_timestamp;
                 assert_eq!(
-                    log.expired_below(retention, end, now).await.unwrap(),
+                    log.expiry(retention, end, now).await.unwrap().below,
                     end.plus(-1)
                 );
             };

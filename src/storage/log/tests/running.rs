@@ -252,9 +252,7 @@ fn records_expire_by_size_and_age_up_to_the_whole_log() {
             bytes: None,
         };
         let expired = async |retention, visible_end| {
-            log.expired_below(retention, visible_end, now)
-                .await
-                .unwrap()
+            log.expiry(retention, visible_end, now).await.unwrap().below
         };
         assert_eq!(expired(Retention::default(), end).await, Offset::ZERO);
         assert_eq!(expired(by_size(log.size_bytes()), end).await, Offset::ZERO);
@@ -536,7 +534,7 @@ fn offsets_are_found_by_time() {
         }
         let end = log.log_end_offset();
         log.wait_durable(end).await.unwrap();
-        let search = async |time| log.search_time(TimestampMs(time), end, None).await.unwrap();
+        let search = async |time| log.search_time(TimestampMs(time), end).await.unwrap();
         let record = |offset| TimestampedOffset {
             timestamp: TimestampMs(offset),
             offset: Offset(offset),
@@ -545,7 +543,7 @@ fn offsets_are_found_by_time() {
         for offset in 0..end.0 {
             assert_eq!(search(offset).await, Some(record(offset)));
         }
-        let greatest = log.search_max_timestamp(None).await.unwrap();
+        let greatest = log.search_max_timestamp().await.unwrap();
         assert_eq!(greatest, Some(record(end.0 - 1)));
         assert_eq!(search(i64::MAX).await, None);
         log.advance_log_start(Offset(10));

@@ -77,12 +77,11 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
                         ms: None,
                         bytes: Some(bytes),
                     };
-                    let expired =
-                        log.expired_below(retention, log.durable_offset(), TimestampMs(2_000));
+                    let expired = log.expiry(retention, log.durable_offset(), TimestampMs(2_000));
                     // On a full device, rolling the segment may fail.
                     start = wait_while_ticking(node, disk, expired)
                         .await
-                        .unwrap_or(start);
+                        .map_or(start, |expiry| expiry.below);
                 }
                 log.advance_log_start(start);
                 let mut are_durable = true;

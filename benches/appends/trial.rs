@@ -1,5 +1,5 @@
-//! A load test of the storage engine alone, for the `appends` benchmark. It makes fixed-size appends to the partitions
-//! of one core, and waits until each is flushed.
+//! A load test of the storage engine alone. It makes fixed-size appends to the partitions of one core, and waits until
+//! each is flushed.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -13,15 +13,18 @@ use hdrhistogram::Histogram;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::commit::CommitLog;
-use super::commit::format::FileHeader;
-use super::{AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup};
 use ringmain_base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
 use ringmain_io::bench_disk::new_histogram;
 use ringmain_io::disk::{Disk, Spawn};
 use ringmain_io::executor::{process_cpu_time, sleep, spawn_local};
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
+use ringmain_storage::commit::CommitLog;
+use ringmain_storage::commit::format::FileHeader;
+use ringmain_storage::commit::log::LocalResult;
+use ringmain_storage::{
+    AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup,
+};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 const TAIL_BYTES: usize = 256 << 20;
@@ -59,9 +62,6 @@ pub struct TrialFigures {
 }
 
 /// Must run on its own executor.
-///
-/// # Errors
-/// The device failed or is full.
 pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
     let spawn: Spawn = Rc::new(|task| spawn_local(task).detach());
     let core = CoreStorage::new(
@@ -73,8 +73,7 @@ pub async fn run<D: Disk>(disk: D, trial: &Trial) -> io::Result<TrialFigures> {
     );
     if let Some(bytes) = trial.commit_log_bytes {
         let header = FileHeader::new(1, ShardId(0), 1);
-        let before_reuse =
-            Box::new(|_| -> super::commit::log::LocalResult<()> { Box::pin(async { Ok(()) }) });
+        let before_reuse = Box::new(|_| -> LocalResult<()> { Box::pin(async { Ok(()) }) });
         let started = CommitLog::start(&disk, spawn, &trial.dir, header, bytes, before_reuse);
         core.set_commit_log(started.await?);
     }

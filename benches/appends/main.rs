@@ -19,7 +19,10 @@ use ringmain_io::local::Notify;
 use ringmain_io::real_disk::RealDisk;
 use ringmain_io::splice::SpliceSource;
 use ringmain_storage::LogConfig;
-use ringmain_storage::trial::{self, Trial, TrialFigures};
+
+use trial::{Trial, TrialFigures};
+
+mod trial;
 
 /// The same allocator as the broker.
 #[global_allocator]
