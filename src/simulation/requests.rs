@@ -254,7 +254,7 @@ impl Broker {
             !is_remote || !matches!(read, Err(PartitionError::OffsetOutOfRange { .. })),
             "a consumer of remote records is reset"
         );
-        let read = read?.read;
+        let read = read?;
         if is_remote && read.bytes > 0 {
             let event = match replica.is_leader() {
                 true => "remote read",

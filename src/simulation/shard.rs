@@ -47,8 +47,8 @@ pub struct Shard {
 impl Shard {
     pub fn new(broker: &Rc<Broker>, replicas: Replicas, metrics: Arc<ShardMetrics>) -> Rc<Self> {
         let (mailbox, jobs) = flume::unbounded::<Job>();
-        let shares = Shares::new(MemoryBudget::new(1 << 20));
-        (shares.sessions).get_or_init(|| Arc::clone(&broker.share_sessions));
+        let sessions = Arc::clone(&broker.share_sessions);
+        let shares = Shares::new(MemoryBudget::new(1 << 20), sessions);
         let shard = Rc::new(Self {
             shares,
             coordinators: Coordinators::new(&replicas, &metrics),

@@ -108,5 +108,5 @@ fn read(replica: &Replica, at: Position) -> Option<ReadInfo> {
     let Poll::Ready(result) = polled else {
         panic!("a read of no bytes waits");
     };
-    Some(result.ok()?.read.info)
+    Some(result.ok()?.info)
 }

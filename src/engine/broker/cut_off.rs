@@ -15,7 +15,6 @@ use super::errors::ResponseError;
 use super::fetch::Part;
 use crate::partition::redirection::{Redirection, successor_at};
 use crate::shard::messages::PartitionKey;
-use crate::shard::reads::CountedRead;
 use ringmain_base::limits::REDIRECTED_CONNECTIONS_MAX;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{NodeId, TopicId};
@@ -130,7 +129,7 @@ pub(super) fn refuse_cut_off(broker: &Broker, redirection: &mut Redirection, par
             continue;
         };
         let is_refused = match &*found {
-            Ok(CountedRead { read, .. }) if read.bytes == 0 && !read.has_more => {
+            Ok(read) if read.bytes == 0 && !read.has_more => {
                 *refuses_at_end.get_or_insert_with(|| redirection.refuses_at_end(monotonic_now()))
             }
             Ok(_) => false,

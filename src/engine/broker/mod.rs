@@ -49,9 +49,6 @@ use transactions::producer_ids::ProducerIds;
 use view::ClusterView;
 
 /// Starts a node's shards, each with a broker for every listener.
-///
-/// # Errors
-/// A core cannot be used.
 #[inline(never)] // So that the data path is compiled here, and not by the caller.
 pub fn spawn_shards(
     setup: ShardsSetup,

@@ -487,11 +487,6 @@ impl ReplyCharge {
         self.is_last.get()
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_core_over(&self) -> bool {
-        self.connection.core.is_over()
-    }
-
     /// The core's permits for direct reads.
     pub(super) fn read_permits(&self) -> Semaphore {
         self.connection.core.reads.clone()
@@ -602,7 +597,7 @@ mod tests {
         let hoard = hoarder.charge();
         hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_MAX);
         let small = other.charge();
-        assert!(other.has_room() && small.is_core_over());
+        assert!(other.has_room() && small.connection.core.is_over());
         small.settle(1);
         assert!(!other.has_room());
         drop(small);

@@ -166,10 +166,6 @@ impl LeaderEpochs {
         changed
     }
 
-    pub fn clear(&mut self) {
-        self.0.clear();
-    }
-
     /// The contents of `leader-epoch-checkpoint`: version `0`, the count, then a line
     /// `epoch start` for each.
     pub fn encode(&self) -> String {

@@ -47,5 +47,5 @@ pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};
 pub(crate) use replica::PartitionSetup;
-pub use replica::{Cost, Partition, PartitionParts, PartitionRead, Produced, ReadInfo};
+pub use replica::{Cost, Partition, PartitionParts, Produced, ReadInfo};
 pub use state::PartitionState;

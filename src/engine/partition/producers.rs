@@ -393,9 +393,6 @@ impl ProducerStates {
 
     /// Checks whether a transaction marker may be appended. A marker for a producer without an open transaction is
     /// valid.
-    ///
-    /// # Errors
-    /// `InvalidProducerEpoch`, `CoordinatorFenced`.
     pub(crate) fn check_marker(&self, marker: &EndMarker) -> Result<(), PartitionError> {
         let Some(known) = self.producers.get(&marker.producer.id) else {
             return Ok(());

@@ -123,12 +123,7 @@ pub struct PartitionRead<S> {
     pub info: ReadInfo,
     /// Aborted transactions that have records here, by first offset; for read_committed only.
     pub aborted: Option<Vec<AbortedTransaction>>,
-}
-
-/// A read, and how many offsets it covers from the requested offset.
-#[derive(Debug)]
-pub struct CountedRead<S> {
-    pub read: PartitionRead<S>,
+    /// How many offsets the read covers from the requested offset.
     pub records: u64,
     /// Whether the records are being loaded from the object store or the backlog.
     pub(crate) is_loading: bool,
@@ -142,17 +137,14 @@ pub struct CountedRead<S> {
     pub(crate) diverging_epoch: Option<Box<EpochEnd>>,
 }
 
-impl<S> CountedRead<S> {
+impl<S> PartitionRead<S> {
     pub fn empty(info: ReadInfo, isolation: Isolation, has_more: bool) -> Self {
-        let read = PartitionRead {
+        Self {
             extents: Vec::new(),
             bytes: 0,
             has_more,
             info,
             aborted: (isolation == Isolation::Committed).then(Vec::new),
-        };
-        Self {
-            read,
             records: 0,
             is_loading: false,
             awaited_since: None,
@@ -199,13 +191,12 @@ impl<D: Disk> Partition<D> {
             setup.on_commit,
             changed,
         ));
-        let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
         let nothing = LogRange {
             start: Offset::ZERO,
             end: Offset::ZERO,
         };
-        let state = PartitionState::new(setup.node, assignment.clone(), nothing, setup.now);
+        let state = PartitionState::new(setup.node, Assignment::none(), nothing);
         let state = Rc::new(RefCell::new(state));
         let log_setup = LogSetup {
             identity: setup.identity,
@@ -224,7 +215,7 @@ impl<D: Disk> Partition<D> {
             start: log.log_start_offset(),
             end: log.log_end_offset(),
         };
-        *state.borrow_mut() = PartitionState::new(setup.node, assignment, range, setup.now);
+        *state.borrow_mut() = PartitionState::new(setup.node, Assignment::none(), range);
         replayed.borrow_mut().finish_replay(range.end);
         {
             let producers = &mut replayed.borrow_mut().producers;
@@ -258,10 +249,6 @@ impl<D: Disk> Partition<D> {
 
     pub fn log(&self) -> &Log<D, Replayed> {
         &self.log
-    }
-
-    pub fn topic_id(&self) -> TopicId {
-        self.topic_id
     }
 
     pub fn high_watermark(&self) -> Offset {
@@ -358,9 +345,6 @@ impl<D: Disk> Partition<D> {
 
     /// Reads committed records from `offset` on, as whole batches. They total at most `bytes_max`, unless `first`
     /// allows a larger first batch.
-    ///
-    /// # Errors
-    /// A wrong epoch, an offset out of range, or a disk error.
     pub async fn read_on_leader(
         &self,
         offset: Offset,
@@ -368,7 +352,7 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
         bytes_max: usize,
         first: FirstBatch,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
         let range = self.leader_range(offset, leader_epoch, isolation)?;
         let recheck = || self.check_leadership(leader_epoch);
         self.read_range(range, isolation, bytes_max, (first, true), recheck)
@@ -396,11 +380,11 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         (first, may_load): (FirstBatch, bool),
         recheck: impl Fn() -> Result<(), PartitionError>,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
         let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
         if range.from >= range.until || (bytes_max == 0 && first == FirstBatch::WithinLimit) {
-            return Ok(CountedRead::empty(
+            return Ok(PartitionRead::empty(
                 info,
                 isolation,
                 range.from < range.until,
@@ -426,17 +410,13 @@ impl<D: Disk> Partition<D> {
             producers.transactions().aborted_within(from, until)
         });
         self.count_cost(found.len);
-        let read = PartitionRead {
+        Ok(PartitionRead {
             bytes: found.len,
             has_more: found.has_more,
             extents: found.extents,
             info,
             aborted,
-        };
-        let records = u64::try_from(until.0.saturating_sub(range.from.0)).unwrap_or(0);
-        Ok(CountedRead {
-            read,
-            records,
+            records: u64::try_from(until.0.saturating_sub(range.from.0)).unwrap_or(0),
             is_loading: found.is_loading,
             awaited_since: None,
             needed_bytes: 0,
@@ -445,9 +425,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Reads committed batches from `offset` on into memory, like [`Partition::read`]. Returns nothing at the log end.
-    ///
-    /// # Errors
-    /// An offset out of range, or a disk error.
     pub(crate) async fn read_into_memory(
         &self,
         offset: Offset,
@@ -464,7 +441,7 @@ impl<D: Disk> Partition<D> {
             (FirstBatch::AnySize, false),
             recheck,
         );
-        let bytes = bytes_of::<D>(read.await?.read.extents).await;
+        let bytes = bytes_of::<D>(read.await?.extents).await;
         bytes.map_err(|error| StorageError::Read(error.to_string()).into())
     }
 
@@ -489,7 +466,7 @@ impl<D: Disk> Partition<D> {
         let (found, below) = match plan {
             Plan::Resolved(answer) => return Ok(answer),
             Plan::FindTimestamp { timestamp, below } => {
-                let found = self.log.search_time(timestamp, below, None).await;
+                let found = self.log.search_time(timestamp, below).await;
                 if let Ok(found) = &found {
                     // The correct record may be in a gap just before this offset.
                     let next = found.as_ref().map_or(below, |it| it.offset);
@@ -498,7 +475,7 @@ impl<D: Disk> Partition<D> {
                 (found, below)
             }
             Plan::FindMaxTimestamp => {
-                let found = self.log.search_max_timestamp(None).await;
+                let found = self.log.search_max_timestamp().await;
                 if let Ok(Some(found)) = &found
                     && isolation != Isolation::LogEnd
                 {
@@ -570,7 +547,6 @@ impl<D: Disk> Partition<D> {
     /// each key forever.
     ///
     /// # Errors
-    ///
     /// The topic's cleanup policy lacks `delete`.
     pub fn check_deletable(&self) -> Result<(), PartitionError> {
         match self.config.borrow().cleanup_policy.delete {
@@ -611,9 +587,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Compacts the log if the topic is compacted and needs cleaning. Tracks at most `keys_max` keys.
-    ///
-    /// # Errors
-    /// A file is damaged, or the disk has failed or is full.
     pub async fn compact(
         &self,
         keys_max: usize,
@@ -652,7 +625,7 @@ impl<D: Disk> Partition<D> {
         let stable_end = self.state.borrow().last_stable_offset();
         let compacted = self
             .log
-            .compact_below(&rules, stable_end, removable_below, &kept_ends, now)
+            .compact(&rules, stable_end, removable_below, &kept_ends, now)
             .await;
         if !matches!(compacted, Ok(None)) {
             self.replication.changed.mark();
@@ -671,9 +644,6 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Removes the segments that lie entirely below both the log start and `below`.
-    ///
-    /// # Errors
-    /// The disk has failed.
     pub(crate) async fn remove_old_segments(&self, below: Offset) -> std::io::Result<usize> {
         let removed = self.log.remove_old_segments(below).await?;
         self.replication.changed.mark();

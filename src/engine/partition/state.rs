@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_cluster::image::tiers::TierState;
 
 use super::error::PartitionError;
@@ -46,7 +46,8 @@ impl Assignment {
     }
 
     /// The assignment of a partition whose only replica is on this node.
-    pub fn single(node: NodeId, leader_epoch: LeaderEpoch) -> Self {
+    #[cfg(test)]
+    pub(crate) fn single(node: NodeId, leader_epoch: LeaderEpoch) -> Self {
         Self {
             leader: Some(node),
             leader_epoch,
@@ -68,9 +69,7 @@ pub struct LogRange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Follower {
     node: NodeId,
-    fetched: Offset,
     flushed: Offset,
-    caught_up_at: TimestampMs,
 }
 
 /// How much a fetch may see.
@@ -127,7 +126,7 @@ struct Transaction {
 
 impl PartitionState {
     /// The state after recovery: what is in the log is durable.
-    pub fn new(node: NodeId, assignment: Assignment, log: LogRange, now: TimestampMs) -> Self {
+    pub fn new(node: NodeId, assignment: Assignment, log: LogRange) -> Self {
         let mut state = Self {
             node,
             assignment,
@@ -143,7 +142,7 @@ impl PartitionState {
             transactions: VecDeque::new(),
             tier: None,
         };
-        state.track_followers(now);
+        state.track_followers();
         state.advance_high_watermark();
         state.assert_invariants();
         state
@@ -284,23 +283,11 @@ impl PartitionState {
         self.advance_high_watermark()
     }
 
-    /// Records that a follower fetches from `fetched` on and has flushed everything below `flushed`. Returns the new
-    /// high watermark, if it moved.
-    pub(crate) fn follower_progressed(
-        &mut self,
-        node: NodeId,
-        fetched: Offset,
-        flushed: Offset,
-        now: TimestampMs,
-    ) -> Option<Offset> {
-        let log_end = self.log_end;
+    /// Records that a follower has flushed everything below `flushed`. Returns the new high watermark, if it moved.
+    pub(crate) fn follower_progressed(&mut self, node: NodeId, flushed: Offset) -> Option<Offset> {
         let follower = self.followers.iter_mut().find(|one| one.node == node)?;
-        // These offsets come from the network, so clamp them to our own log.
-        follower.fetched = fetched.min(log_end);
-        follower.flushed = flushed.min(follower.fetched);
-        if follower.fetched >= log_end {
-            follower.caught_up_at = now;
-        }
+        // The offset comes from the network, so clamp it to our own log.
+        follower.flushed = flushed.min(self.log_end);
         self.advance_high_watermark()
     }
 
@@ -333,11 +320,7 @@ impl PartitionState {
 
     /// Applies a change of leader, epoch, replicas or ISR. Ignores an epoch older than the current one. Returns the new
     /// high watermark, if it moved: a smaller ISR may raise it.
-    pub(crate) fn reassigned(
-        &mut self,
-        assignment: Assignment,
-        now: TimestampMs,
-    ) -> Option<Offset> {
+    pub(crate) fn reassigned(&mut self, assignment: Assignment) -> Option<Offset> {
         if assignment.leader_epoch < self.assignment.leader_epoch {
             return None;
         }
@@ -348,7 +331,7 @@ impl PartitionState {
             self.leader_high_watermark = Offset::ZERO;
         }
         self.assignment = assignment;
-        self.track_followers(now);
+        self.track_followers();
         self.advance_high_watermark()
     }
 
@@ -386,7 +369,7 @@ impl PartitionState {
             .fold(self.durable, Offset::min)
     }
 
-    fn track_followers(&mut self, now: TimestampMs) {
+    fn track_followers(&mut self) {
         let node = self.node;
         let replicas = &self.assignment.replicas;
         self.followers.retain(|one| replicas.contains(&one.node));
@@ -394,9 +377,7 @@ impl PartitionState {
             if !self.followers.iter().any(|one| one.node == *replica) {
                 self.followers.push(Follower {
                     node: *replica,
-                    fetched: Offset::ZERO,
                     flushed: Offset::ZERO,
-                    caught_up_at: now,
                 });
             }
         }
@@ -449,9 +430,6 @@ impl PartitionState {
     }
 
     /// As [`check_leader_epoch`](Self::check_leader_epoch), and this node must lead.
-    ///
-    /// # Errors
-    /// Those of `check_leader_epoch`, and `NotLeader`.
     pub(crate) fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         self.check_leader_epoch(claimed)?;
         if self.is_leader() {
@@ -463,9 +441,6 @@ impl PartitionState {
 
     /// Returns the range that a fetch may read. An offset between the visible end and the log end is valid and reads
     /// nothing yet. An offset outside the log is an error, on which clients reset their offset.
-    ///
-    /// # Errors
-    /// Those of [`check_leadership`](Self::check_leadership), and `OffsetOutOfRange`.
     pub(crate) fn fetch_range(
         &self,
         claimed: LeaderEpoch,
@@ -510,9 +485,6 @@ impl PartitionState {
 
     /// A new leader's high watermark may lag behind the former leader's. Until it reaches the epoch's start, the latest
     /// offset is unknown (KIP-207).
-    ///
-    /// # Errors
-    /// `OffsetNotAvailable`.
     pub(crate) fn check_latest_known(&self, isolation: Isolation) -> Result<(), PartitionError> {
         let lags = self.epoch_start > self.high_watermark && !flaw!(LatestBeforeEpochStart);
         if isolation != Isolation::LogEnd && lags {

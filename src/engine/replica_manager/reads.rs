@@ -4,7 +4,7 @@ use super::Replica;
 use super::core::Core;
 use crate::partition::PartitionError;
 use crate::partition::replica::last_fetched_epoch::ServedAs;
-use crate::partition::replica::{CountedRead, SharedFile};
+use crate::partition::replica::{PartitionRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
@@ -21,7 +21,7 @@ pub struct ReadItem {
     pub isolation: Isolation,
 }
 
-type Found<C> = CountedRead<SharedFile<<<C as Core>::Runtime as Runtime>::Disk>>;
+type Found<C> = PartitionRead<SharedFile<<<C as Core>::Runtime as Runtime>::Disk>>;
 
 impl<C: Core> ReadReplicas for C {}
 
@@ -93,7 +93,7 @@ pub trait ReadReplicas: Core {
             is_debugging,
         ));
         let found = self.replicas().unless_stalled(item.key, reading).await;
-        let read = found.ok()?.ok()?.read;
+        let read = found.ok()?.ok()?;
         (!read.has_more).then_some(read.bytes)
     }
 }

@@ -107,11 +107,7 @@ impl Routes {
         Rc::clone(&self.sending.borrow())
     }
 
-    /// Holds back new calls for the partition. The future resolves when all earlier calls are in their mailboxes.
-    pub fn hold(self: &Rc<Self>, key: PartitionKey) -> impl Future<Output = ()> + use<> {
-        self.hold_all(&[key])
-    }
-
+    /// Holds back new calls for the partitions. The future resolves when all earlier calls are in their mailboxes.
     pub(crate) fn hold_all(
         self: &Rc<Self>,
         keys: &[PartitionKey],
@@ -182,7 +178,7 @@ mod tests {
             let routes = Rc::new(Routes::new(2));
             let home = routes.owner_of(key(0));
             let other = ShardId(1 - home.0);
-            assert!(poll_once(routes.hold(key(0))).await.is_some());
+            assert!(poll_once(routes.hold_all(&[key(0)])).await.is_some());
             let mut waiting = std::pin::pin!(routes.send(|moving| moving == key(0)));
             assert!(poll_once(&mut waiting).await.is_none());
             assert!(
@@ -206,13 +202,13 @@ mod tests {
         block_on(async {
             let routes = Rc::new(Routes::new(2));
             let before = routes.send(|_| true).await;
-            let mut first = std::pin::pin!(routes.hold(key(0)));
+            let mut first = std::pin::pin!(routes.hold_all(&[key(0)]));
             assert!(poll_once(&mut first).await.is_none());
             routes.release(key(0), ShardId(0));
 
             // A cancelled hold does not let the next hold complete too early.
             let between = routes.send(|_| true).await;
-            let mut second = std::pin::pin!(routes.hold(key(1)));
+            let mut second = std::pin::pin!(routes.hold_all(&[key(1)]));
             assert!(poll_once(&mut second).await.is_none());
             drop(between);
             assert!(poll_once(&mut second).await.is_none());

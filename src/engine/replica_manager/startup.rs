@@ -61,9 +61,6 @@ impl DirReaders {
     }
 
     /// Returns the shard's log stores, and what each has to recover.
-    ///
-    /// # Errors
-    /// One line that says what is wrong and what to do.
     async fn open_stores<R: Runtime>(
         self,
         setup: StoreSetup,
@@ -146,9 +143,6 @@ impl StoreSetup {
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Opens the replicas of the stored image. Commit log entries of `deleted` topics are dropped.
-    ///
-    /// # Errors
-    /// One line that says what is wrong and what to do.
     pub async fn recover(
         parts: ManagerParts,
         readers: DirReaders,
@@ -204,9 +198,6 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Writes this run's first checkpoint beside the last run's. Must be called once all shards have opened their
     /// partitions, when the data of the former commit logs is in flushed segments or in spill files.
-    ///
-    /// # Errors
-    /// The device failed or is full.
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
         self.try_each_store(|store| async move {
             store.or_fail(store.logs.save_first_checkpoint().await)
@@ -216,9 +207,6 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Starts this run's commit log. Must be called once all shards have saved their first checkpoint, because
     /// afterwards those checkpoints are the only record of partitions that another core owned before.
-    ///
-    /// # Errors
-    /// The device failed or is full.
     pub async fn start_commit_log(&self) -> io::Result<()> {
         self.check_producer_budget(R::timestamp());
         self.try_each_store(|store| async move {

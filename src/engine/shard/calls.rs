@@ -338,11 +338,9 @@ pub(crate) async fn retry_after_moves<Item, Answer, E>(
 pub(super) struct Jobs(RefCell<Option<(flume::Receiver<Job>, executor::Task<()>)>>);
 
 impl Shard {
-    pub(super) fn start_jobs(&self) {
-        if let Some(jobs) = self.router().address(self.id()).take_jobs() {
-            let task = executor::spawn_local(run_jobs(self.weak(), jobs.clone()));
-            *self.jobs().0.borrow_mut() = Some((jobs, task));
-        }
+    pub(super) fn start_jobs(&self, jobs: flume::Receiver<Job>) {
+        let task = executor::spawn_local(run_jobs(self.weak(), jobs.clone()));
+        *self.jobs().0.borrow_mut() = Some((jobs, task));
     }
 
     pub(super) async fn stop_jobs(&self) {

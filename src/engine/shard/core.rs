@@ -26,7 +26,7 @@ use crate::partition::tier::Tiering;
 use crate::replica_manager::coordinators::groups::GroupCoordinators;
 use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
 use crate::replica_manager::coordinators::verification::knows_partitions;
-use crate::replica_manager::share::Shares;
+use crate::replica_manager::share::{SharedSessions, Shares};
 use ringmain_base::{ShardId, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::image::recent::RecentChanges;
@@ -76,12 +76,14 @@ pub struct Shard {
 }
 
 impl Shard {
-    pub fn new(
+    pub(super) fn new(
         router: Rc<Router>,
         image: Arc<MetadataImage>,
         replicas: Replicas,
         metrics: Arc<ShardMetrics>,
         security: Arc<NodeSecurity>,
+        peers: Peers,
+        share_sessions: SharedSessions,
     ) -> Rc<Self> {
         let (config, core_config) = (replicas.config(), replicas.core_config());
         let budgets = config.internal_budgets(router.shard_count().into());
@@ -109,13 +111,13 @@ impl Shard {
             coordinators,
             transactions,
             pending_verifications: PendingVerifications::default(),
-            shares: Shares::new(Rc::clone(&budget)),
+            shares: Shares::new(Rc::clone(&budget), share_sessions),
             append_queues: AppendQueues::new(budgets.queued_batches),
             produces: Produces::default(),
             jobs: Jobs::default(),
             acceptors: Acceptors::default(),
             layout: Layout::default(),
-            peers: Peers::new(config.cluster.session_timeout),
+            peers,
             security,
             registry: OnceCell::new(),
             allowed_ids: AllowedIds::default(),
@@ -133,7 +135,6 @@ impl Shard {
             overdue_since: Cell::new(None),
         });
         shard.update_layout();
-        shard.start_jobs();
         shard
     }
 

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::calls::{Calls, Job};
 use super::messages::{CoordinatorReply, Request};
@@ -29,8 +29,6 @@ pub struct Address {
     pub(super) requests: flume::Sender<Request>,
     answers: flume::Sender<CoordinatorReply>,
     jobs: flume::Sender<Job>,
-    /// Held here until the shard takes it.
-    job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
     busy_percent: Arc<AtomicU8>,
     /// The load of the last second, while the shard is dormant.
     pub(super) dormant_load: Arc<Mutex<Option<Reading>>>,
@@ -54,13 +52,6 @@ impl Address {
         self.jobs.send(job).map_err(|_| Stopping)
     }
 
-    pub(super) fn take_jobs(&self) -> Option<flume::Receiver<Job>> {
-        self.job_receiver
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
-    }
-
     /// Returns the percentage of recent time in which the shard had work.
     pub(super) fn busy_percent(&self) -> u8 {
         self.busy_percent.load(Ordering::Relaxed)
@@ -81,6 +72,7 @@ impl Address {
 pub struct Inbox {
     pub requests: flume::Receiver<Request>,
     pub answers: flume::Receiver<CoordinatorReply>,
+    pub(super) jobs: flume::Receiver<Job>,
 }
 
 /// Makes the channels of `shard_count` shards.
@@ -90,17 +82,20 @@ pub(crate) fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
         .map(|_| {
             let (request_sender, requests) = flume::bounded(CONTROL_MESSAGES_MAX);
             let (answer_sender, answers) = flume::unbounded();
-            let (jobs, job_receiver) = flume::unbounded();
+            let (job_sender, jobs) = flume::unbounded();
             (
                 Address {
                     requests: request_sender,
                     answers: answer_sender,
-                    jobs,
-                    job_receiver: Arc::new(Mutex::new(Some(job_receiver))),
+                    jobs: job_sender,
                     busy_percent: Arc::default(),
                     dormant_load: Arc::default(),
                 },
-                Inbox { requests, answers },
+                Inbox {
+                    requests,
+                    answers,
+                    jobs,
+                },
             )
         })
         .unzip()

@@ -22,8 +22,8 @@ use ringmain_io::local::join_all;
 use ringmain_io::ring::across_threads;
 use ringmain_storage::log::FirstBatch;
 
-pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
-type ReadResult = Result<CountedRead, PartitionError>;
+pub(crate) type PartitionRead = crate::partition::replica::PartitionRead<SharedFile>;
+type ReadResult = Result<PartitionRead, PartitionError>;
 
 /// The number of a call's partitions whose batches are looked up on the disk concurrently.
 const LOOKUPS_AT_A_TIME: usize = 32;
@@ -131,7 +131,7 @@ impl PartitionCall for Locate {
 }
 
 fn bytes_of(result: &ReadResult) -> usize {
-    result.as_ref().map_or(0, |it| it.read.bytes as usize)
+    result.as_ref().map_or(0, |it| it.bytes as usize)
 }
 
 impl Read {
@@ -197,7 +197,7 @@ impl Read {
             }
             for (index, reply) in join_all(lookups.into_iter()).await {
                 read_bytes += bytes_of(&reply);
-                empty_lookups += usize::from(reply.as_ref().is_ok_and(|it| it.read.bytes == 0));
+                empty_lookups += usize::from(reply.as_ref().is_ok_and(|it| it.bytes == 0));
                 replies[index] = reply;
             }
         }
@@ -216,13 +216,13 @@ impl Read {
             let mut item = read.item;
             let mut reply = self.read(shard, read, 0).await;
             if let Ok(found) = &mut reply
-                && found.read.has_more
+                && found.has_more
                 && missing_bytes > 0
             {
                 item.bytes_max = item.bytes_max.min(missing_bytes as usize);
                 let bytes = shard.measure_replica(&item, self.is_debugging).await;
-                found.read.bytes = bytes.unwrap_or(missing_bytes);
-                missing_bytes = missing_bytes.saturating_sub(found.read.bytes);
+                found.bytes = bytes.unwrap_or(missing_bytes);
+                missing_bytes = missing_bytes.saturating_sub(found.bytes);
             }
             replies.push(reply);
             executor::yield_if_needed().await;
@@ -280,9 +280,9 @@ impl Read {
         Ok(match self.wanted {
             Wanted::Records {
                 copied_bytes_max, ..
-            } if read.at_least_one && copied_bytes(&found) > copied_bytes_max => CountedRead {
-                needed_bytes: found.read.bytes as usize,
-                ..CountedRead::empty(found.read.info, item.isolation, true)
+            } if read.at_least_one && copied_bytes(&found) > copied_bytes_max => PartitionRead {
+                needed_bytes: found.bytes as usize,
+                ..PartitionRead::empty(found.info, item.isolation, true)
             },
             Wanted::Records { .. } | Wanted::Sizes { .. } | Wanted::Loads => found,
         })
@@ -290,8 +290,8 @@ impl Read {
 }
 
 /// Returns the bytes of a read that are not shared with a cache.
-fn copied_bytes(found: &CountedRead) -> usize {
-    let own = found.read.extents.iter().map(|extent| match extent {
+fn copied_bytes(found: &PartitionRead) -> usize {
+    let own = found.extents.iter().map(|extent| match extent {
         Extent::Memory(bytes) if bytes.is_unique() => bytes.len(),
         Extent::Memory(_) | Extent::File { .. } => 0,
     });

@@ -15,7 +15,7 @@ use super::core::Shard;
 pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::messages::{CoordinatorReply, Replicas, Request, ShardDisk};
-use super::replication::{ClusterLink, replicate};
+use super::replication::{ClusterLink, Peers, replicate};
 use super::snapshots::publish_snapshots;
 use super::tiering::run_shard_tiering;
 use crate::net::Service;
@@ -255,16 +255,21 @@ impl ShardParams {
             Replicas::recover(parts, self.readers, setup, &link.deleted_topics).await?;
         executor::set_polling_time(partitions.core_config().poll);
         let security = Arc::clone(&link.security);
+        let peers = Peers::new(
+            partitions.config().cluster.session_timeout,
+            Arc::clone(&link.leader_contacts),
+            Arc::clone(&link.follower_contacts),
+        );
         let shard = Shard::new(
             router,
             self.image,
             partitions.clone(),
             self.metrics,
             security,
+            peers,
+            Arc::clone(&link.share_sessions),
         );
-        (shard.shares().sessions).get_or_init(|| Arc::clone(&link.share_sessions));
-        (shard.peers().node_contacts).get_or_init(|| Arc::clone(&link.follower_contacts));
-        (shard.peers().node_leader_contacts).get_or_init(|| Arc::clone(&link.leader_contacts));
+        shard.start_jobs(self.inbox.jobs);
         if let Some(tier) = &link.tier {
             shard.set_tier_link(tier.clone());
         }

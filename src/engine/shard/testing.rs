@@ -1,7 +1,7 @@
 //! One shard that leads one partition, for tests.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
@@ -9,7 +9,9 @@ use super::core::Shard;
 use super::handle::ShardsHandle;
 use super::mailbox::{Router, mailboxes};
 use super::messages::{PartitionKey, Replicas, ShardDisk};
+use super::replication::Peers;
 use crate::partition::Partition;
+use crate::partition::cut_off::Contacts;
 use crate::replica_manager::ManagerParts;
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
@@ -70,7 +72,7 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
     let [broker, registration] = registered(config.node_id, "PLAINTEXT", false);
     let entries = [broker, registration, MetadataEntry::Record(created)];
     let image = Arc::new(MetadataImage::empty("").with_entries(&entries).unwrap());
-    let (addresses, _) = mailboxes(1);
+    let (addresses, mut inboxes) = mailboxes(1);
     let router = Rc::new(Router::new(ShardId(0), addresses.clone()));
     let metrics = Arc::new(ShardMetrics::new(0, 0));
     let dirs = Arc::new(LogDirs::single(String::new(), config.data_dir.clone(), 1));
@@ -82,6 +84,8 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         hooks: Rc::new(DefaultHooks),
         incarnation: INCARNATION,
     };
+    let timeout = config.cluster.session_timeout;
+    let contacts = || Arc::new(Mutex::new(Contacts::new(timeout)));
     let setup = StoreSetup {
         shard: ShardId(0),
         image: Arc::clone(&image),
@@ -94,7 +98,16 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
     };
     let deleted = Default::default();
     let replicas = Replicas::recover(parts, DirReaders::new(dirs), setup, &deleted).await;
-    let shard = Shard::new(router, image, replicas.unwrap(), metrics, Arc::default());
+    let shard = Shard::new(
+        router,
+        image,
+        replicas.unwrap(),
+        metrics,
+        Arc::default(),
+        Peers::new(timeout, contacts(), contacts()),
+        Arc::default(),
+    );
+    shard.start_jobs(inboxes.remove(0).jobs);
     Leader {
         partition: shard.replicas().get(key).unwrap(),
         handle: ShardsHandle(addresses),

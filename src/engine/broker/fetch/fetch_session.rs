@@ -207,28 +207,6 @@ impl FetchSessionCache {
         self.cores = cores;
     }
 
-    #[cfg(test)]
-    pub fn len(&self) -> usize {
-        self.sessions.len()
-    }
-
-    #[cfg(test)]
-    pub fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
-    }
-
-    /// Returns the total number of partitions in all sessions.
-    #[cfg(test)]
-    pub(crate) fn partition_count(&self) -> usize {
-        self.partitions
-    }
-
-    /// Returns the number of sessions evicted so far.
-    #[cfg(test)]
-    pub(crate) fn evictions(&self) -> u64 {
-        self.evictions
-    }
-
     pub(crate) fn contains(&self, id: i32) -> bool {
         self.sessions.contains_key(&id)
     }

@@ -20,7 +20,7 @@ impl Fetch {
     ) -> Vec<SharedExtent> {
         let mut remaining_bytes = charge.prefetch_bytes_max().min(self.bytes_max as u64);
         let extents = parts.iter().filter_map(Part::read);
-        let extents = extents.flat_map(|it| &it.read.extents);
+        let extents = extents.flat_map(|it| &it.extents);
         if remaining_bytes == 0
             || extents.map(Extent::file_bytes).sum::<u64>() < SPLICED_SCATTERED_BYTES_MIN
         {

@@ -9,11 +9,11 @@ use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::consumers::watch_set::{Position, Status};
 use crate::partition::state::Isolation;
 use crate::shard::messages::ReadItem;
-use crate::shard::reads::CountedRead;
+use crate::shard::reads::PartitionRead;
 use ringmain_base::NodeId;
 
 /// The result of a read, or its error code.
-pub(super) type Found = Result<CountedRead, ResponseError>;
+pub(super) type Found = Result<PartitionRead, ResponseError>;
 
 pub(crate) struct Part {
     /// The partition's slot in the session.
@@ -42,7 +42,7 @@ impl Part {
             found: cached.target.err().map(Err),
             preferred_replica: None,
         };
-        let empty = |info, has_more| Some(Ok(CountedRead::empty(info, isolation, has_more)));
+        let empty = |info, has_more| Some(Ok(PartitionRead::empty(info, isolation, has_more)));
         match part.status(session) {
             Status::Quiet(info) => part.found = empty(info, false),
             Status::Behind(info) => part.found = empty(info, true),
@@ -64,25 +64,25 @@ impl Part {
         })
     }
 
-    pub fn read(&self) -> Option<&CountedRead> {
+    pub fn read(&self) -> Option<&PartitionRead> {
         self.found.as_ref()?.as_ref().ok()
     }
 
     pub fn bytes(&self) -> u64 {
-        self.read().map_or(0, |it| it.read.bytes)
+        self.read().map_or(0, |it| it.bytes)
     }
 
     /// Whether the partition has more records than the response includes.
     pub fn has_more(&self) -> bool {
-        self.read().is_some_and(|it| it.read.has_more)
+        self.read().is_some_and(|it| it.has_more)
     }
 
-    /// See [`CountedRead::awaited_since`].
+    /// See [`PartitionRead::awaited_since`].
     pub fn awaited_since(&self) -> Option<Duration> {
         self.read()?.awaited_since
     }
 
-    /// See [`CountedRead::diverging_epoch`].
+    /// See [`PartitionRead::diverging_epoch`].
     pub fn diverging_epoch(&self) -> Option<&EpochEnd> {
         self.read()?.diverging_epoch.as_deref()
     }
@@ -99,7 +99,7 @@ impl Part {
             || matches!(self.found, Some(Err(error)) if error != ResponseError::KafkaStorageError)
     }
 
-    /// See [`CountedRead::needed_bytes`].
+    /// See [`PartitionRead::needed_bytes`].
     pub fn take_needed_bytes(&mut self) -> Option<usize> {
         let found = self.found.as_mut()?.as_mut().ok()?;
         Some(std::mem::take(&mut found.needed_bytes)).filter(|it| *it > 0)
@@ -108,9 +108,9 @@ impl Part {
     /// Drops the records and leaves them for a later read.
     pub fn drop_records(&mut self) {
         if let (Some(item), Some(Ok(found))) = (self.item, &mut self.found)
-            && found.read.bytes > 0
+            && found.bytes > 0
         {
-            *found = CountedRead::empty(found.read.info, item.isolation, true);
+            *found = PartitionRead::empty(found.info, item.isolation, true);
         }
     }
 }

@@ -60,7 +60,7 @@ impl Fetch {
                 continue;
             }
             let reads = parts.iter().filter_map(Part::read);
-            let extents = reads.flat_map(|it| &it.read.extents);
+            let extents = reads.flat_map(|it| &it.extents);
             let fits = memory.fill(extents.filter_map(|extent| match extent {
                 Extent::Memory(bytes) => Some(bytes),
                 Extent::File { .. } => None,
@@ -224,9 +224,9 @@ impl Fetch {
                 // the log end must not be marked quiet, or a failed load would not be retried.
                 if let Some((position, found)) = part.position().zip(part.read())
                     && found.diverging_epoch.is_none()
-                    && !(found.is_loading && position.offset >= found.read.info.last_stable_offset)
+                    && !(found.is_loading && position.offset >= found.info.last_stable_offset)
                 {
-                    session.watch.end_read(part.slot, position, found.read.info);
+                    session.watch.end_read(part.slot, position, found.info);
                 }
             }
             asked.map(|it| it.bytes() as usize).sum()

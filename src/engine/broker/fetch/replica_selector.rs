@@ -5,7 +5,7 @@ use super::resolution::Access;
 use crate::broker::Broker;
 use crate::partition::state::Isolation;
 use crate::shard::messages::ReadItem;
-use crate::shard::reads::CountedRead;
+use crate::shard::reads::PartitionRead;
 use crate::shard::reads::follower_reads::SelectReplica;
 use ringmain_base::NodeId;
 use ringmain_protocol::fetch::FetchRequest;
@@ -47,7 +47,7 @@ pub(crate) async fn select(broker: &Broker, access: &Access, parts: &mut [Part])
     for (part, selected) in parts.into_iter().zip(selected) {
         if let Some((node, info)) = selected {
             part.preferred_replica = Some(node);
-            part.found = Some(Ok(CountedRead::empty(
+            part.found = Some(Ok(PartitionRead::empty(
                 info,
                 Isolation::HighWatermark,
                 false,

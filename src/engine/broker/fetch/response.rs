@@ -14,13 +14,12 @@ use crate::net::{Outcome, Reply, ReplyCharge};
 use crate::partition::consumers::watch_set::Status;
 use crate::partition::state::Isolation;
 use crate::shard::messages::SharedExtent;
-use crate::shard::reads::CountedRead;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::Extent;
 use ringmain_observability::request_log::Refused;
 use ringmain_observability::request_trace::RequestTrace;
 use ringmain_protocol::fetch::{
-    FetchPartitionResponse, FetchResponse, FetchTopicResponse, Piece, TopicRef, encode_with_hints,
+    FetchPartitionResponse, FetchResponse, FetchTopicResponse, Piece, TopicRef, encode_response,
 };
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
@@ -89,14 +88,14 @@ impl Fetch {
         let delivered = delivered.filter_map(|it| Some((it.item?.key, it.read()?)));
         for (key, found) in delivered.clone() {
             shard.replicas().count_traffic(key, |traffic| {
-                traffic.out_bytes += found.read.bytes;
+                traffic.out_bytes += found.bytes;
                 traffic.out_records += found.records;
             });
-            let extents = found.read.extents.iter();
+            let extents = found.extents.iter();
             let in_memory = extents.filter(|it| matches!(it, Extent::Memory(_)));
             (shard.metrics()).count_fetched_from_memory(in_memory.map(Extent::len).sum());
         }
-        let bytes = delivered.map(|(key, found)| (key, found.read.bytes));
+        let bytes = delivered.map(|(key, found)| (key, found.bytes));
         self.broker.count_usage(charge.usage(), bytes);
     }
 }
@@ -113,7 +112,7 @@ fn with_quiet(session: &Session, due: Vec<Part>, isolation: Isolation) -> Vec<Pa
 
 /// Returns whether the response includes the partition.
 fn update_for_response(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
-    let info = part.read().map(|it| it.read.info);
+    let info = part.read().map(|it| it.info);
     let outcome = FetchOutcome {
         high_watermark: info.map_or(Offset::UNKNOWN, |it| it.high_watermark),
         log_start_offset: info.map_or(Offset::UNKNOWN, |it| it.log_start_offset),
@@ -180,7 +179,7 @@ fn partition_response(
     found: Found,
 ) -> FetchPartitionResponse<Vec<SharedExtent>> {
     match found {
-        Ok(CountedRead { read, .. }) => FetchPartitionResponse {
+        Ok(read) => FetchPartitionResponse {
             partition: partition.partition,
             error_code: 0,
             high_watermark: read.info.high_watermark,
@@ -231,7 +230,7 @@ fn outcome_of(
     hints: &LeaderHints,
 ) -> BrokerOutcome {
     let mut pieces = Vec::new();
-    for piece in encode_with_hints(header, response, hints) {
+    for piece in encode_response(header, response, hints) {
         match piece {
             Piece::Bytes(bytes) => pieces.push(Extent::Memory(bytes)),
             Piece::Records(extents) => pieces.extend(extents),

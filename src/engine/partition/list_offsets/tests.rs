@@ -12,7 +12,7 @@ fn partition() -> (PartitionState, LeaderEpochs) {
         end: Offset(20),
     };
     let assignment = Assignment::single(NODE, LeaderEpoch(5));
-    let mut state = PartitionState::new(NODE, assignment, log, TimestampMs(0));
+    let mut state = PartitionState::new(NODE, assignment, log);
     state.appended(Offset(30));
     let mut epochs = LeaderEpochs::new();
     epochs.assign(LeaderEpoch(2), Offset(0));

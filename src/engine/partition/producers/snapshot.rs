@@ -96,7 +96,6 @@ impl ProducerStates {
     /// After an error the state is empty.
     ///
     /// # Errors
-    ///
     /// The file is truncated, corrupt or of another version: use an older one, or replay the log.
     pub fn restore(&mut self, file: &[u8], now: TimestampMs) -> Result<(), CorruptCheckpoint> {
         self.clear();
@@ -146,9 +145,6 @@ impl ProducerStates {
 }
 
 /// Reads a `.snapshot` file.
-///
-/// # Errors
-/// The file is truncated, corrupt or of another version.
 pub fn read_snapshot(file: &[u8]) -> Result<Snapshot, CorruptCheckpoint> {
     let corrupt = |text: String| Err(CorruptCheckpoint(format!("producer snapshot: {text}")));
     let mut header = file;

@@ -49,9 +49,6 @@ pub(super) struct Verifications {
 impl Verifications {
     /// Checks whether the producer may open a transaction with this batch. `is_first` means that the partition knows no
     /// other batch of the producer.
-    ///
-    /// # Errors
-    /// `NotInTransaction`, `OutOfOrderSequence`.
     pub fn check(
         &self,
         producer: ProducerSession,

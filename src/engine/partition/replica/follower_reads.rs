@@ -1,7 +1,7 @@
 //! Fetching from followers (KIP-392): which replica the leader prefers, and when a follower serves consumers.
 
 use super::role::Role;
-use super::{CountedRead, Partition, ReadInfo, SharedFile};
+use super::{Partition, PartitionRead, ReadInfo, SharedFile};
 use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
@@ -54,7 +54,7 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         first: FirstBatch,
         is_debugging: bool,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
         let committed = self.check_serving(leader_epoch, is_debugging)?;
         let current = self.leader_epoch();
         if self.log_end() < offset && offset <= committed {

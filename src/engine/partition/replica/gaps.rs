@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{CountedRead, Partition, ReadInfo, bytes_of};
+use super::{Partition, PartitionRead, ReadInfo, bytes_of};
 use crate::partition::gap_copy::{
     Compacted, Gap, GapRequest, GapResponse, PeerRecords, RESPONSE_BYTES_MAX, Refusal,
 };
@@ -166,12 +166,12 @@ impl<D: Disk> Partition<D> {
         &self,
         range: &FetchRange,
         isolation: Isolation,
-    ) -> CountedRead<S> {
+    ) -> PartitionRead<S> {
         let epoch = self.epoch_before(range.until).max(LeaderEpoch(0));
         let batch = gap_filler(range.until.plus(-1), 0, epoch);
-        let mut counted = CountedRead::empty(ReadInfo::of(range), isolation, false);
-        counted.read.bytes = batch.len() as u64;
-        counted.read.extents.push(Extent::Memory(batch));
+        let mut counted = PartitionRead::empty(ReadInfo::of(range), isolation, false);
+        counted.bytes = batch.len() as u64;
+        counted.extents.push(Extent::Memory(batch));
         counted
     }
 

@@ -1,6 +1,6 @@
 //! Compares the epoch of a consumer's last record with this log (KIP-595). Followers have their own check, in `serving`.
 
-use super::{CountedRead, Partition, ReadInfo, SharedFile};
+use super::{Partition, PartitionRead, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{EpochEnd, PartitionError};
@@ -28,7 +28,7 @@ impl<D: Disk> Partition<D> {
         current: LeaderEpoch,
         last_fetched: LeaderEpoch,
         offset: Offset,
-    ) -> Result<Option<CountedRead<SharedFile<D>>>, PartitionError> {
+    ) -> Result<Option<PartitionRead<SharedFile<D>>>, PartitionError> {
         match served_as {
             ServedAs::Leader => self.check_epoch_lookup(current, last_fetched)?,
             ServedAs::Follower { is_debugging } => {
@@ -49,9 +49,9 @@ impl<D: Disk> Partition<D> {
             log_start_offset: log_start,
         };
         if is_loading {
-            return Ok(Some(CountedRead {
+            return Ok(Some(PartitionRead {
                 is_loading,
-                ..CountedRead::empty(info, Isolation::HighWatermark, true)
+                ..PartitionRead::empty(info, Isolation::HighWatermark, true)
             }));
         }
         if common == EpochEnd::UNKNOWN || offset < log_start {
@@ -64,10 +64,10 @@ impl<D: Disk> Partition<D> {
         if common.epoch == last_fetched && offset <= common.end_offset {
             return Ok(None);
         }
-        Ok(Some(CountedRead {
+        Ok(Some(PartitionRead {
             diverging_epoch: Some(Box::new(common)),
             // As in Kafka, there is no list of aborted transactions at any isolation level.
-            ..CountedRead::empty(info, Isolation::HighWatermark, false)
+            ..PartitionRead::empty(info, Isolation::HighWatermark, false)
         }))
     }
 }

@@ -15,7 +15,7 @@ use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
 use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::log::copy::{FrozenLog, Seal};
-use ringmain_storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
+use ringmain_storage::{CoreStorage, Log, LogParts, LogSetup};
 
 /// A partition in transit to another core.
 #[derive(Debug)]
@@ -26,13 +26,6 @@ pub struct PartitionParts {
     log: LogParts,
     /// The core owns these, and adds them before it sends the parts.
     pub(crate) gaps: SequenceGaps,
-}
-
-impl PartitionParts {
-    /// The state that a startup needs to recover the partition.
-    pub fn checkpoint(&self) -> &PartitionCheckpoint {
-        &self.log.checkpoint
-    }
 }
 
 /// A partition whose copy on another disk is being sealed. Dropping this resumes the partition on its current disk.
@@ -59,7 +52,6 @@ impl<D: Disk> Partition<D> {
     /// segments](Self::lock_segments) and block appends.
     ///
     /// # Errors
-    ///
     /// The disk is full or has failed, or a background task is running. The partition is then unchanged, as it is if
     /// the future is dropped.
     pub(crate) async fn take_apart(&self) -> io::Result<PartitionParts> {

@@ -16,7 +16,7 @@ use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
 use crate::partition::tier::replica::Tiered;
-use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_cluster::reports::{Incarnation, IsrChange, LogEnd};
 use ringmain_cluster::{MetadataImage, PartitionImage};
 use ringmain_io::disk::Disk;
@@ -256,7 +256,7 @@ impl<D: Disk> Partition<D> {
         let mut state = self.state.borrow_mut();
         let is_reassigned = *state.assignment() != assignment;
         state.set_min_in_sync(image.min_in_sync(key));
-        let mut moved = state.reassigned(assignment, TimestampMs::NONE);
+        let mut moved = state.reassigned(assignment);
         if let Role::Leader(leadership) = &mut replication.role {
             leadership.reassigned(&partition.replicas, partition.partition_epoch, now);
             let joining = leadership.joining(&state, image, now);

@@ -8,7 +8,7 @@ use super::{Partition, SharedFile};
 use crate::partition::replication::{
     FetchOutcome, FetchResponse, Need, Position, ReplicaId, Watermarks,
 };
-use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::LogEnd;
 use ringmain_io::disk::{Disk, Extent};
@@ -44,12 +44,10 @@ impl<D: Disk> Partition<D> {
         };
         let flushed = flushed.ok_or(FetchOutcome::Stale)?;
         self.replication.changed.mark();
-        let moved = self.state.borrow_mut().follower_progressed(
-            from.node,
-            flushed,
-            flushed,
-            TimestampMs::NONE,
-        );
+        let moved = self
+            .state
+            .borrow_mut()
+            .follower_progressed(from.node, flushed);
         self.replication.committed(moved);
         self.replication
             .waiters

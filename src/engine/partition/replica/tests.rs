@@ -92,7 +92,7 @@ impl World {
         };
         let partition = Part::open(&core, setup, ReplayBound::None, false).await?;
         let assignment = Assignment::single(NodeId(1), LeaderEpoch(0));
-        partition.state.borrow_mut().reassigned(assignment, NOW);
+        partition.state.borrow_mut().reassigned(assignment);
         partition.begin_epoch(LeaderEpoch(0));
         let end = partition.log_end();
         if end < self.committed.get() {
@@ -284,7 +284,7 @@ async fn consume(partition: &Part, from: usize, until: usize) -> Result<BTreeSet
         let isolation = Isolation::Committed;
         let read =
             partition.read_on_leader(offset, LeaderEpoch::UNKNOWN, isolation, 1_500, true.into());
-        let read = read.await.map_err(|error| error.to_string())?.read;
+        let read = read.await.map_err(|error| error.to_string())?;
         let mut ahead = read.aborted.clone().expect("a list");
         let mut bytes = bytes_of::<SimDisk>(read.extents)
             .await

@@ -3,7 +3,6 @@ use super::*;
 use proptest::prelude::*;
 
 const NODE: NodeId = NodeId(1);
-const NOW: TimestampMs = TimestampMs(1_000_000);
 
 fn range(start: i64, end: i64) -> LogRange {
     LogRange {
@@ -14,7 +13,7 @@ fn range(start: i64, end: i64) -> LogRange {
 
 fn single(start: i64, end: i64) -> PartitionState {
     let log = range(start, end);
-    PartitionState::new(NODE, Assignment::single(NODE, LeaderEpoch(5)), log, NOW)
+    PartitionState::new(NODE, Assignment::single(NODE, LeaderEpoch(5)), log)
 }
 
 fn replicated(in_sync: &[i32]) -> Assignment {
@@ -73,7 +72,7 @@ fn a_node_that_does_not_lead_says_so_after_the_epoch_was_checked() {
     let mut state = single(0, 10);
     let mut elsewhere = Assignment::single(NodeId(2), LeaderEpoch(6));
     elsewhere.replicas.push(NODE);
-    state.reassigned(elsewhere, NOW);
+    state.reassigned(elsewhere);
     assert_eq!(
         state.check_leadership(LeaderEpoch(6)),
         Err(PartitionError::NotLeader)
@@ -146,30 +145,29 @@ fn the_log_start_moves_up_to_the_high_watermark_only() {
 #[test]
 fn the_high_watermark_waits_for_every_in_sync_replica() {
     let log = range(0, 0);
-    let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
+    let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log);
     state.appended(Offset(10));
     assert_eq!(state.flushed(Offset(10)), None, "node 2 has nothing yet");
     let (two, three) = (NodeId(2), NodeId(3));
     assert_eq!(
-        state.follower_progressed(three, Offset(10), Offset(10), NOW),
+        state.follower_progressed(three, Offset(10)),
         None
     );
     assert_eq!(
-        state.follower_progressed(two, Offset(10), Offset(4), NOW),
-        Some(Offset(4)),
-        "what it fetched does not count, what it flushed does"
+        state.follower_progressed(two, Offset(4)),
+        Some(Offset(4))
     );
     assert_eq!(
-        state.follower_progressed(NodeId(9), Offset(10), Offset(10), NOW),
+        state.follower_progressed(NodeId(9), Offset(10)),
         None
     );
     assert_eq!(
-        state.reassigned(replicated(&[1, 3]), NOW),
+        state.reassigned(replicated(&[1, 3])),
         Some(Offset(10)),
         "node 2 left the ISR"
     );
     assert_eq!(
-        state.reassigned(replicated(&[1, 2, 3]), NOW),
+        state.reassigned(replicated(&[1, 2, 3])),
         None,
         "it never goes back"
     );
@@ -179,10 +177,10 @@ fn the_high_watermark_waits_for_every_in_sync_replica() {
 #[test]
 fn a_follower_cannot_claim_more_than_there_is() {
     let log = range(0, 5);
-    let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
+    let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log);
     let far = Offset(i64::MAX);
     assert_eq!(
-        state.follower_progressed(NodeId(2), far, far, NOW),
+        state.follower_progressed(NodeId(2), far),
         Some(Offset(5))
     );
 }
@@ -190,7 +188,7 @@ fn a_follower_cannot_claim_more_than_there_is() {
 #[test]
 fn an_older_assignment_is_ignored() {
     let mut state = single(0, 10);
-    state.reassigned(Assignment::single(NodeId(2), LeaderEpoch(4)), NOW);
+    state.reassigned(Assignment::single(NodeId(2), LeaderEpoch(4)));
     assert!(state.is_leader());
     assert_eq!(state.leader_epoch(), LeaderEpoch(5));
 }
@@ -198,13 +196,13 @@ fn an_older_assignment_is_ignored() {
 #[test]
 fn latest_is_unknown_until_the_high_watermark_reaches_the_epochs_start() {
     let log = range(0, 10);
-    let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
+    let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log);
     let unknown = Err(PartitionError::OffsetNotAvailable {
         current: LeaderEpoch(5),
     });
     assert_eq!(state.check_latest_known(Isolation::HighWatermark), unknown);
     assert_eq!(state.check_latest_known(Isolation::LogEnd), Ok(()));
-    state.follower_progressed(NodeId(2), Offset(10), Offset(10), NOW);
+    state.follower_progressed(NodeId(2), Offset(10));
     assert_eq!(state.check_latest_known(Isolation::HighWatermark), Ok(()));
     assert_eq!(
         single(0, 10).check_latest_known(Isolation::Committed),
@@ -217,16 +215,16 @@ proptest! {
     #[test]
     fn the_high_watermark_only_rises(events in prop::collection::vec((0_u8..6, 0_i64..20), 1..80)) {
         let log = range(0, 0);
-        let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log, NOW);
+        let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log);
         let mut before = state.high_watermark();
         for (kind, amount) in events {
             let moved = match kind {
                 0 => { state.appended(state.log_end().plus(amount)); None }
                 1 => state.flushed(Offset((state.durable().0 + amount).min(state.log_end().0))),
-                2 => state.follower_progressed(NodeId(2), Offset(amount * 5), Offset(amount * 4), NOW),
-                3 => state.follower_progressed(NodeId(3), Offset(amount * 5), Offset(amount * 5), NOW),
+                2 => state.follower_progressed(NodeId(2), Offset(amount * 4)),
+                3 => state.follower_progressed(NodeId(3), Offset(amount * 5)),
                 4 => { let _ = state.move_log_start(Some(Offset(amount))); None }
-                _ => state.reassigned(replicated(if amount % 2 == 0 { &[1, 2] } else { &[1, 2, 3] }), NOW),
+                _ => state.reassigned(replicated(if amount % 2 == 0 { &[1, 2] } else { &[1, 2, 3] })),
             };
             prop_assert!(state.high_watermark() >= before);
             prop_assert_eq!(moved.is_some(), state.high_watermark() > before);

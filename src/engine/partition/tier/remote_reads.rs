@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::partition::list_offsets::{self, ListedOffset};
-use crate::partition::replica::{CountedRead, Partition, ReadInfo, SharedFile};
+use crate::partition::replica::{Partition, PartitionRead, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError, StorageError};
@@ -49,8 +49,8 @@ impl<D: Disk> Partition<D> {
         &self,
         tiering: Option<&Tiering<H>>,
         mut request: ReadRequest,
-        read_local: impl AsyncFn(Offset) -> Result<CountedRead<SharedFile<D>>, PartitionError>,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+        read_local: impl AsyncFn(Offset) -> Result<PartitionRead<SharedFile<D>>, PartitionError>,
+    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
         loop {
             match read_local(request.offset).await {
                 Err(PartitionError::OffsetOutOfRange { .. }) if self.is_remote(request.offset) => {}
@@ -68,7 +68,7 @@ impl<D: Disk> Partition<D> {
         &self,
         cache: &Cache<H>,
         request: ReadRequest,
-    ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, PartitionError> {
+    ) -> Result<ControlFlow<PartitionRead<SharedFile<D>>, Offset>, PartitionError> {
         let place = self.with_tiered(|it| Arc::clone(&it.place));
         let place = place.ok_or(PartitionError::NotLeader)?;
         let (state, offset) = (self.state.borrow(), request.offset);
@@ -78,7 +78,7 @@ impl<D: Disk> Partition<D> {
             log_start_offset: state.earliest_offset(),
         };
         drop(state);
-        let mut found = CountedRead::empty(info, request.isolation, true);
+        let mut found = PartitionRead::empty(info, request.isolation, true);
         if request.bytes_max == 0 && !request.at_least_one {
             return Ok(Break(found));
         }
@@ -96,10 +96,10 @@ impl<D: Disk> Partition<D> {
             Ok(Found::Batches { bytes, end, meta }) => {
                 let lists_aborted = request.isolation == Isolation::Committed;
                 found.records = end.0.abs_diff(offset.0);
-                found.read.bytes = bytes.len() as u64;
-                found.read.extents.push(Extent::Memory(bytes));
-                found.read.aborted = lists_aborted.then(|| meta.aborted_within(offset, end));
-                self.count_cost(found.read.bytes);
+                found.bytes = bytes.len() as u64;
+                found.extents.push(Extent::Memory(bytes));
+                found.aborted = lists_aborted.then(|| meta.aborted_within(offset, end));
+                self.count_cost(found.bytes);
             }
             Ok(Found::Gap(end)) => return Ok(Continue(end)),
             Ok(Found::Loading(since)) => (found.is_loading, found.awaited_since) = (true, since),

@@ -179,7 +179,7 @@ fn state_at(end: Offset) -> PartitionState {
         start: Offset(0),
         end,
     };
-    PartitionState::new(NODE, Assignment::single(NODE, LeaderEpoch(0)), log, NOW)
+    PartitionState::new(NODE, Assignment::single(NODE, LeaderEpoch(0)), log)
 }
 
 fn session(id: ProducerId) -> ProducerSession {

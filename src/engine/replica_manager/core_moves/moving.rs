@@ -15,9 +15,6 @@ use ringmain_storage::log_manager::{FormerLog, Slot, moves_of};
 impl<R: Runtime> ReplicaManager<R> {
     /// Records in the checkpoint that the commit log may hold partitions whose home is one of the `from` shards.
     /// Resolves when crash recovery would find them.
-    ///
-    /// # Errors
-    /// The checkpoint could not be written.
     pub(crate) async fn expect_partitions_from(&self, from: &[ShardId]) -> std::io::Result<()> {
         for store in self.stores().iter().filter(|it| !it.has_failed()) {
             let dir = self.0.dirs.get(store.dir);

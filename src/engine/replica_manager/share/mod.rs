@@ -60,26 +60,26 @@ pub struct Shares {
     /// Cached for one image version.
     configs: RefCell<(i64, ConfigsByGroup)>,
     read_cache_budget: reads::ReadCacheBudget,
-    pub sessions: OnceCell<SharedSessions>,
+    sessions: SharedSessions,
     /// For creating dead-letter topics.
     pub control: OnceCell<ControlHandle>,
 }
 
 impl Shares {
-    pub fn new(budget: Rc<MemoryBudget>) -> Self {
+    pub fn new(budget: Rc<MemoryBudget>, sessions: SharedSessions) -> Self {
         Self {
             budget,
             hosted: RefCell::default(),
             configs: RefCell::default(),
             read_cache_budget: reads::ReadCacheBudget::default(),
-            sessions: OnceCell::new(),
+            sessions,
             control: OnceCell::new(),
         }
     }
 
     /// The guard must not be held across an await.
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        lock(self.sessions.get_or_init(Default::default))
+        lock(&self.sessions)
     }
 
     fn get(&self, group: &Text, key: PartitionKey) -> Option<Rc<Hosted>> {

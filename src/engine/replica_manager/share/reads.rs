@@ -156,8 +156,7 @@ impl Hosted {
             let partition = shard.replicas().get(item.key)?;
             let read = shard
                 .read_replica(&partition, &item, bytes_max, at_least_one.into(), false)
-                .await?
-                .read;
+                .await?;
             let is_unchecked = read
                 .extents
                 .iter()

@@ -31,9 +31,6 @@ pub(crate) fn stray_name(folder: &str) -> String {
 
 /// Removes folders that were marked for deletion, and sets aside folders whose topic is not in the metadata: their
 /// names may be needed, but their records must not be deleted.
-///
-/// # Errors
-/// The data directory cannot be read.
 pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> {
     core_folders::migrate_legacy(data_dir)?;
     sweep::<RealFolders>(data_dir, image)

@@ -10,7 +10,7 @@ use crate::partition::replica::ReadInfo;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::core::Shard;
 use crate::shard::messages::{PartitionKey, ReadItem};
-use crate::shard::replication::contacts::{NodeContacts, SHARING_INTERVAL};
+use crate::shard::replication::contacts::SHARING_INTERVAL;
 use ringmain_base::NodeId;
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
@@ -21,18 +21,16 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 impl Shard {
     pub(crate) fn has_leader_contact(&self, leader: NodeId) -> bool {
         // A follower that has just moved to this core has no connection yet.
-        let of_node = |it: &NodeContacts| lock(it).is_within(leader, SILENCE_MAX, monotonic_now());
-        self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
-            || self.peers().node_leader_contacts.get().is_some_and(of_node)
+        let peers = self.peers();
+        peers.leader_contacts.is_within(leader, SILENCE_MAX)
+            || lock(&peers.node_leader_contacts).is_within(leader, SILENCE_MAX, monotonic_now())
     }
 
     pub(crate) fn record_leader_contact(&self, leader: NodeId) {
         let peers = self.peers();
         if !peers.leader_contacts.is_within(leader, SHARING_INTERVAL) {
             peers.leader_contacts.record(leader);
-            if let Some(of_node) = peers.node_leader_contacts.get() {
-                lock(of_node).record(leader, monotonic_now());
-            }
+            lock(&peers.node_leader_contacts).record(leader, monotonic_now());
         }
     }
 }

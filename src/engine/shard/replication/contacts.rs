@@ -76,10 +76,7 @@ impl Shard {
     }
 
     fn node_contacts(&self) -> MutexGuard<'_, cut_off::Contacts> {
-        let peers = self.peers();
-        // The fallback for a shard that runs without a node.
-        let own = || Arc::new(Mutex::new(peers.follower_contacts.0.borrow().clone()));
-        lock(peers.node_contacts.get_or_init(own))
+        lock(&self.peers().node_contacts)
     }
 
     /// Always false on a standalone node.

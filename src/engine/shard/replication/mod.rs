@@ -71,10 +71,10 @@ pub(super) struct Peers {
     /// Opens when requests see an image with this process's registration. Earlier images may be arbitrarily stale.
     pub registered: Gate,
     pub leader_contacts: Contacts,
-    pub node_leader_contacts: OnceCell<NodeContacts>,
+    pub node_leader_contacts: NodeContacts,
     /// The contacts on this core's connections.
     pub follower_contacts: Contacts,
-    pub node_contacts: OnceCell<NodeContacts>,
+    pub node_contacts: NodeContacts,
     /// Unset on a single node.
     pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
     /// Whether a replica's cut-off state has changed since the last maintenance round.
@@ -90,13 +90,17 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub fn new(session_timeout: Duration) -> Self {
+    pub fn new(
+        session_timeout: Duration,
+        node_leader_contacts: NodeContacts,
+        node_contacts: NodeContacts,
+    ) -> Self {
         Self {
             registered: Gate::closed(),
             leader_contacts: Contacts::new(session_timeout),
             follower_contacts: Contacts::new(session_timeout),
-            node_contacts: OnceCell::new(),
-            node_leader_contacts: OnceCell::new(),
+            node_contacts,
+            node_leader_contacts,
             quorum_contact: OnceCell::new(),
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),

@@ -208,8 +208,8 @@ fn a_final_epoch_fetches_without_a_session_and_closes_the_old_one() {
         )
         .expect("a full fetch");
     assert_eq!((none, numbers(&partitions)), (NO_SESSION, vec![0]));
-    assert!(shard.cache.is_empty());
-    assert_eq!(shard.cache.partition_count(), 0);
+    assert!(shard.cache.sessions.is_empty());
+    assert_eq!(shard.cache.partitions, 0);
     let gone = shard.begin(request((id, 1), vec![]), START);
     assert_eq!(gone.err(), Some(SessionError::IdNotFound));
 }
@@ -226,8 +226,8 @@ fn a_full_fetch_with_an_id_replaces_that_session() {
         )
         .expect("a full fetch");
     assert_ne!(first, second);
-    assert_eq!(shard.cache.len(), 1);
-    assert_eq!(shard.cache.partition_count(), 1);
+    assert_eq!(shard.cache.sessions.len(), 1);
+    assert_eq!(shard.cache.partitions, 1);
 }
 
 #[test]
@@ -435,7 +435,7 @@ fn partitions_are_added_changed_and_forgotten() {
             fetch_partition(7, 70)
         ]
     );
-    assert_eq!(shard.cache.partition_count(), 3);
+    assert_eq!(shard.cache.partitions, 3);
     let answer = shard.finish(context, &[QUIET; 3], START).expect("it lives");
     assert_eq!(
         answer.included,
@@ -462,8 +462,8 @@ fn a_session_without_partitions_is_closed() {
     next.forgotten = vec![forget(0), forget(1)];
     let (session, partitions) = shard.fetch(next, QUIET, START).expect("it is sessionless");
     assert_eq!((session, partitions.len()), (NO_SESSION, 0));
-    assert!(shard.cache.is_empty());
-    assert_eq!(shard.cache.partition_count(), 0);
+    assert!(shard.cache.sessions.is_empty());
+    assert_eq!(shard.cache.partitions, 0);
 }
 
 #[test]
@@ -499,7 +499,7 @@ fn a_duplicate_partition_counts_once_with_its_last_parameters() {
             .expect("a full fetch");
         assert_eq!(partitions, [fetch_partition(0, 3), fetch_partition(1, 2)]);
     }
-    assert_eq!(shard.cache.partition_count(), 2);
+    assert_eq!(shard.cache.partitions, 2);
 }
 
 #[test]
@@ -508,7 +508,7 @@ fn a_full_cache_gives_no_session_while_all_are_young() {
     assert_ne!(shard.open(1, START), NO_SESSION);
     assert_ne!(shard.open(1, START), NO_SESSION);
     assert_eq!(shard.open(50, later(120_000)), NO_SESSION);
-    assert_eq!(shard.cache.evictions(), 0);
+    assert_eq!(shard.cache.evictions, 0);
 }
 
 #[test]
@@ -525,7 +525,7 @@ fn the_longest_unused_session_is_evicted_after_two_minutes() {
     );
     assert!(begin(&mut shard, second).is_ok());
     assert_eq!(
-        (shard.cache.evictions(), shard.cache.partition_count()),
+        (shard.cache.evictions, shard.cache.partitions),
         (1, 6)
     );
 }
@@ -586,7 +586,7 @@ fn the_partitions_of_all_sessions_are_limited() {
     );
     let found = shard.begin(grown, START);
     assert_eq!(found.err(), Some(SessionError::IdNotFound));
-    assert_eq!((shard.cache.len(), shard.cache.partition_count()), (0, 0));
+    assert_eq!((shard.cache.sessions.len(), shard.cache.partitions), (0, 0));
 }
 
 #[test]
@@ -599,13 +599,13 @@ fn unused_sessions_give_their_partitions_to_new_and_growing_ones() {
     assert_eq!(shard.open(6, later(EVICTION_AGE_MS)), NO_SESSION);
     let now = later(EVICTION_AGE_MS + 1);
     let id = shard.open(6, now);
-    assert_eq!((shard.cache.len(), shard.cache.partition_count()), (2, 9));
+    assert_eq!((shard.cache.sessions.len(), shard.cache.partitions), (2, 9));
     let grown = request(
         (id, 1),
         (100..104).map(|index| fetch_partition(index, 0)).collect(),
     );
     assert!(shard.begin(grown, now).is_ok());
-    assert_eq!((shard.cache.len(), shard.cache.partition_count()), (1, 10));
+    assert_eq!((shard.cache.sessions.len(), shard.cache.partitions), (1, 10));
 }
 
 #[test]
@@ -727,7 +727,7 @@ proptest! {
             };
         }
         let total: usize = shard.cache.sessions.values().map(Session::len).sum();
-        prop_assert_eq!(shard.cache.partition_count(), total);
+        prop_assert_eq!(shard.cache.partitions, total);
     }
 }
 
@@ -740,7 +740,7 @@ fn a_session_moves_to_a_shard_that_has_a_slot_and_not_its_id() {
     let mut from = Shard::new(1);
     let id = open(&mut from);
     let mut detached = from.cache.detach(&[id, id + 1]);
-    assert_eq!((from.cache.len(), from.cache.partition_count()), (0, 0));
+    assert_eq!((from.cache.sessions.len(), from.cache.partitions), (0, 0));
 
     let (mut full, mut colliding, mut free) = (Shard::new(1), Shard::new(2), Shard::new(1));
     full.draws = 100;
@@ -749,7 +749,7 @@ fn a_session_moves_to_a_shard_that_has_a_slot_and_not_its_id() {
     assert_eq!(full.cache.attach(&mut detached, START), None);
     assert_eq!(colliding.cache.attach(&mut detached, START), None);
     assert_eq!(free.cache.attach(&mut detached, START), Some(vec![id]));
-    assert_eq!(free.cache.partition_count(), 1);
+    assert_eq!(free.cache.partitions, 1);
     let next = free.fetch(request((id, 1), Vec::new()), QUIET, START);
     assert_eq!(next, Ok((id, vec![fetch_partition(0, 5)])));
 }
