@@ -185,7 +185,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     if let Some(watch) = watch {
         return pattern::follow(&args, &mut cluster, watch, &reads, &mut printing);
     }
-    let mut consumer = Consumer::start_topics(&mut cluster, &reads, args.options())?;
+    let mut consumer = Consumer::start(&mut cluster, &reads, args.options())?;
     while printing.print_next(&mut consumer)? {}
     printing.finish(&format!(
         "no records there in `{}`; --follow waits for new ones",

@@ -56,9 +56,6 @@ type Found = (PathBuf, Option<(Identity, u32)>);
 impl Rebuild {
     /// Changes no file but the locks. `paths` are all directories of the node, at least one. `is_member` says that it
     /// belongs to a cluster of several nodes.
-    ///
-    /// # Errors
-    /// One line that says what to do.
     pub fn plan(paths: &[PathBuf], is_member: bool) -> Result<Self, String> {
         let found = paths.iter().map(|it| look(it));
         let mut found = found.collect::<Result<Vec<_>, _>>()?;

@@ -16,13 +16,7 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand};
 
 use super::Failure;
-pub use all::AllArgs;
-pub(crate) use consume::ConsumeArgs;
-pub use disk::DiskArgs;
-pub(crate) use end_to_end::EndToEndArgs;
-pub(crate) use net::NetArgs;
 use page::Page;
-pub(crate) use produce::ProduceArgs;
 use ringmain_command::output::print_result;
 use ringmain_command::tell;
 use ringmain_io::backend;
@@ -51,17 +45,17 @@ pub struct BenchArgs {
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
     /// Measure produce throughput and latency.
-    Produce(ProduceArgs),
+    Produce(produce::ProduceArgs),
     /// Measure fetch throughput and latency.
-    Consume(ConsumeArgs),
+    Consume(consume::ConsumeArgs),
     /// Measure producer-to-consumer latency at a fixed rate.
-    EndToEnd(EndToEndArgs),
+    EndToEnd(end_to_end::EndToEndArgs),
     /// Measure direct I/O throughput and fsync latency.
-    Disk(DiskArgs),
+    Disk(disk::DiskArgs),
     /// Measure TCP throughput and round-trip time, over loopback or to another host.
-    Net(NetArgs),
+    Net(net::NetArgs),
     /// Run all benchmarks, compare them with the hardware limits and report the bottleneck.
-    All(AllArgs),
+    All(all::AllArgs),
     /// Measure how throughput and CPU per record scale with the number of cores.
     Scale(scale::ScaleArgs),
     /// Compare two saved results, with their spread.

@@ -89,8 +89,8 @@ enum Command {
     Man(generate::ManArgs),
 }
 
-/// Like [`main`], with the source's commit in `--version`. The binary supplies it, so that a new commit does not
-/// recompile the library.
+/// Runs the command line. The binary supplies the commit for `--version`, so that a new commit does not recompile the
+/// library.
 pub fn main(commit: &str) -> ExitCode {
     VERSION.get_or_init(|| format!("{} ({commit})", env!("CARGO_PKG_VERSION")));
     run(Cli::command().version(version()))

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use ringmain_command::Failure;
 use ringmain_command::registry::RegistryArgs;
 use ringmain_registry::RegistryError;
-use ringmain_registry::client::escaped;
+use ringmain_registry::client::{escaped, if_found};
 
 /// List, show, register, check and delete schemas in a schema registry.
 #[derive(Debug, Args)]
@@ -64,14 +64,6 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
 
 fn subject_path(subject: &str) -> String {
     format!("/subjects/{}", escaped(subject))
-}
-
-/// Maps "not found" to `None`.
-fn if_found<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
-    match result {
-        Err(error) if error.status() == 404 => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// Converts the error, with advice in terms of the commands instead of the registry's API.

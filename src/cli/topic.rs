@@ -433,7 +433,7 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
     if let Some(count) = args.partitions {
         let controller = cluster.controller()?;
         controller
-            .create_partitions(name, count, args.connect.timeout_ms())
+            .create_partitions(name, count, args.connect.timeout_ms(), false)
             .map_err(|error| match done.is_empty() {
                 true => Failure::from(error),
                 false => Failure::run(format!("{error}; its settings were changed")),

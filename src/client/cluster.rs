@@ -2,7 +2,6 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use super::configs::{ConfigEntry, Resource};
@@ -13,7 +12,6 @@ use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::retry::Retry;
 use super::topics::{PartitionSizes, PerPartition};
 use ringmain_base::compact::{CollectCompact, SortCompact};
-use ringmain_config::client::ClientProperties;
 
 /// How long a command waits for its change to propagate to one broker.
 pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -48,31 +46,8 @@ pub fn bootstrap_addresses(bootstrap: &str) -> Vec<&str> {
 impl Cluster {
     /// Connects to the first of `HOST:PORT[,HOST:PORT...]` that responds. A `NAME://` prefix is ignored.
     ///
-    /// # Errors
-    /// If no address responds, returns the first address's error.
-    pub fn connect(bootstrap: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
-        Self::connect_with(bootstrap, &Connector::plaintext(options))
-    }
-
-    /// Like [`Cluster::connect`], with TLS and SASL settings from a Kafka client properties file.
-    ///
-    /// # Errors
-    /// The file cannot be used, or no broker accepts the connection.
-    pub fn connect_with_properties(
-        bootstrap: &str,
-        options: &ConnectOptions,
-        path: &Path,
-    ) -> Result<Self, ClientError> {
-        let unusable = |reason: String| {
-            ClientError::security(bootstrap, format!("{}: {reason}", path.display()))
-        };
-        let properties = ClientProperties::read(path).map_err(unusable)?;
-        let connector = Connector::load(&properties).map_err(|it| unusable(it.to_string()))?;
-        Self::connect_with(bootstrap, &connector.with_options(options.clone()))
-    }
-
-    /// Like [`Cluster::connect`], with TLS and SASL. After a TLS or SASL failure, no other broker is tried.
-    pub fn connect_with(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
+    /// If no address responds, returns the first address's error. After a TLS or SASL failure, no other broker is tried.
+    pub fn connect(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut failure = None;
         let addresses = bootstrap_addresses(bootstrap);
         for address in &addresses {
@@ -99,7 +74,7 @@ impl Cluster {
         bootstrap: &str,
         connector: &Connector,
     ) -> Result<Self, ClientError> {
-        let mut cluster = Self::connect_with(bootstrap, connector)?;
+        let mut cluster = Self::connect(bootstrap, connector)?;
         cluster.uses_controllers = true;
         cluster.with_retries(Self::find_active_controller)?;
         Ok(cluster)
@@ -254,7 +229,7 @@ impl Cluster {
         let mut addresses: Vec<&str> = bootstrap.split(',').collect();
         addresses.sort_compact_by_key(|address| *address == suspect);
         addresses.dedup();
-        Self::connect_with(&addresses.join(","), connector)
+        Self::connect(&addresses.join(","), connector)
     }
 
     /// If another replica can take over, adds the request timeout, so that a hung leader still leaves time to retry.
@@ -354,10 +329,7 @@ impl Cluster {
         Ok(addresses.join(","))
     }
 
-    /// Returns a topic's metadata.
-    ///
-    /// # Errors
-    /// If the topic does not exist, the error suggests a similar name.
+    /// Returns a topic's metadata. If the topic does not exist, the error suggests a similar name.
     pub fn topic(&mut self, name: &str) -> Result<TopicInfo, ClientError> {
         match self.find_topic(name)? {
             Some(topic) => Ok(topic),

@@ -82,17 +82,8 @@ pub struct InFlightRequest {
 }
 
 impl Client {
-    /// Connects to `HOST:PORT` and negotiates API versions with ApiVersions 3, falling back to version 0 for older
-    /// brokers (KIP-511).
-    ///
-    /// # Errors
-    /// The address is unreachable, or the server is not a Kafka broker.
-    #[cfg(test)]
-    pub(crate) fn connect(address: &str, options: &ConnectOptions) -> Result<Self, ClientError> {
-        Connector::plaintext(options).connect(address)
-    }
-
-    /// Opens a connection without authenticating.
+    /// Opens a connection without authenticating. Negotiates API versions with ApiVersions 3, falling back to version 0
+    /// for older brokers (KIP-511).
     pub(super) fn open(address: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut client = Self {
             stream: connector.open_stream(address)?,
@@ -502,9 +493,6 @@ pub(crate) fn encode_frame(
 }
 
 /// The host of `HOST:PORT`.
-///
-/// # Errors
-/// The address is not of that form.
 pub fn host_of(address: &str) -> Result<&str, ClientError> {
     match address.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(host),

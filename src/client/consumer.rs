@@ -110,7 +110,8 @@ impl FetchedBatch {
 /// The result of [`Consumer::next`].
 #[derive(Debug)]
 pub enum Next {
-    Event(Event),
+    /// An event, after its topic's index in the list given to [`Consumer::start`].
+    Event(usize, Event),
     /// The wait timed out.
     Nothing,
     /// All ranges have been read.
@@ -120,7 +121,6 @@ pub enum Next {
 #[derive(Debug)]
 pub struct Consumer {
     events: Receiver<TopicEvent>,
-    topic_index: usize,
     /// Lets idle fetch threads detect that the consumer was dropped.
     _alive: Arc<()>,
 }
@@ -135,7 +135,7 @@ pub struct ConsumerOptions {
 
 impl Consumer {
     /// Starts to read. Fails if a partition that has something to read has no leader.
-    pub fn start_topics(
+    pub fn start(
         cluster: &mut Cluster,
         topics: &[(&TopicInfo, Vec<PartitionRange>)],
         options: ConsumerOptions,
@@ -169,7 +169,6 @@ impl Consumer {
         }
         Ok(Self {
             events,
-            topic_index: 0,
             _alive: alive,
         })
     }
@@ -177,18 +176,10 @@ impl Consumer {
     /// Waits at most `timeout`.
     pub fn next(&mut self, timeout: Duration) -> Result<Next, ClientError> {
         match self.events.recv_timeout(timeout) {
-            Ok((topic_index, event)) => {
-                self.topic_index = topic_index;
-                Ok(Next::Event(event?))
-            }
+            Ok((topic_index, event)) => Ok(Next::Event(topic_index, event?)),
             Err(RecvTimeoutError::Timeout) => Ok(Next::Nothing),
             Err(RecvTimeoutError::Disconnected) => Ok(Next::End),
         }
-    }
-
-    /// The topic of the last event, as an index into the list of [`Consumer::start_topics`].
-    pub fn topic_index(&self) -> usize {
-        self.topic_index
     }
 }
 

@@ -54,7 +54,7 @@ pub struct Membership {
 
 impl Membership {
     /// Joins a group, and waits for the other members. `member_id` is empty, or the id from the previous generation.
-    pub fn join_topics(
+    pub fn join(
         cluster: &mut Cluster,
         group: &str,
         topics: &[&str],

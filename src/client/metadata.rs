@@ -54,6 +54,8 @@ pub struct PartitionInfo {
     pub leader: Option<String>,
     /// -1 while there is no leader.
     pub leader_id: i32,
+    /// -1 if the broker does not report it.
+    pub leader_epoch: i32,
     /// Brokers, the preferred leader first.
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
@@ -70,15 +72,6 @@ impl Client {
     /// Returns the metadata of all topics, or of the named ones. An unknown topic has an error code, and is not
     /// auto-created.
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
-        self.metadata_with_epochs(topics, &mut |_, _, _| ())
-    }
-
-    /// Like [`Self::metadata`], and also reports each partition's topic, index and leader epoch.
-    pub fn metadata_with_epochs(
-        &mut self,
-        topics: Option<&[&str]>,
-        epochs: &mut dyn FnMut(&str, i32, i32),
-    ) -> Result<ClusterInfo, ClientError> {
         let version = self.version(ApiKey::Metadata, 1, 12)?;
         let topics = topics.map(|names| {
             names
@@ -90,18 +83,12 @@ impl Client {
             .with_topics(topics)
             // The field does not exist before version 4, where the encoder accepts only its default.
             .with_allow_auto_topic_creation(version < 4);
-        let body = self.call(ApiKey::Metadata, version, &request)?;
-        read_metadata(&body, version, epochs)
-            .map_err(|source| self.unreadable(ApiKey::Metadata, source))
+        self.query(ApiKey::Metadata, version, &request, read_metadata)
     }
 }
 
 /// Metadata 1 to 12.
-pub fn read_metadata(
-    body: &[u8],
-    version: i16,
-    epochs: &mut dyn FnMut(&str, i32, i32),
-) -> Result<ClusterInfo, WireError> {
+pub fn read_metadata(body: &[u8], version: i16) -> Result<ClusterInfo, WireError> {
     let flexible = version >= 9;
     let mut reader = skip_throttle_time(body, version >= 3)?;
     let mut info = ClusterInfo::default();
@@ -136,9 +123,7 @@ pub fn read_metadata(
         let is_internal = reader.read_bool()?;
         let mut partitions = Vec::new();
         for _ in 0..reader.read_count(flexible, 12)? {
-            let (partition, epoch) = read_partition(&mut reader, version, &addresses)?;
-            epochs(name, partition.index, epoch);
-            partitions.push(partition);
+            partitions.push(read_partition(&mut reader, version, &addresses)?);
         }
         if version >= 8 {
             reader.read_i32()?; // authorized operations
@@ -162,7 +147,7 @@ fn read_partition(
     reader: &mut Reader<'_>,
     version: i16,
     addresses: &BTreeMap<i32, String>,
-) -> Result<(PartitionInfo, i32), WireError> {
+) -> Result<PartitionInfo, WireError> {
     let flexible = version >= 9;
     let error_code = reader.read_i16()?;
     let index = reader.read_i32()?;
@@ -175,16 +160,16 @@ fn read_partition(
         _ => Vec::new(),
     };
     reader.skip_tagged_fields(flexible)?;
-    let partition = PartitionInfo {
+    Ok(PartitionInfo {
         index,
         error_code,
         leader: addresses.get(&leader_id).cloned(),
         leader_id,
+        leader_epoch,
         replicas,
         in_sync,
         offline,
-    };
-    Ok((partition, leader_epoch))
+    })
 }
 
 pub(super) fn read_brokers(reader: &mut Reader<'_>, flexible: bool) -> Result<Vec<i32>, WireError> {
@@ -238,7 +223,7 @@ mod tests {
         for version in 1..=12 {
             let mut body = BytesMut::new();
             response.encode(&mut body, version).unwrap();
-            let info = read_metadata(&body, version, &mut |_, _, _| ()).unwrap();
+            let info = read_metadata(&body, version).unwrap();
             assert_eq!(info.controller, Some(5), "version {version}");
             assert_eq!(info.broker(4).unwrap().address, "a.example:9092");
             assert_eq!(info.topics.len(), 2, "version {version}");
@@ -263,7 +248,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_make_the_reader_panic(body: Vec<u8>, version in 1_i16..=12) {
-            let _ = read_metadata(&body, version, &mut |_, _, _| ());
+            let _ = read_metadata(&body, version);
         }
     }
 }

@@ -16,16 +16,8 @@ pub struct ProducedPartition {
     pub message: Option<String>,
 }
 
-/// Parses a response body, without the header.
-pub(crate) fn parse_produce_response(
-    body: &[u8],
-    version: i16,
-) -> Result<Vec<ProducedPartition>, WireError> {
-    Ok(parse_produce_response_with_throttle(body, version)?.0)
-}
-
-/// Like [`parse_produce_response`], and also returns the throttle time in milliseconds.
-pub fn parse_produce_response_with_throttle(
+/// Parses a response body, without the header. Also returns the throttle time in milliseconds.
+pub fn parse_produce_response(
     body: &[u8],
     version: i16,
 ) -> Result<(Vec<ProducedPartition>, i32), WireError> {
@@ -118,7 +110,7 @@ mod tests {
             let response = ProduceResponse::default().with_responses(vec![topic]);
             let mut body = BytesMut::new();
             response.encode(&mut body, version).unwrap();
-            let partitions = parse_produce_response(&body, version).unwrap();
+            let (partitions, _) = parse_produce_response(&body, version).unwrap();
             assert_eq!(partitions[0].base_offset, 70, "version {version}");
             assert_eq!(partitions[1].error_code, 87, "version {version}");
             let wrong = (version >= 8).then(|| (4, Some("no key".to_owned())));

@@ -71,7 +71,8 @@ impl Cluster {
                 .ok_or_else(no_leader)?,
         )?;
         let version = client.version(ApiKey::Produce, 3, 12)?;
-        let results = client.query(ApiKey::Produce, version, request, parse_produce_response)?;
+        let (results, _) =
+            client.query(ApiKey::Produce, version, request, parse_produce_response)?;
         let result = results.into_iter().next().ok_or_else(no_leader)?;
         if result.error_code == 0 {
             return Ok(result.base_offset);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -14,6 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::connection::Client;
+use super::disks::read_dirs;
 use super::error::ClientError;
 use super::responses::{read_structs, skip_throttle_time};
 use ringmain_base::compact::CollectCompact;
@@ -29,10 +29,7 @@ pub const LATEST: i64 = -1;
 /// A result for each partition. An offline partition, for example, has an error.
 pub type PerPartition<T> = BTreeMap<i32, Result<T, ClientError>>;
 
-/// Collects the results of all partitions.
-///
-/// # Errors
-/// Returns the first partition's error, if any has failed.
+/// Collects the results of all partitions, or returns the first error.
 pub fn all_of<T>(partitions: PerPartition<T>) -> Result<BTreeMap<i32, T>, ClientError> {
     let partitions = partitions.into_iter();
     partitions
@@ -91,15 +88,6 @@ impl Client {
 
     /// Increases a topic's partition count to `count`. Must be sent to the controller.
     pub fn create_partitions(
-        &mut self,
-        name: &str,
-        count: i32,
-        timeout_ms: i32,
-    ) -> Result<(), ClientError> {
-        self.grow_topic(name, count, timeout_ms, false)
-    }
-
-    pub fn grow_topic(
         &mut self,
         name: &str,
         count: i32,
@@ -187,11 +175,9 @@ impl Client {
     pub fn failed_log_dirs(&mut self) -> Result<Vec<String>, ClientError> {
         let version = self.version(ApiKey::DescribeLogDirs, 1, 4)?;
         let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
-        let body: Bytes = self.call(ApiKey::DescribeLogDirs, version, &request)?;
-        let mut failed = Vec::new();
-        read_log_dirs_with(&body, version, |path| failed.push(path.to_owned()))
-            .map_err(|source| self.unreadable(ApiKey::DescribeLogDirs, source))?;
-        Ok(failed)
+        let (_, dirs) = self.query(ApiKey::DescribeLogDirs, version, &request, read_dirs)?;
+        let failed = dirs.into_iter().filter(|dir| dir.error_code != 0);
+        Ok(failed.map(|dir| dir.path).collect())
     }
 
     /// [`Self::log_dirs`], and whether no directory has usable space.
@@ -216,10 +202,8 @@ impl Client {
         }
         let version = self.version(ApiKey::DescribeLogDirs, 1, 4)?;
         let request = DescribeLogDirsRequest::default().with_topics(topics);
-        let body: Bytes = self.call(ApiKey::DescribeLogDirs, version, &request)?;
-        read_log_dirs(&body, version)
+        self.query(ApiKey::DescribeLogDirs, version, &request, read_log_dirs)
             .map(Some)
-            .map_err(|source| self.unreadable(ApiKey::DescribeLogDirs, source))
     }
 }
 
@@ -294,19 +278,8 @@ fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, 
 
 /// DescribeLogDirs 1 to 4. A directory with an error has no partitions.
 pub(super) fn read_log_dirs(body: &[u8], version: i16) -> Result<(LogDirs, Vec<i64>), WireError> {
-    read_log_dirs_with(body, version, |_| {})
-}
-
-fn read_log_dirs_with(
-    body: &[u8],
-    version: i16,
-    mut on_failed: impl FnMut(&str),
-) -> Result<(LogDirs, Vec<i64>), WireError> {
     let (mut dirs, mut usable) = (LogDirs::default(), Vec::new());
-    for dir in super::disks::read_dirs(body, version)?.1 {
-        if dir.error_code != 0 {
-            on_failed(&dir.path);
-        }
+    for dir in read_dirs(body, version)?.1 {
         usable.extend((version >= 4).then(|| dir.usable_bytes.map_or(-1, u64::cast_signed)));
         dirs.paths.push(dir.path);
         dirs.sizes.extend(dir.replicas);

@@ -50,7 +50,7 @@ impl ConnectArgs {
     }
 
     pub fn connect(&self) -> Result<Cluster, Failure> {
-        let connected = Cluster::connect_with(self.bootstrap(), &self.connector());
+        let connected = Cluster::connect(self.bootstrap(), &self.connector());
         connected.map_err(|error| self.config.explain_failure(error))
     }
 

@@ -21,7 +21,7 @@ pub fn source_bytes(data: &[u8]) -> bool {
         return false;
     };
     let pick = |first: i16, last: i16| first + i16::from(choice) % (last - first + 1);
-    let _ = metadata::read_metadata(bytes, pick(1, 12), &mut |_, _, _| ());
+    let _ = metadata::read_metadata(bytes, pick(1, 12));
     let _ = configs::read_resources(bytes, pick(1, 4));
     let _ = read_offsets(&mut Reader::of_response(bytes), &[("t", 0)]);
     let _ = read_group_offsets(&mut Reader::of_response(bytes), &["g"]);

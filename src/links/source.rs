@@ -126,8 +126,6 @@ pub(super) fn explain(error: ClientError) -> String {
 #[derive(Debug, Default)]
 pub(super) struct SourceMetadata {
     pub info: ClusterInfo,
-    /// The leader epochs, by topic and partition.
-    epochs: BTreeMap<String, BTreeMap<i32, i32>>,
 }
 
 impl SourceMetadata {
@@ -138,7 +136,9 @@ impl SourceMetadata {
     }
 
     pub fn leader_epoch(&self, topic: &str, partition: i32) -> Option<i32> {
-        self.epochs.get(topic)?.get(&partition).copied()
+        let partitions = &self.topic(topic)?.partitions;
+        let found = partitions.binary_search_by_key(&partition, |it| it.index);
+        found.ok().map(|at| partitions[at].leader_epoch)
     }
 
     /// Compares the first leader epoch that differs, or else the number of partitions.
@@ -156,7 +156,13 @@ impl SourceMetadata {
                 }
             }
         }
-        let count = |it: &Self| it.epochs.values().map(BTreeMap::len).sum::<usize>();
+        let count = |it: &Self| {
+            it.info
+                .topics
+                .iter()
+                .map(|topic| topic.partitions.len())
+                .sum::<usize>()
+        };
         count(self) > count(other)
     }
 }
@@ -284,21 +290,11 @@ impl Source {
     }
 
     fn metadata_of_any(&mut self, topics: Option<&[&str]>) -> Result<SourceMetadata, String> {
-        let asked = self.try_call_any(|client| {
-            let mut epochs = BTreeMap::<String, BTreeMap<i32, i32>>::new();
-            let info =
-                client.metadata_with_epochs(topics, &mut |topic, partition, epoch| match epochs
-                    .get_mut(topic)
-                {
-                    Some(known) => drop(known.insert(partition, epoch)),
-                    None => drop(epochs.insert(topic.to_owned(), [(partition, epoch)].into())),
-                })?;
-            Ok(SourceMetadata { info, epochs })
-        });
-        let metadata = asked?.map_err(explain)?;
-        match metadata.info.brokers.len() > BROKERS_MAX {
+        let asked = self.try_call_any(|client| client.metadata(topics));
+        let info = asked?.map_err(explain)?;
+        match info.brokers.len() > BROKERS_MAX {
             true => Err(format!("the source has more than {BROKERS_MAX} brokers")),
-            false => Ok(metadata),
+            false => Ok(SourceMetadata { info }),
         }
     }
 
@@ -362,8 +358,9 @@ mod tests {
     use ringmain_client::PartitionInfo;
 
     fn view(id: u128, epochs: &[i32]) -> SourceMetadata {
-        let partitions = (0..).zip(epochs).map(|(index, _)| PartitionInfo {
+        let partitions = (0..).zip(epochs).map(|(index, epoch)| PartitionInfo {
             index,
+            leader_epoch: *epoch,
             ..PartitionInfo::default()
         });
         let mut view = SourceMetadata::default();
@@ -374,8 +371,6 @@ mod tests {
             is_internal: false,
             partitions: partitions.collect(),
         });
-        let epochs = (0..).zip(epochs.iter().copied()).collect();
-        view.epochs.insert("t".to_owned(), epochs);
         view
     }
 

@@ -88,7 +88,7 @@ impl TargetArgs {
 
     pub fn connect(&self) -> Result<Cluster, ClientError> {
         let connector = self.config.connector(request::connect_options());
-        Cluster::connect_with(self.bootstrap(), &connector)
+        Cluster::connect(self.bootstrap(), &connector)
     }
 
     /// Returns the I/O backend of the brokers that report one; both names if they differ.

@@ -185,19 +185,19 @@ fn measure(server: Option<&str>, plan: &Plan) -> Result<(NetworkLimit, Report), 
         let sent = net_traffic::send_rate(address, connections, time)?;
         let alone = net_traffic::receive_rate(address, 1, time)?;
         let together = net_traffic::receive_rate(address, connections, time)?;
-        Ok((sent, alone.zip(together).map(|(one, all)| one.max(all))))
+        Ok((sent, alone.max(together)))
     });
-    let (sent, received) = rates.map_err(lost)?;
+    let (sent, receive) = rates.map_err(lost)?;
     let link = Link::towards(address);
     let send = sent.max(faster(&found));
     let mut limit = NetworkLimit {
         source: NetworkSource::SecondHost,
         interface: link.as_ref().map(|it| it.interface.clone()),
         send,
-        receive: received.unwrap_or(send),
+        receive,
         unsure: Vec::new(),
     };
-    limit.unsure = doubts(&limit, link.as_ref(), time, received.is_some());
+    limit.unsure = doubts(&limit, link.as_ref(), time);
     let mut report = Report::new("net", format!("net: TCP to {name}, sender on core {first}"));
     let shown = format!("{:.1} / {:.1}", limit.send, limit.receive);
     report.show("network limit, send / receive, MB/s", shown);
@@ -208,21 +208,10 @@ fn measure(server: Option<&str>, plan: &Plan) -> Result<(NetworkLimit, Report), 
     Ok((limit, report))
 }
 
-fn doubts(
-    limit: &NetworkLimit,
-    link: Option<&Link>,
-    time: Duration,
-    has_received: bool,
-) -> Vec<String> {
+fn doubts(limit: &NetworkLimit, link: Option<&Link>, time: Duration) -> Vec<String> {
     let mut doubts = Vec::new();
     if time < TIME_SURE_MIN {
         doubts.push("the tests were very short; give more --seconds".to_owned());
-    }
-    if !has_received {
-        doubts.push(
-            "the server's release cannot send, so receiving is taken to be as fast as sending"
-                .to_owned(),
-        );
     }
     let slower = limit.send.min(limit.receive) * 1e6;
     if let Some(share) = link.and_then(Link::bytes_per_second).map(|it| slower / it)

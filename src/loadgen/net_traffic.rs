@@ -29,7 +29,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The limit for one client. The server immediately closes connections beyond twice this number.
 pub(super) const CONNECTIONS_MAX: u16 = 64;
 
-/// A connection's first byte selects the server's mode. Older servers close the connection on `SEND`.
+/// A connection's first byte selects the server's mode.
 const DISCARD: u8 = b'T';
 const ECHO: u8 = b'R';
 const SEND: u8 = b'S';
@@ -84,14 +84,16 @@ pub(super) fn send_rate(address: SocketAddr, connections: u16, time: Duration) -
     together(connections, &|| send_for(address, &source, time))
 }
 
-/// MB/s that several connections receive together; `None` if the server is too old to send.
+/// MB/s that several connections receive together.
 pub(super) fn receive_rate(
     address: SocketAddr,
     connections: u16,
     time: Duration,
-) -> io::Result<Option<f64>> {
+) -> io::Result<f64> {
     let rate = together(connections, &|| drain(address, time))?;
-    Ok((rate > 0.0).then_some(rate))
+    (rate > 0.0)
+        .then_some(rate)
+        .ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
 fn together(connections: u16, transfer: &(dyn Fn() -> io::Result<u64> + Sync)) -> io::Result<f64> {

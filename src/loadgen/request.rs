@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
 use ringmain_client::error::is_retriable;
-use ringmain_client::produce_response::{ProducedPartition, parse_produce_response_with_throttle};
+use ringmain_client::produce_response::{ProducedPartition, parse_produce_response};
 use ringmain_client::{ClientError, ConnectOptions};
 use ringmain_protocol::frame::patch_length;
 use ringmain_protocol::wire::{Reader, WireError, Writer};
@@ -172,7 +172,7 @@ pub(crate) fn read_produce_response(frame: &[u8], version: i16) -> Result<Produc
     let correlation_id = reader.read_i32()?;
     reader.skip_tagged_fields(version >= 9)?;
     let (partitions, throttle_ms) =
-        parse_produce_response_with_throttle(reader.take(reader.remaining())?, version)?;
+        parse_produce_response(reader.take(reader.remaining())?, version)?;
     let is_fatal = |code| code != 0 && !is_retriable(code);
     let refused = partitions.iter().find(|it| is_fatal(it.error_code));
     let refusal = refused.map(|refused| batch_error(refused).to_string());

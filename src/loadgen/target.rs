@@ -51,7 +51,7 @@ impl Target {
     fn connect_any(&self, connector: &Connector) -> Result<Cluster, ClientError> {
         let mut brokers = self.brokers.clone();
         brokers.rotate_left(self.lookups.fetch_add(1, Ordering::Relaxed) % self.brokers.len());
-        Cluster::connect_with(&brokers.join(","), connector)
+        Cluster::connect(&brokers.join(","), connector)
     }
 
     /// Creates the topic with the cluster's `default.replication.factor`.

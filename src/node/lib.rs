@@ -254,7 +254,7 @@ impl Node {
         };
         if !cluster.has_broker_role {
             let routes = console::routes_without_broker();
-            runtime.spawn(admin::serve_with(self.admin, state.clone(), routes));
+            runtime.spawn(admin::serve(self.admin, state.clone(), routes));
             let controller = DedicatedController {
                 config,
                 cluster,
@@ -303,11 +303,7 @@ impl Node {
             nodes,
             console::Registry::choose(schema_registry.clone(), &config).map_err(NodeError::run)?,
         );
-        runtime.spawn(admin::serve_with(
-            self.admin,
-            state.clone(),
-            console.routes(),
-        ));
+        runtime.spawn(admin::serve(self.admin, state.clone(), console.routes()));
         runtime.spawn(stats::sample(state.clone(), Arc::clone(&config)));
         let lifecycle = Lifecycle {
             config,

@@ -232,7 +232,12 @@ impl Probes {
         *started = Some(Self {
             socket,
             stop,
-            server: tokio::spawn(admin::serve_until(served, state.clone(), stopped)),
+            server: tokio::spawn(admin::serve_until(
+                served,
+                state.clone(),
+                Default::default(),
+                stopped,
+            )),
         });
         std::future::pending().await
     }

@@ -10,8 +10,9 @@ use rdkafka::types::RDKafkaRespErr::{
     RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION as NOT_LEADER,
     RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED as NOT_AUTHORIZED,
 };
+use ringmain_client::Cluster;
+use ringmain_client::connector::Connector;
 use ringmain_client::topics::LATEST;
-use ringmain_client::{Cluster, ConnectOptions};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
@@ -103,7 +104,7 @@ fn stored(at: &str) -> i64 {
 }
 
 fn stored_in(at: &str, partitions: &[i32]) -> i64 {
-    let mut cluster = Cluster::connect(at, &ConnectOptions::default()).unwrap();
+    let mut cluster = Cluster::connect(at, &Connector::default()).unwrap();
     let topic = cluster.topic(TOPIC).unwrap();
     let ends = cluster.offsets(&topic, partitions, LATEST, false);
     ends.unwrap().into_values().map(Result::unwrap).sum()

@@ -45,7 +45,7 @@ pub(crate) fn read_in_group(
             }
         };
         // The other members may take minutes to rejoin.
-        let joining = || Membership::join_topics(cluster, group, &names, &member_id);
+        let joining = || Membership::join(cluster, group, &names, &member_id);
         let membership = printing.interruptibly(joining)?;
         member_id = membership.member_id().to_owned();
         let is_known = |(name, index): &(String, i32)| {
@@ -139,7 +139,7 @@ fn read_while_stable(
         }
         reads.push((topic, stretches));
     }
-    let mut consumer = Consumer::start_topics(cluster, &reads, args.options())?;
+    let mut consumer = Consumer::start(cluster, &reads, args.options())?;
     printing.show_progress(&reads);
     let mut committed_at = Instant::now();
     // Without a partition there is nothing to read until the group changes.

@@ -278,7 +278,7 @@ fn read_until_change(
     reads: &[(&TopicInfo, Vec<PartitionRange>)],
     printing: &mut Printing,
 ) -> Result<(), ReadError> {
-    let mut consumer = Consumer::start_topics(cluster, reads, args.options())?;
+    let mut consumer = Consumer::start(cluster, reads, args.options())?;
     while !printing.has_enough() && !watch.poll(cluster) {
         if !printing.print_next(&mut consumer)? && !printing.has_enough() {
             // There is no partition to read.

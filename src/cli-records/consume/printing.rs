@@ -116,15 +116,14 @@ impl Printing {
             return Ok(false);
         }
         match consumer.next(self.poll_timeout)? {
-            Next::Event(Event::Batch(batch)) => {
+            Next::Event(topic_index, Event::Batch(batch)) => {
                 self.poll_timeout = Duration::ZERO;
-                self.print_batch(consumer.topic_index(), &batch)?;
+                self.print_batch(topic_index, &batch)?;
             }
-            Next::Event(Event::Passed { partition, next }) => {
-                self.positions
-                    .insert((consumer.topic_index(), partition), next);
+            Next::Event(topic_index, Event::Passed { partition, next }) => {
+                self.positions.insert((topic_index, partition), next);
             }
-            Next::Event(Event::Notice(notice)) => self.bar.suspend(|| tell(&notice)),
+            Next::Event(_, Event::Notice(notice)) => self.bar.suspend(|| tell(&notice)),
             Next::Nothing => {
                 // Flush before waiting, so that the reader sees all records so far.
                 self.flush()?;

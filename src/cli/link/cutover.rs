@@ -194,7 +194,7 @@ fn carry_out(
     poll_until_done(|| {
         let connected = cluster
             .take()
-            .map_or_else(|| Cluster::connect_with(&addresses, &connector), Ok);
+            .map_or_else(|| Cluster::connect(&addresses, &connector), Ok);
         let asked = connected
             .map_err(Failure::from)
             .and_then(|mut it| Ok((selection.status(&mut it)?, it)));

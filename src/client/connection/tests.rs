@@ -42,7 +42,7 @@ const OLD_VERSIONS: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 9];
 
 fn connect(scripts: Vec<Script>) -> Result<Client, ClientError> {
     let (address, server) = serve(scripts);
-    let client = Client::connect(&address, &ConnectOptions::default());
+    let client = Connector::default().connect(&address);
     server.join().unwrap();
     client
 }
@@ -126,14 +126,14 @@ fn a_connect_error_says_how_to_start_a_broker() {
         .unwrap()
         .local_addr()
         .unwrap();
-    let error = Client::connect(&free.to_string(), &ConnectOptions::default()).unwrap_err();
+    let error = Connector::default().connect(&free.to_string()).unwrap_err();
     assert_eq!(
         error.to_string(),
         format!(
             "cannot connect to {free}: connection refused; start the broker with `ringmain serve`"
         )
     );
-    let error = Client::connect("localhost", &ConnectOptions::default()).unwrap_err();
+    let error = Connector::default().connect("localhost").unwrap_err();
     assert!(error.to_string().contains("HOST:PORT"), "{error}");
 }
 
@@ -145,7 +145,9 @@ fn an_unresponsive_broker_times_out() {
         ..ConnectOptions::default()
     };
     let address = listener.local_addr().unwrap().to_string();
-    let error = Client::connect(&address, &options).unwrap_err();
+    let error = Connector::plaintext(&options)
+        .connect(&address)
+        .unwrap_err();
     assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
 }
 
@@ -170,7 +172,7 @@ fn a_throttle_time_does_not_count_towards_the_timeout() {
         read_request(&mut stream);
         answer(&mut stream, 3, &[0; 4]);
     }]);
-    let mut client = Client::connect(&address, &ConnectOptions::default()).unwrap();
+    let mut client = Connector::default().connect(&address).unwrap();
     let request = kafka_protocol::messages::FetchRequest::default();
     client.call(ApiKey::Fetch, 4, &request).unwrap();
     assert!(client.throttled_until().is_some());

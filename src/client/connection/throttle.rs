@@ -8,7 +8,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::{Client, InFlightRequest};
 use crate::error::ClientError;
-use crate::produce_response::parse_produce_response_with_throttle;
+use crate::produce_response::parse_produce_response;
 use ringmain_protocol::wire::Reader;
 
 /// Exceeds the number of requests that any caller has in flight.
@@ -35,7 +35,7 @@ impl Client {
     pub(super) fn note_throttle(&mut self, in_flight_request: &InFlightRequest, body: &[u8]) {
         let throttle_ms = match in_flight_request.api {
             ApiKey::Produce => {
-                parse_produce_response_with_throttle(body, in_flight_request.version).map(|it| it.1)
+                parse_produce_response(body, in_flight_request.version).map(|it| it.1)
             }
             ApiKey::Fetch => Reader::new(body).read_i32(),
             _ => return,

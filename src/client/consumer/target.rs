@@ -30,22 +30,20 @@ impl Target {
         ranges: &[PartitionRange],
     ) -> Result<Self, ClientError> {
         let (name, id) = (reader.topic.as_str(), reader.topic_id);
-        let mut epochs = BTreeMap::new();
         let by_id = client.version(ApiKey::Fetch, TOPIC_IDS_FROM, TOPIC_IDS_FROM);
         let Some(version) = by_id.ok().filter(|_| id != TopicId::ZERO) else {
             return Ok(Self {
                 version: client.version(ApiKey::Fetch, 4, LEADER_FETCH_VERSION)?,
                 topic: FetchTopic::default().with_topic(topic_name(name)),
-                epochs,
+                epochs: BTreeMap::new(),
             });
         };
-        let info = client.metadata_with_epochs(Some(&[name]), &mut |_, partition, epoch| {
-            epochs.insert(partition, epoch);
-        })?;
+        let info = client.metadata(Some(&[name]))?;
         // The fetch itself reports an authorization failure.
         let forbidden = ResponseError::TopicAuthorizationFailed.code();
         let is_forbidden = info.topics.iter().any(|it| it.error_code == forbidden);
         let partitions = info.topics.iter().flat_map(|it| &it.partitions);
+        let epochs = BTreeMap::from_iter(partitions.clone().map(|it| (it.index, it.leader_epoch)));
         let leaders = BTreeMap::from_iter(partitions.map(|it| (it.index, it.leader_id)));
         for range in ranges.iter().filter(|_| !is_forbidden) {
             let error = match leaders.get(&range.partition) {

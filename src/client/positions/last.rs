@@ -131,11 +131,11 @@ fn read_windows(
         read_committed,
         timeout: Some(cluster.options().timeout),
     };
-    let mut consumer = Consumer::start_topics(cluster, &[(topic, stretches.collect())], options)?;
+    let mut consumer = Consumer::start(cluster, &[(topic, stretches.collect())], options)?;
     loop {
         let batch = match consumer.next(Duration::from_secs(1))? {
-            Next::Event(Event::Batch(batch)) => batch,
-            Next::Event(_) | Next::Nothing => continue,
+            Next::Event(_, Event::Batch(batch)) => batch,
+            Next::Event(..) | Next::Nothing => continue,
             Next::End => break,
         };
         let Some(search) = searches.get_mut(&batch.partition) else {

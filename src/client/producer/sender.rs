@@ -321,6 +321,7 @@ impl Sender {
         let client = self.connection(leader)?;
         let body = client.response(&sent.in_flight_request)?;
         parse_produce_response(&body, sent.version)
+            .map(|(partitions, _)| partitions)
             .map_err(|source| client.unreadable(ApiKey::Produce, source))
     }
 

@@ -35,4 +35,4 @@ pub(crate) use listener::{HttpListener, Peer};
 pub(crate) use negotiation::{Negotiation, negotiate};
 pub use origin::known_hosts;
 pub(crate) use origin::{check_host, check_origin};
-pub use server::{AdminError, serve_until, serve_with};
+pub use server::{AdminError, serve, serve_until};

@@ -37,25 +37,15 @@ pub enum AdminError {
 
 /// Serves until the runtime ends. The additional routes in `more` must check access themselves. A failure is only
 /// logged, and the broker continues without the server.
-pub async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
-    if let Err(error) = run(listener, state, more, std::future::pending()).await {
+pub async fn serve(listener: std::net::TcpListener, state: AdminState, more: Router) {
+    if let Err(error) = serve_until(listener, state, more, std::future::pending()).await {
         ringmain_base::log::error!(%error, "no admin interface");
     }
 }
 
 /// Serves until `shutdown` resolves, then gives in-flight requests up to one second to finish.
-///
-/// # Errors
-/// The socket cannot be used on this runtime. A client's failure ends only its connection.
+/// A client's failure ends only its connection.
 pub async fn serve_until(
-    listener: std::net::TcpListener,
-    state: AdminState,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), AdminError> {
-    run(listener, state, Router::new(), shutdown).await
-}
-
-async fn run(
     listener: std::net::TcpListener,
     state: AdminState,
     more: Router,

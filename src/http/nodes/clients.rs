@@ -66,7 +66,7 @@ impl Nodes {
 
     fn client(self: &Arc<Self>, user: &User, timeout: Duration) -> Result<Cluster, ApiError> {
         let connector = self.connector(user, "ringmain-console", timeout);
-        Ok(Cluster::connect_with(&self.own_address, &connector)?)
+        Ok(Cluster::connect(&self.own_address, &connector)?)
     }
 
     fn connector(self: &Arc<Self>, user: &User, client_id: &str, timeout: Duration) -> Connector {

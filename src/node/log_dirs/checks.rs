@@ -34,8 +34,6 @@ enum DirContents {
     },
 }
 
-/// # Errors
-/// A one-line message that says what to do.
 pub(super) fn inspect(config: &BrokerConfig) -> Result<HeldDirs, String> {
     let paths = config.log_dirs();
     if let [path] = paths.as_slice()

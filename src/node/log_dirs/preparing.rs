@@ -47,8 +47,6 @@ pub(crate) struct Joined<'a> {
 }
 
 impl HeldDirs {
-    /// # Errors
-    /// A one-line message that says what to do.
     pub(crate) fn prepare(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let node = joined.identity.node_id;
         self.release_ballast();

@@ -52,6 +52,14 @@ pub struct Registered {
     pub schema: String,
 }
 
+/// Maps "not found" to `None`.
+pub fn if_found<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
+    match result {
+        Err(error) if error.status() == 404 => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// For a path's segment or a parameter's value.
 pub fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()

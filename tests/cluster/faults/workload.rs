@@ -12,8 +12,10 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, ClientContext, Message};
+use ringmain_client as client;
+use ringmain_client::connector::Connector;
 use ringmain_client::groups::GroupOffsets;
-use ringmain_client::{self as client, ConnectOptions};
+use ringmain_config::client::ClientProperties;
 
 use super::history::{History, Located};
 use crate::clients;
@@ -90,11 +92,11 @@ impl Worker {
     }
 
     pub fn connect(&self) -> Result<client::Cluster, client::ClientError> {
-        let options = ConnectOptions::default();
-        match &self.admin_config {
-            Some(path) => client::Cluster::connect_with_properties(&self.bootstrap, &options, path),
-            None => client::Cluster::connect(&self.bootstrap, &options),
-        }
+        let connector = match &self.admin_config {
+            Some(path) => Connector::load(&ClientProperties::read(path).unwrap()).unwrap(),
+            None => Connector::default(),
+        };
+        client::Cluster::connect(&self.bootstrap, &connector)
     }
 }
 

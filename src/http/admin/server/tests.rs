@@ -33,7 +33,7 @@ fn start() -> Served {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
-    let server = tokio::spawn(serve_until(listener, state.clone(), async {
+    let server = tokio::spawn(serve_until(listener, state.clone(), Router::new(), async {
         let _ = stopped.await;
     }));
     Served {

@@ -98,7 +98,7 @@ fn apply(
     let home = cluster.home();
     if let Some(count) = count {
         internal_topics::refuse(name, "add partitions to")?;
-        home.grow_topic(name, count, CHANGE_TIMEOUT_MS, true)?;
+        home.create_partitions(name, count, CHANGE_TIMEOUT_MS, true)?;
     }
     if !changes.is_empty() {
         home.alter_topic_configs(name, changes)?;
@@ -106,7 +106,7 @@ fn apply(
     let Some(count) = count else {
         return Ok(());
     };
-    if let Err(error) = home.create_partitions(name, count, CHANGE_TIMEOUT_MS) {
+    if let Err(error) = home.create_partitions(name, count, CHANGE_TIMEOUT_MS, false) {
         let mut error = ApiError::from(error);
         if !changes.is_empty() {
             error.message.push_str("; its settings were changed");

@@ -10,8 +10,8 @@ use axum::routing::{get, post};
 use serde::Deserialize;
 
 use crate::console::{ApiError, Console};
-use ringmain_registry::client::escaped;
-use ringmain_registry::{RegistryError, subject};
+use ringmain_registry::client::{escaped, if_found};
+use ringmain_registry::subject;
 
 pub(super) fn routes() -> Router<Console> {
     Router::new()
@@ -54,12 +54,5 @@ fn segment(name: &str) -> Result<String, ApiError> {
             "give a subject as `name`, not a context",
         )),
         false => Ok(escaped(name)),
-    }
-}
-
-fn if_found<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
-    match result {
-        Err(error) if error.status() == 404 => Ok(None),
-        result => result.map(Some),
     }
 }
