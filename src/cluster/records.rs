@@ -72,7 +72,7 @@ pub enum MetadataRecord {
 #[error("its metadata records cannot be read: {0}")]
 pub struct DecodeError(#[from] serde_json::Error);
 
-#[cfg(test)]
+#[cfg(any(test, fuzzing))]
 pub(crate) fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     // The only failures of serde_json's writer are non-string keys and failing sinks.
     serde_json::to_vec(records).expect("records have string keys and go to memory")

@@ -149,18 +149,9 @@ fn the_high_watermark_waits_for_every_in_sync_replica() {
     state.appended(Offset(10));
     assert_eq!(state.flushed(Offset(10)), None, "node 2 has nothing yet");
     let (two, three) = (NodeId(2), NodeId(3));
-    assert_eq!(
-        state.follower_progressed(three, Offset(10)),
-        None
-    );
-    assert_eq!(
-        state.follower_progressed(two, Offset(4)),
-        Some(Offset(4))
-    );
-    assert_eq!(
-        state.follower_progressed(NodeId(9), Offset(10)),
-        None
-    );
+    assert_eq!(state.follower_progressed(three, Offset(10)), None);
+    assert_eq!(state.follower_progressed(two, Offset(4)), Some(Offset(4)));
+    assert_eq!(state.follower_progressed(NodeId(9), Offset(10)), None);
     assert_eq!(
         state.reassigned(replicated(&[1, 3])),
         Some(Offset(10)),
@@ -179,10 +170,7 @@ fn a_follower_cannot_claim_more_than_there_is() {
     let log = range(0, 5);
     let mut state = PartitionState::new(NODE, replicated(&[1, 2]), log);
     let far = Offset(i64::MAX);
-    assert_eq!(
-        state.follower_progressed(NodeId(2), far),
-        Some(Offset(5))
-    );
+    assert_eq!(state.follower_progressed(NodeId(2), far), Some(Offset(5)));
 }
 
 #[test]

@@ -524,10 +524,7 @@ fn the_longest_unused_session_is_evicted_after_two_minutes() {
         Some(SessionError::IdNotFound)
     );
     assert!(begin(&mut shard, second).is_ok());
-    assert_eq!(
-        (shard.cache.evictions, shard.cache.partitions),
-        (1, 6)
-    );
+    assert_eq!((shard.cache.evictions, shard.cache.partitions), (1, 6));
 }
 
 #[test]
@@ -605,7 +602,10 @@ fn unused_sessions_give_their_partitions_to_new_and_growing_ones() {
         (100..104).map(|index| fetch_partition(index, 0)).collect(),
     );
     assert!(shard.begin(grown, now).is_ok());
-    assert_eq!((shard.cache.sessions.len(), shard.cache.partitions), (1, 10));
+    assert_eq!(
+        (shard.cache.sessions.len(), shard.cache.partitions),
+        (1, 10)
+    );
 }
 
 #[test]
