@@ -36,8 +36,7 @@ use std::sync::OnceLock;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use ringmain_cli_records::{consume, log, produce};
-use ringmain_command::Failure;
-use ringmain_command::{bad_command_line, interrupt, tell};
+use ringmain_command::{Failure, bad_command_line, interrupt, tell};
 
 /// A Kafka-compatible, thread-per-core broker for Linux.
 #[derive(Debug, Parser)]

@@ -1,10 +1,9 @@
 //! Opens connections with the configured options, TLS and SASL credentials.
 
-use std::fmt;
-use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use super::connection::{Client, ConnectOptions, host_of};
 use super::error::ClientError;

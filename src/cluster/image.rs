@@ -12,8 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use ringmain_base::shared_map::SharedMap;
-use ringmain_base::versions::FIRST_METADATA_LEVEL;
-use ringmain_base::versions::SHARE_LEVEL;
+use ringmain_base::versions::{FIRST_METADATA_LEVEL, SHARE_LEVEL};
 use ringmain_base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
 use ringmain_protocol::versions::SHARE_VERSION;
 use ringmain_security::image::SecurityImage;
@@ -31,11 +30,12 @@ pub mod tiers;
 mod topics;
 
 pub(crate) use reassignment::Reassignment;
-pub(crate) use replication::MIN_IN_SYNC;
-pub(crate) use replication::{CONTROLLER_SETTINGS, FLUSH_MESSAGES, UNCLEAN_ELECTION};
+pub(crate) use replication::{
+    CONTROLLER_SETTINGS, FLUSH_MESSAGES, MIN_IN_SYNC, ReplicaStates, UNCLEAN_ELECTION,
+};
 pub use replication::{
     DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, NO_LEADER, NUM_PARTITIONS,
-    PartitionChange, Registration, ReplicaStates,
+    PartitionChange, Registration,
 };
 
 /// Explicitly set configs, by Kafka's name. Defaults are not included.

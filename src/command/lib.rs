@@ -32,7 +32,7 @@ pub use progress::{is_watched, tell, watch};
 use ringmain_client::ClientError;
 use ringmain_cluster::identity::{IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use ringmain_config::ConfigError;
-pub use target::Target;
+pub(crate) use target::Target;
 
 /// Why a command ends abnormally.
 #[derive(Debug)]

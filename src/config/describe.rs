@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::alter::BrokerScope;
-use super::families;
 use super::layers::{BrokerSettings, Entries, Source};
-use super::schema_registry;
 use super::secrets::holds_secret;
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
+use super::{families, schema_registry};
 use ringmain_base::compact::CollectCompact;
 
 #[cfg(test)]

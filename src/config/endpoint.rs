@@ -1,9 +1,8 @@
 //! Addresses: `HOST:PORT`, and Kafka's lists of `NAME://HOST:PORT`.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::str::FromStr;
+use std::{fmt, io};
 
 use rustix::net::sockopt::ipv6_v6only;
 use serde::{Deserialize, Serialize};

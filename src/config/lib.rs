@@ -67,12 +67,12 @@ mod tests;
 
 pub use alter::AlterError;
 pub use broker::BrokerConfig;
-pub use cores::{CoreSelection, InvalidCores, format_cores};
+pub use cores::{CoreSelection, format_cores};
 pub use endpoint::Endpoint;
-pub use error::{ConfigError, Located, Problem};
+pub use error::{ConfigError, Problem};
 pub use groups::GroupsConfig;
 pub use layers::{BrokerSettings, Entries, Source};
 pub use load::{Overrides, Warning};
 pub use pinned::PinnedPartition;
-pub use topic::{CleanupPolicy, CompressionType, TimestampType, TopicConfig, TopicDefaults};
+pub use topic::{CompressionType, TimestampType, TopicConfig, TopicDefaults};
 pub use transactions::TransactionsConfig;

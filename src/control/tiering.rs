@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::{info, warn};
 use tokio::time::sleep;
 
-pub use heartbeats::Heartbeats;
+pub(crate) use heartbeats::Heartbeats;
 use ringmain_base::{TimestampMs, TopicId};
 use ringmain_cluster::controller::tiers::TierRequest;
 use ringmain_cluster::image::tiers::Purge;

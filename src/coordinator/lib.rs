@@ -39,7 +39,7 @@ use std::sync::Arc;
 pub use error::GroupError;
 pub use machine::{ConsumerSettings, GroupCoordinator, GroupSettings};
 pub use memory::MemoryBudget;
-pub use messages::{Caller, Decision, Event, Reply, Request, Timer, TimerChange};
+pub use messages::{Caller, Decision, Event, Reply, Request, Timer};
 pub use records::Record;
 
 /// Names and ids: shared between requests, state and records, and sent between cores.

@@ -43,13 +43,11 @@ mod watchdog;
 pub(super) use dormancy::count_turn;
 pub use dormancy::is_dormant;
 pub(crate) use running::named;
-pub use running::{Named, TaskName, named_as};
+pub use running::{TaskName, named_as};
 pub(super) use timers::Timers;
-pub use timers::sleep;
-pub use timers::tick;
+pub use timers::{sleep, tick};
 pub use times::thread_delay;
-pub use watchdog::Stall;
-pub use watchdog::was_paused_within;
+pub use watchdog::{Stall, was_paused_within};
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -1,7 +1,6 @@
 //! Startup checks of the machine's capabilities. Each failure is a one-line message with its remedy.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use io_uring::{IoUring, Probe, opcode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

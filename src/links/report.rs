@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Host;
 use super::api::{Note, Report, ReportedTopic};
 use super::formats::{self, LogStarts};
-use super::groups;
 use super::security::SourceSecurity;
 use super::source::{Source, explain, refusal};
 use super::topics::{Matcher, Survey};
+use super::{Host, groups};
 use ringmain_base::compact::SortCompact;
 use ringmain_client::TopicInfo;
 use ringmain_client::configs::Resource;

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Host;
 use super::api::Note;
 use super::settings::source_topic;
 use super::source::{Source, explain, refusal};
-use super::tombstones;
+use super::{Host, tombstones};
 use ringmain_base::TimestampMs;
 use ringmain_base::text::shortened;
 use ringmain_client::{ClusterInfo, TopicInfo};

@@ -32,8 +32,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringmain_base::log::info;
-use ringmain_http::admin;
-use ringmain_http::console;
+use ringmain_http::{admin, console};
 use tokio::task::LocalSet;
 
 use dedicated::DedicatedController;

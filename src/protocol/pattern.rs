@@ -9,12 +9,11 @@ mod parser;
 #[cfg(test)]
 mod tests;
 
-use regex_automata::Anchored;
-use regex_automata::MatchKind;
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{NFA, State, WhichCaptures};
 use regex_automata::util::start;
+use regex_automata::{Anchored, MatchKind};
 
 use ringmain_base::limits::{PATTERN_BYTES_MAX, PATTERN_MATCH_MS_MAX};
 

@@ -4,9 +4,8 @@
 //! shards use `core_100` and up, because `core-100` is partition 100 of the topic `core`. Their
 //! legacy folders, `core-100` and up, are recognised by content and renamed at startup.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use super::SPILL_FILE;
 use ringmain_base::ShardId;

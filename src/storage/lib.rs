@@ -42,9 +42,8 @@ pub use checkpoint::PartitionCheckpoint;
 pub use commit::spill::{SPILL_FILE, read_spill_file};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
-pub use log::AgeCheck;
 pub use log::{
-    AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES, Log,
-    LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, Replacement, Retention,
-    TimestampedOffset,
+    AgeCheck, AppendBatch, Compacted, CompactionRules, CompactionThrottle, CoreStorage, KEY_BYTES,
+    Log, LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, Replacement,
+    Retention,
 };

@@ -103,24 +103,21 @@ use segment::Segment;
 use space::Reserve;
 
 pub(crate) use self::member::place;
-pub use append::AgeCheck;
-pub use append::AppendBatch;
+pub use append::{AgeCheck, AppendBatch};
 pub(crate) use compaction::Output;
 pub use compaction::{Compacted, CompactionRules, CompactionThrottle, Replacement};
 pub use keys::KEY_BYTES;
-#[cfg(any(test, feature = "testing"))]
-pub use lifecycle::SegmentInfo;
+#[cfg(test)]
+pub(crate) use lifecycle::SegmentInfo;
 pub use moving::LogParts;
 pub use reader::{FirstBatch, ReadOutcome};
 pub(crate) use recovery::RecoveryReport;
 pub use refill::CopiedBatches;
-pub use retention::Retention;
-pub use retention::{Age, Expiry};
+pub use retention::{Age, Expiry, Retention};
 pub use space::RESERVE_PART;
-pub use times::TimestampedOffset;
+pub(crate) use times::TimestampedOffset;
 pub use truncate::Cut;
-pub(crate) use write_back::Cursor;
-pub(crate) use write_back::{Copying, SegmentCopy};
+pub(crate) use write_back::{Copying, Cursor, SegmentCopy};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 

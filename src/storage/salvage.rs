@@ -33,7 +33,8 @@ use evidence::Evidence;
 use rewrite::Layout;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_io::disk::Disk;
-pub use transactions::{ReadSnapshot, SnapshotTransactions};
+pub(crate) use transactions::ReadSnapshot;
+pub use transactions::SnapshotTransactions;
 
 /// A replaced file's name is prefixed with this, a number and a dot.
 pub const ASIDE_PREFIX: &str = "before-salvage-";

@@ -17,9 +17,8 @@ use ringmain_config::load::written::Written;
 use ringmain_config::secrets::{
     HIDDEN, assigns_secret, has_credentials, holds_secret, is_secret_setting,
 };
-use ringmain_config::table;
 use ringmain_config::value::Kind;
-use ringmain_config::{families, units};
+use ringmain_config::{families, table, units};
 
 /// Parts of the names of environment variables that hold secrets.
 const SECRET_VARIABLES: [&str; 6] = [

@@ -48,13 +48,16 @@ pub(crate) mod topics;
 pub(crate) mod unregister;
 
 pub(crate) use assign::check_replicas;
-pub use configs::{ConfigChange, ConfigEdit, ConfigResource, ConfigResult};
+pub(crate) use configs::ConfigResult;
+pub use configs::{ConfigChange, ConfigEdit, ConfigResource};
 pub use error::{ControllerError, ControllerErrorKind};
 pub use features::{FeatureChange, FeatureUpdate};
 pub use internal_topics::{offsets_configs, transactions_configs};
-pub use partitions::{PartitionGrowth, PartitionGrowthResult};
+pub use partitions::PartitionGrowth;
+pub(crate) use partitions::PartitionGrowthResult;
+pub(crate) use topics::NewTopicResult;
 pub use topics::{
-    CreatedTopic, DeleteTopicResult, NewTopic, NewTopicResult, ReplicaAssignment, TopicSelector,
+    CreatedTopic, DeleteTopicResult, NewTopic, ReplicaAssignment, TopicSelector,
     validate_topic_name,
 };
 

@@ -10,10 +10,9 @@ use crate::entries::MetadataEntry;
 use crate::reports::{BrokerEpoch, Incarnation};
 use ringmain_base::versions::VersionRange;
 use ringmain_base::{NodeId, PartitionIndex, TopicId};
-use ringmain_config::Endpoint;
 use ringmain_config::cluster::CORDONED;
 use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
-use ringmain_config::schema_registry;
+use ringmain_config::{Endpoint, schema_registry};
 use ringmain_storage::log_manager::PartitionKey;
 
 pub const NO_LEADER: NodeId = NodeId(-1);

@@ -1,10 +1,9 @@
 //! The file system as the metadata store sees it: small, synchronous, and replaceable by a
 //! simulation that loses what was not flushed.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use ringmain_io::shortage::retry_blocking;
 

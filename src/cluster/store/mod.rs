@@ -35,8 +35,7 @@ mod recovery;
 mod writer;
 
 pub use files::{MetadataFile, MetadataFiles, RealFiles};
-pub(crate) use frame::BATCH_BYTES_MAX;
-pub use frame::Damage;
+pub(crate) use frame::{BATCH_BYTES_MAX, Damage};
 #[cfg(any(test, fuzzing))]
 pub use writer::LocalMetadataStore;
 

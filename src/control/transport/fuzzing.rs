@@ -3,9 +3,8 @@
 use futures_lite::future::block_on;
 
 use super::frame;
-use ringmain_cluster::MetadataImage;
 use ringmain_cluster::plane::Message;
-use ringmain_cluster::quorum;
+use ringmain_cluster::{MetadataImage, quorum};
 
 /// Decodes the preamble and first message of a controller connection, and encodes them again.
 pub fn reencode(mut stream: &[u8]) -> Option<Vec<u8>> {

@@ -31,7 +31,7 @@ use ringmain_base::TopicId;
 
 pub use assignors::{Assignor, Topic};
 pub use partitions::Partitions;
-pub use records::ConsumerRecord;
+pub(crate) use records::ConsumerRecord;
 pub use rights::TopicRights;
 pub use state::ConsumerGroup;
 

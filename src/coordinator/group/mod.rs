@@ -26,4 +26,4 @@ pub(crate) mod views;
 
 pub(crate) use classic::ClassicGroup;
 pub use classic::State;
-pub use context::EventContext;
+pub(crate) use context::EventContext;

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use super::input::Subscriber;
 use super::{Group, GroupCoordinator};
-use crate::Decision;
 use crate::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
 use crate::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
 use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::records::Record;
-use crate::{GroupError, Text};
+use crate::{Decision, GroupError, Text};
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 

@@ -10,7 +10,6 @@
 use std::rc::Rc;
 
 use super::{Group, GroupCoordinator};
-use crate::Decision;
 use crate::consumer::classic::member_of_classic;
 use crate::consumer::reconcile::Current;
 use crate::consumer::records::GroupEpoch;
@@ -19,7 +18,7 @@ use crate::group::{ClassicGroup, State};
 use crate::messages::Membership;
 use crate::notices::RebalanceReason;
 use crate::records::Record;
-use crate::{GroupError, Text};
+use crate::{Decision, GroupError, Text};
 use ringmain_base::TimestampMs;
 
 impl GroupCoordinator {

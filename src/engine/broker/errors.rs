@@ -1,6 +1,6 @@
 //! Maps every error of the lower layers to its Kafka error code.
 
-pub use kafka_protocol::error::ResponseError;
+pub(crate) use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetch::fetch_session::SessionError;

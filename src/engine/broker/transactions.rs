@@ -12,19 +12,17 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
-use kafka_protocol::messages::list_transactions_response;
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse, DescribeTransactionsRequest, DescribeTransactionsResponse,
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, ListTransactionsRequest,
-    ListTransactionsResponse, TopicName, TransactionalId,
+    ListTransactionsResponse, TopicName, TransactionalId, list_transactions_response,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
-use crate::shard::coordinators::patterns;
-use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
+use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group, patterns};
 use producer_ids::{next_id, session_of};
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};

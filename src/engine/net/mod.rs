@@ -28,12 +28,11 @@ pub(crate) mod transport;
 pub(crate) mod unsent;
 pub(crate) mod usage;
 
-pub use connection::{ConnectionContext, Outcome};
-pub(crate) use connection::{Service, Started};
-pub use frame_reader::{Frame, FrameError, RequestBudget};
+pub(crate) use connection::{ConnectionContext, Outcome, Service, Started};
+pub(crate) use frame_reader::{Frame, FrameError, RequestBudget};
 pub use reply::Reply;
 pub(crate) use reply::SentBytes;
-pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
+pub(crate) use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
 
 /// The network interface behind a listener's address.
 pub use ringmain_io::network_interface::Link;

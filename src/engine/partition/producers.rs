@@ -30,7 +30,7 @@ mod snapshot;
 mod tests;
 pub mod verification;
 
-pub use snapshot::{Snapshot, SnapshotEntry, read_snapshot, snapshot_transactions};
+pub use snapshot::{read_snapshot, snapshot_transactions};
 use verification::Verifications;
 
 /// "No sequence number" on the wire and in a snapshot.

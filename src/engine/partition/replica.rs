@@ -42,10 +42,8 @@ use ringmain_io::disk::{Disk, DiskFile, Extent};
 use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::commit::format::Entry;
 use ringmain_storage::error::SALVAGE_ADVICE;
-use ringmain_storage::log::Expiry;
-use ringmain_storage::log::FirstBatch;
+use ringmain_storage::log::{Expiry, FirstBatch};
 use ringmain_storage::log_manager::salvage;
-use ringmain_storage::lost;
 use ringmain_storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
     place_partition_metadata,
@@ -53,14 +51,14 @@ use ringmain_storage::partition_files::{
 use ringmain_storage::truncation::{PENDING_TRUNCATION, finish_pending};
 use ringmain_storage::{
     AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
-    LogIdentity, LogSetup, OpenError, PartitionCheckpoint, Retention,
+    LogIdentity, LogSetup, OpenError, PartitionCheckpoint, Retention, lost,
 };
 
 use commit::CommitTarget;
 use role::{Replication, RoleState};
 
 pub use cost::Cost;
-pub use moving::PartitionParts;
+pub(crate) use moving::PartitionParts;
 
 /// How long ListOffsets waits for followers to commit the record with the largest timestamp.
 const MAX_TIMESTAMP_WAIT_MAX: Duration = Duration::from_secs(5);

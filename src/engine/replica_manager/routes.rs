@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringmain_base::id_map::IdMap;
-use ringmain_base::placement;
-use ringmain_base::{PartitionKey, ShardId};
+use ringmain_base::{PartitionKey, ShardId, placement};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::local::{Gate, Notify, Semaphore};
 use ringmain_placement::log_dirs::{DirIndex, Homes, LogDirs};

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use super::connections::StatsQuery;
 pub use super::produce::conditional_appends::AppendIfError;
-pub use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
+pub(crate) use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
 
 /// The shards' ends of their channels with the registry, and the state that they share with it.
 pub struct RegistryLink {

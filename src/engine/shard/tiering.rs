@@ -8,8 +8,7 @@ use std::time::Duration;
 use futures_lite::future::zip;
 
 use super::core::Shard;
-use super::messages::PartitionKey;
-use super::messages::Replicas;
+use super::messages::{PartitionKey, Replicas};
 use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::events;

@@ -2,13 +2,12 @@
 //! reads.
 
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use crate::shortage::is_shortage;
 use ringmain_base::limits::DISK_BLOCK_BYTES;

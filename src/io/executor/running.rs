@@ -5,12 +5,11 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use std::task::{Context, Poll};
+use std::{fmt, ptr};
 
 /// The name of a task or of an inner future.
 #[derive(Debug)]

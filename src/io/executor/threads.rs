@@ -2,10 +2,9 @@
 
 use std::any::Any;
 use std::future::poll_fn;
-use std::io;
 use std::task::{Poll, Waker};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use glommio::{BuilderErrorKind, GlommioError, Latency, LocalExecutorBuilder, Placement, Shares};
 

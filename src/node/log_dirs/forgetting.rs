@@ -1,11 +1,10 @@
 //! Removes a failed directory from a running node, and rebuilds its replicas: on an empty disk at its path, or else on
 //! the other disks. A crash at any step leaves the directory either failed or forgotten.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use ringmain_base::compact::SortCompact;
 use ringmain_base::log::warn;

@@ -2,10 +2,9 @@
 //! metadata. After a crash at any step, the next startup still succeeds.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use ringmain_base::log::{info, warn};
 

@@ -18,11 +18,10 @@ mod validation;
 
 use serde_json::{Map, Value, json};
 
-use crate::RegistryError;
 use crate::content::Content;
 use crate::record::Record;
 use crate::state::{Entry, State, Version};
-use crate::subject;
+use crate::{RegistryError, subject};
 pub use access::{Rights, Unrestricted};
 use budget::Budget;
 pub use budget::parsing_memory_bytes;

@@ -31,5 +31,6 @@ mod pressure;
 pub mod replay;
 pub(crate) mod spill;
 
-pub use log::{CommitLog, CommitMember, Group};
+pub use log::CommitLog;
+pub(crate) use log::{CommitMember, Group};
 pub use replay::{LoggedEntries, ReplayError};

@@ -8,9 +8,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::BatchView;
-use crate::backlog::CoreBacklog;
 use crate::backlog::segment::{OpenFile, SegmentBacklog};
-use crate::backlog::{MarkerId, Span};
+use crate::backlog::{CoreBacklog, MarkerId, Span};
 use crate::error::is_unreadable;
 use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use ringmain_base::{LeaderEpoch, Offset};

@@ -12,7 +12,7 @@ mod side;
 
 use std::path::Path;
 
-pub use command::{CompareArgs, run};
+pub(crate) use command::{CompareArgs, run};
 use comparison::Comparison;
 use ringmain_command::Failure;
 use side::Side;

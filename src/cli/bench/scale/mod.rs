@@ -27,8 +27,7 @@ use ringmain_config::CoreSelection;
 use ringmain_config::pools::CORES_MIN;
 use ringmain_io::cgroup::CgroupLimits;
 use ringmain_io::disk::Space;
-use ringmain_io::mounts;
-use ringmain_io::{backend, features};
+use ringmain_io::{backend, features, mounts};
 use ringmain_loadgen::PageArgs;
 
 #[derive(Debug, Args)]

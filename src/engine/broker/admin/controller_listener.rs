@@ -8,8 +8,7 @@ use futures_lite::future::block_on;
 use kafka_protocol::messages::{self as api, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use super::{AdminAccess, ControllerNode};
-use super::{features, quorum, unregister_controller};
+use super::{AdminAccess, ControllerNode, features, quorum, unregister_controller};
 use crate::broker::authorization::{AdminCall, AdminRule};
 use crate::broker::context::RequestContext;
 use crate::broker::dispatch::check_repetition;

@@ -13,8 +13,7 @@ use kafka_protocol::messages::{
 use super::{CLUSTER_DENIED, Call, Rule, TOPIC_DENIED};
 use crate::broker::errors::ResponseError;
 use crate::broker::metadata::is_internal;
-use crate::broker::transactions::{self, ADD_MANY_FROM};
-use crate::broker::transactions::{markers, producer_ids};
+use crate::broker::transactions::{self, ADD_MANY_FROM, markers, producer_ids};
 use ringmain_base::{ProducerEpoch, ProducerId, TopicPartition};
 use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{

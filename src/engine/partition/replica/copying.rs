@@ -14,8 +14,7 @@ use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::gap_filler;
-use ringmain_storage::{AgeCheck, AppendBatch, BatchView};
-use ringmain_storage::{ReadError, ReadOutcome};
+use ringmain_storage::{AgeCheck, AppendBatch, BatchView, ReadError, ReadOutcome};
 
 /// What a follower needs to know about the log that the batches were read from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

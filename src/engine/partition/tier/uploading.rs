@@ -14,8 +14,7 @@ use futures_lite::future::or;
 use ringmain_base::log::warn;
 
 use crate::partition::tier::{TierHost, Tiering};
-use crate::partition::{LeaderEpochs, PartitionError};
-use crate::partition::{Partition, StorageError};
+use crate::partition::{LeaderEpochs, Partition, PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::{TierCommit, TierUpdate};
 use ringmain_cluster::image::tiers::TierState;

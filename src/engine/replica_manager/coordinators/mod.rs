@@ -40,9 +40,8 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::{debug, warn};
 
 use super::{Replica, ReplicaManager};
-use crate::partition::PartitionError;
-use crate::partition::flaw;
 use crate::partition::replica::commit::CommitTarget;
+use crate::partition::{PartitionError, flaw};
 use ringmain_base::timers::Timers;
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;

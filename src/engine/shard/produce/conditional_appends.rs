@@ -18,8 +18,7 @@ use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs, TopicId};
-use ringmain_io::executor;
-use ringmain_io::workers;
+use ringmain_io::{executor, workers};
 use ringmain_protocol::ingest::Ingested;
 use ringmain_protocol::records::RecordsError;
 

@@ -6,10 +6,9 @@ use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{PeerRequest, PeerResponse};
-use ringmain_coordinator::Decision;
 use ringmain_coordinator::share::messages::Outcome;
 use ringmain_coordinator::share::state::{StateRequest, StateResponse};
-use ringmain_coordinator::{GroupCoordinator, GroupError, Text};
+use ringmain_coordinator::{Decision, GroupCoordinator, GroupError, Text};
 
 impl Shard {
     /// Runs `decide` on the group's coordinator, if that is on this node. Resolves when its records are committed.

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{History, Steps};
 use super::missing::Coverage;
-use super::problems;
-use super::{require_cluster, unexpected_response};
+use super::{problems, require_cluster, unexpected_response};
 use crate::console::{ApiError, Json, Query, Session};
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::{CollectCompact, SortCompact};

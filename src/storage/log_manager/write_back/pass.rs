@@ -14,8 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::{or, zip};
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 
 use crate::backlog::BacklogFile;
 use crate::backlog::blocks::{Block, Place, dense_blocks};
