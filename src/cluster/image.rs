@@ -64,7 +64,8 @@ pub struct MetadataImage {
 }
 
 /// A broker as clients reach it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BrokerImage {
     pub id: NodeId,
     /// The advertised host name or address.
@@ -142,15 +143,15 @@ impl PartitionImage {
 
 /// The form in records: `[leader, [replicas], [isr], leader epoch, partition epoch]`.
 #[derive(Serialize, Deserialize)]
-struct PartitionRow(i32, Vec<i32>, Vec<i32>, i32, i32);
+struct PartitionRow(NodeId, Vec<NodeId>, Vec<NodeId>, LeaderEpoch, i32);
 
 impl From<PartitionRow> for PartitionImage {
     fn from(row: PartitionRow) -> Self {
         Self {
-            leader: NodeId(row.0),
-            replicas: row.1.into_iter().map(NodeId).collect(),
-            isr: row.2.into_iter().map(NodeId).collect(),
-            leader_epoch: LeaderEpoch(row.3),
+            leader: row.0,
+            replicas: row.1,
+            isr: row.2,
+            leader_epoch: row.3,
             partition_epoch: row.4,
         }
     }
@@ -159,10 +160,10 @@ impl From<PartitionRow> for PartitionImage {
 impl From<PartitionImage> for PartitionRow {
     fn from(partition: PartitionImage) -> Self {
         Self(
-            partition.leader.0,
-            partition.replicas.iter().map(|node| node.0).collect(),
-            partition.isr.iter().map(|node| node.0).collect(),
-            partition.leader_epoch.0,
+            partition.leader,
+            partition.replicas,
+            partition.isr,
+            partition.leader_epoch,
             partition.partition_epoch,
         )
     }
@@ -341,21 +342,20 @@ impl MetadataImage {
     pub(super) fn apply_entries(&mut self, entries: &[MetadataEntry]) -> Result<(), ApplyError> {
         for entry in entries {
             match entry {
-                MetadataEntry::Record(record) => self.apply(record)?,
+                MetadataEntry::Record(record) => {
+                    self.apply(record)?;
+                    continue;
+                }
                 MetadataEntry::Link(change) => {
                     if let LinkChange::MirrorReplaced { id, .. } = &**change {
                         // Marks the topic as changed, because the shards look only at changed topics.
                         self.put_topic(TopicImage::clone(&*self.existing_topic(*id)?))?;
                     }
                     self.links.apply(change);
-                    self.version += 1;
                 }
-                MetadataEntry::MetadataLevelSet(level) => {
-                    self.metadata_level = *level;
-                    self.version += 1;
-                }
+                MetadataEntry::MetadataLevelSet(level) => self.metadata_level = *level,
                 #[cfg(test)]
-                MetadataEntry::OfLevel(_) => self.version += 1,
+                MetadataEntry::OfLevel(_) => {}
                 MetadataEntry::GroupConfigsReplaced { group, overrides } => {
                     let groups = &mut self.group_overrides;
                     if overrides.is_empty() {
@@ -363,7 +363,6 @@ impl MetadataImage {
                     } else {
                         groups.insert(group.as_str().into(), Arc::new(overrides.clone()));
                     }
-                    self.version += 1;
                 }
                 MetadataEntry::ClientSubscriptionReplaced { name, overrides } => {
                     let subscriptions = Arc::make_mut(&mut self.client_subscriptions);
@@ -371,37 +370,29 @@ impl MetadataImage {
                         true => subscriptions.remove(name),
                         false => subscriptions.insert(name.clone(), overrides.clone()),
                     };
-                    self.version += 1;
                 }
                 MetadataEntry::RegistrationReplaced { node, registration } => {
                     Arc::make_mut(&mut self.registrations)
                         .insert(*node, Registration::clone(registration));
-                    self.version += 1;
                 }
                 MetadataEntry::BrokerUnregistered(node) => {
                     Arc::make_mut(&mut self.brokers).remove(node);
                     Arc::make_mut(&mut self.registrations).remove(node);
                     Arc::make_mut(&mut self.broker_overrides).remove(node);
-                    self.version += 1;
                 }
                 MetadataEntry::PartitionsChanged { id, changes } => {
                     self.change_partitions(*id, changes)?;
-                    self.version += 1;
                 }
-                MetadataEntry::Tier(change) => {
-                    self.change_tiers(change)?;
-                    self.version += 1;
-                }
+                MetadataEntry::Tier(change) => self.change_tiers(change)?,
                 MetadataEntry::Security(change) => {
                     self.security.apply(change);
-                    self.version += 1;
                 }
                 MetadataEntry::ElectionDefaultsSet(defaults) => {
                     self.election_defaults = Some(Arc::new(defaults.clone()));
                     self.prune_replica_states(None);
-                    self.version += 1;
                 }
             }
+            self.version += 1;
         }
         Ok(())
     }

@@ -183,23 +183,6 @@ impl Controller {
         &mut self,
         image: &MetadataImage,
         request: RegistrationRequest,
-    ) -> Option<(Endpoint, RegistrationReply)> {
-        self.enqueue_registration(image, request, true)
-    }
-
-    /// Like [`Self::handle_registration`], for a dedicated controller.
-    pub(crate) fn handle_controller_registration(
-        &mut self,
-        image: &MetadataImage,
-        request: RegistrationRequest,
-    ) -> Option<(Endpoint, RegistrationReply)> {
-        self.enqueue_registration(image, request, false)
-    }
-
-    fn enqueue_registration(
-        &mut self,
-        image: &MetadataImage,
-        request: RegistrationRequest,
         is_broker: bool,
     ) -> Option<(Endpoint, RegistrationReply)> {
         self.open_sessions(image);

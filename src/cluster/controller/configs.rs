@@ -1,11 +1,9 @@
 //! Changing the settings of topics and brokers.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use ringmain_base::NodeId;
-use ringmain_base::compact::CollectCompact;
 use ringmain_base::text::shortened;
 use ringmain_config::tier;
 
@@ -13,7 +11,7 @@ use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
 use super::links::following::is_local_setting;
-use super::{ControllerContext, Decision, duplicates, schemas};
+use super::{ControllerContext, Decision, first_of_each, schemas};
 
 /// The resource whose configs are changed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,19 +64,10 @@ pub(crate) fn alter_configs(
     changes: Vec<ConfigChange>,
     context: &ControllerContext,
 ) -> Decision<Vec<ConfigResult>> {
-    let repeated: BTreeSet<ConfigResource> =
-        duplicates(changes.iter().map(|change| &change.resource))
-            .into_iter()
-            .cloned()
-            .collect_compact();
-    let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
-    for change in changes {
-        let result = if repeated.contains(&change.resource) {
-            if !seen.insert(change.resource.clone()) {
-                continue;
-            }
+    for (change, is_repeated) in first_of_each(changes, |it| &it.resource) {
+        let result = if is_repeated {
             Err(ControllerErrorKind::InvalidRequest.with("Each resource must appear at most once."))
         } else {
             alter(image, &change, context)

@@ -155,5 +155,17 @@ fn duplicates<K: Ord + Copy>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     keys.filter(|key| !seen.insert(*key)).collect_compact()
 }
 
+/// The first item of each key, in order, and whether its key is repeated.
+fn first_of_each<T, K: Ord + Clone>(items: Vec<T>, key: fn(&T) -> &K) -> Vec<(T, bool)> {
+    let repeated = duplicates(items.iter().map(key));
+    let repeated: BTreeSet<K> = repeated.into_iter().cloned().collect_compact();
+    let mut seen = BTreeSet::new();
+    let firsts = items.into_iter().filter_map(|item| {
+        let is_repeated = repeated.contains(key(&item));
+        (!is_repeated || seen.insert(key(&item).clone())).then_some((item, is_repeated))
+    });
+    firsts.collect()
+}
+
 #[cfg(test)]
 mod tests;

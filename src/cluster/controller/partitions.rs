@@ -1,9 +1,6 @@
 //! Adding partitions to topics.
 
-use std::collections::BTreeSet;
-
 use ringmain_base::NodeId;
-use ringmain_base::compact::CollectCompact;
 use ringmain_base::limits::FILE_NAME_BYTES_MAX;
 
 use super::super::image::{MetadataImage, PartitionImage};
@@ -11,7 +8,7 @@ use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_manually};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::topics::cluster_full;
-use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, duplicates, schemas};
+use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, first_of_each, schemas};
 
 pub(super) const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
 pub(super) const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
@@ -38,10 +35,6 @@ pub(crate) fn create_partitions(
     topics: Vec<PartitionGrowth>,
     defaults: Defaults,
 ) -> Decision<Vec<PartitionGrowthResult>> {
-    let repeated: BTreeSet<String> = duplicates(topics.iter().map(|topic| topic.name.as_str()))
-        .into_iter()
-        .map(str::to_owned)
-        .collect_compact();
     let mut budget = Budget {
         request: PARTITIONS_PER_REQUEST_MAX,
         cluster: defaults
@@ -49,14 +42,10 @@ pub(crate) fn create_partitions(
             .saturating_sub(image.partition_count()),
     };
     let mut placer = Placer::new(image);
-    let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
-    for growth in topics {
-        let result = if repeated.contains(&growth.name) {
-            if !seen.insert(growth.name.clone()) {
-                continue;
-            }
+    for (growth, is_repeated) in first_of_each(topics, |it| &it.name) {
+        let result = if is_repeated {
             Err(ControllerErrorKind::duplicate_topic_name())
         } else {
             grow(image, &growth, &mut budget, &mut placer, defaults)

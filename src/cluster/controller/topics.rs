@@ -13,7 +13,8 @@ use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_manually};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{
-    ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, duplicates, schemas,
+    ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, duplicates, first_of_each,
+    schemas,
 };
 
 /// A topic in a CreateTopics request.
@@ -109,21 +110,13 @@ pub(crate) fn create_topics(
     topics: Vec<NewTopic>,
     context: &mut ControllerContext,
 ) -> Decision<Vec<NewTopicResult>> {
-    let repeated: BTreeSet<String> = duplicates(topics.iter().map(|topic| topic.name.as_str()))
-        .into_iter()
-        .map(str::to_owned)
-        .collect_compact();
     let too_many = partitions_requested(&topics, context.defaults) > PARTITIONS_PER_REQUEST_MAX;
     let mut partition_count = image.partition_count();
     let mut placer = Placer::new(image);
-    let mut answered = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();
-    for topic in topics {
-        let result = if repeated.contains(&topic.name) {
-            if !answered.insert(topic.name.clone()) {
-                continue;
-            }
+    for (topic, is_repeated) in first_of_each(topics, |it| &it.name) {
+        let result = if is_repeated {
             Err(ControllerErrorKind::duplicate_topic_name())
         } else if too_many {
             Err(ControllerErrorKind::PolicyViolation

@@ -380,10 +380,9 @@ impl<F: MetadataFiles> ControlPlane<F> {
         is_broker: bool,
     ) -> Result<(), String> {
         let (node, incarnation, image) = (request.node, request.incarnation, self.quorum.image());
-        let reply = self.controller.as_mut().and_then(|it| match is_broker {
-            true => it.state.handle_registration(image, request),
-            false => it.state.handle_controller_registration(image, request),
-        });
+        let controller = self.controller.as_mut();
+        let reply =
+            controller.and_then(|it| it.state.handle_registration(image, request, is_broker));
         let Some((to, reply)) = reply else {
             return Ok(());
         };

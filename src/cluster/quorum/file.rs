@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::log::RaftLog;
 use super::messages::{StoredEntry, are_consecutive};
 use super::state::{COUNTER_MAX, RaftId, State, encode};
-use crate::store::files::{publish_file, temporary_path};
+use crate::store::files::{publish_file, was_not_replaced};
 use crate::store::{
     Damage, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, io_error, is_disk_full,
 };
@@ -331,11 +331,6 @@ fn reserve_bytes(policy: SnapshotPolicy) -> u64 {
     policy
         .log_bytes_max
         .clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
-}
-
-/// Whether a failed replacement has left the old file in place. Also removes the temporary file.
-fn was_not_replaced(files: &impl MetadataFiles, path: &Path, new: &[u8]) -> bool {
-    files.remove(&temporary_path(path)).is_ok() || files.read(path).is_ok_and(|found| found != new)
 }
 
 fn frame(value: &impl Serialize) -> Vec<u8> {

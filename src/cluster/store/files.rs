@@ -202,8 +202,13 @@ pub fn publish_file<F: MetadataFiles>(
 }
 
 /// Where [`publish_file`] prepares a file.
-pub fn temporary_path(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     path.with_added_extension("tmp")
+}
+
+/// Whether a failed [`publish_file`] has left the old file in place. Also removes the temporary file.
+pub fn was_not_replaced(files: &impl MetadataFiles, path: &Path, new: &[u8]) -> bool {
+    files.remove(&temporary_path(path)).is_ok() || files.read(path).is_ok_and(|found| found != new)
 }
 
 #[cfg(test)]

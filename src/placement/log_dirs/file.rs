@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::replicas::Rows;
 use super::{DirIndex, ReplicaDirs};
-use ringmain_cluster::store::files::{MetadataFile, MetadataFiles, publish_file, temporary_path};
+use ringmain_cluster::store::files::{MetadataFile, MetadataFiles, publish_file, was_not_replaced};
 
 /// A smaller map is always written whole. Simulations have tiny maps.
 fn appendable_bytes_min() -> usize {
@@ -184,9 +184,7 @@ pub fn write(files: &impl MetadataFiles, metadata_dir: &Path, change: &MapWrite)
     let Err(error) = publish_file(files, &path, bytes) else {
         return Ok(());
     };
-    let is_unchanged = files.remove(&temporary_path(&path)).is_ok()
-        || files.read(&path).is_ok_and(|found| found != bytes);
-    Err(match is_unchanged {
+    Err(match was_not_replaced(files, &path, bytes) {
         true => error,
         false => io::Error::other(InDoubt(error)),
     })

@@ -99,7 +99,7 @@ fn a_late_registration_does_not_displace_a_later_process() {
     let late = cluster.request(1);
     cluster.start(1, |_| {});
     let epoch = cluster.epoch(1);
-    cluster.controller.handle_registration(&cluster.image, late);
+    cluster.controller.handle_registration(&cluster.image, late, true);
     assert_eq!(cluster.settle(), 0);
     cluster.kill(1);
     assert_eq!(cluster.epoch(1), epoch);
@@ -116,7 +116,7 @@ fn a_second_process_with_a_live_id_is_rejected_and_changes_nothing() {
         for _ in 0..4 {
             let reply = cluster
                 .controller
-                .handle_registration(&cluster.image, request.clone());
+                .handle_registration(&cluster.image, request.clone(), true);
             assert_eq!(
                 reply,
                 Some((
@@ -128,7 +128,7 @@ fn a_second_process_with_a_live_id_is_rejected_and_changes_nothing() {
         }
         let reply = cluster
             .controller
-            .handle_registration(&cluster.image, request);
+            .handle_registration(&cluster.image, request, true);
         assert_eq!(
             reply,
             Some((
@@ -149,7 +149,7 @@ fn after_a_crash_of_all_nodes_those_that_return_are_eligible() {
         let request = cluster.request(node);
         cluster
             .controller
-            .handle_registration(&cluster.image, request);
+            .handle_registration(&cluster.image, request, true);
         assert_eq!(cluster.settle(), 0);
     }
     cluster.kill(3);

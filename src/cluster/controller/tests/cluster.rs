@@ -115,7 +115,7 @@ impl Cluster {
         edit(&mut request);
         self.running.insert(node, request.report.clone());
         assert_eq!(
-            self.controller.handle_registration(&self.image, request),
+            self.controller.handle_registration(&self.image, request, true),
             None
         );
         self.settle();

@@ -39,7 +39,7 @@ fn the_safest_value_of_the_files_counts() {
         for (node, values) in (4..).zip(controllers) {
             let mut request = cluster.request(node);
             request.file = file(*values);
-            (cluster.controller).handle_controller_registration(&cluster.image, request);
+            (cluster.controller).handle_registration(&cluster.image, request, false);
             cluster.settle();
         }
         for (node, values) in (1..).zip(brokers) {
