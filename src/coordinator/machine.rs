@@ -394,10 +394,9 @@ impl GroupCoordinator {
                 Reply::ConsumerHeartbeat(self.consumer_heartbeat(now, &heartbeat, sender, out))
             }
             Request::Leave { group, members } if self.has_consumers(&group) => {
-                let results =
-                    self.with_consumer_group(now, &group, out, |group, context, topics| {
-                        group.classic_leave(context, topics, &members)
-                    });
+                let results = self.with_consumer_group(now, &group, out, |group, context, _| {
+                    group.classic_leave(context, &members)
+                });
                 Reply::Leave(Ok(results.unwrap_or_default()))
             }
             Request::Leave { group, members } => {
@@ -438,8 +437,7 @@ impl GroupCoordinator {
                 Reply::Describe(described.ok_or(GroupError::UnknownGroup))
             }
             Request::DescribeConsumers { group } => {
-                let group = self.groups.get(&group);
-                let consumer = group.and_then(|group| group.consumer.as_ref());
+                let consumer = self.consumer(&group);
                 let described = consumer.map(|group| group.describe(&self.settings.consumer));
                 Reply::DescribeConsumers(described.ok_or(GroupError::UnknownGroup))
             }
@@ -568,11 +566,10 @@ impl GroupCoordinator {
         {
             return self.expire_share_member(group, member, out);
         }
-        let is_consumer = |group: &Group| group.consumer.is_some();
-        if self.groups.get(group).is_some_and(is_consumer) {
-            self.with_consumer_group(now, group, out, |group, context, topics| match timer {
-                Timer::Session { member, .. } => group.session_timeout(context, topics, member),
-                Timer::Step { member, .. } => group.step_timeout(context, topics, member),
+        if self.consumer(group).is_some() {
+            self.with_consumer_group(now, group, out, |group, context, _| match timer {
+                Timer::Session { member, .. } => group.session_timeout(context, member),
+                Timer::Step { member, .. } => group.step_timeout(context, member),
                 Timer::Join { .. } | Timer::Sync { .. } => {}
             });
             return;

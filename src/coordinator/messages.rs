@@ -89,6 +89,13 @@ pub struct Membership {
     pub instance: Option<Text>,
 }
 
+impl Membership {
+    /// Whether the request has no generation, member id or instance id.
+    pub(crate) fn claims_nothing(&self) -> bool {
+        self.generation < 0 && self.member.is_empty() && self.instance.is_none()
+    }
+}
+
 /// A ConsumerGroupHeartbeat request. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {

@@ -99,8 +99,7 @@ impl CatchUp {
 type DueMirrors<'a> = BTreeMap<TopicId, (&'a TopicImage, TopicId)>;
 
 fn due_mirrors<'a>(runner: &Runner, image: &'a MetadataImage) -> DueMirrors<'a> {
-    let config = runner.host.state.config();
-    let defaults = config.map(|it| it.topic_defaults).unwrap_or_default();
+    let defaults = runner.host.topic_defaults();
     let (now, mut due) = (TimestampMs::now(), BTreeMap::new());
     for (id, mirror) in image.links().mirrors_of(&runner.name) {
         if let Some(topic) = image.topic_by_id(id).filter(|_| mirror.is_fetching())

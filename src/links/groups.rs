@@ -11,6 +11,7 @@ use kafka_protocol::ResponseError;
 use super::Host;
 use super::api::Note;
 use super::draining::Drained;
+use super::runner::has_other_history;
 use super::source::{Source, explain};
 use super::source_metadata::check_topic;
 use super::topics::{Matcher, Survey};
@@ -20,7 +21,7 @@ use ringmain_base::{Offset, TimestampMs};
 use ringmain_client::groups::GroupListing;
 use ringmain_client::source::{Committed, SourceOffset};
 use ringmain_client::{ClientError, TopicInfo};
-use ringmain_cluster::links::{Link, Stop};
+use ringmain_cluster::links::Link;
 use ringmain_engine::broker::admin::topics::offsets_topic;
 use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
 use ringmain_engine::shard::mirrors::{LinkedOffsets, LinkedOutcome};
@@ -249,18 +250,11 @@ impl<'a> Pass<'a> {
                 .links()
                 .mirror(topic.id)
                 .filter(|it| it.link.as_deref() == Some(name));
-            let Some(mirror) = mirror.filter(|it| it.is_fetching() && it.source_id == source.id)
-            else {
+            if !mirror.is_some_and(|it| it.is_fetching() && it.source_id == source.id) {
                 continue;
-            };
+            }
             // In a diverged partition, the source's offsets refer to different records.
-            let has_diverged = |key: &PartitionKey| {
-                matches!(
-                    mirror.stops.get(&key.partition),
-                    Some(Stop::Diverged { .. } | Stop::Truncated { .. })
-                )
-            };
-            let kept = topic.keys().filter(|key| !has_diverged(key));
+            let kept = topic.keys().filter(|key| !has_other_history(&image, *key));
             keys.extend(kept.map(|key| ((source.name.as_str(), key.partition), key)));
         }
         Self {

@@ -47,8 +47,8 @@ use futures_lite::future::block_on;
 use ringmain_base::sync::lock;
 use ringmain_cluster::controller::links::{LinkCommand, LinkReply};
 use ringmain_cluster::{ControlHandle, ControllerError};
-use ringmain_config::BrokerConfig;
 use ringmain_config::value::Value;
+use ringmain_config::{BrokerConfig, TopicDefaults};
 use ringmain_engine::broker::admin::links::LinkCall;
 use ringmain_engine::shard::ShardsHandle;
 use ringmain_engine::shard::mirrors::MirrorPort;
@@ -84,6 +84,11 @@ impl Host {
     /// Blocks until this node's image has the change.
     fn change(&self, link: &str, command: LinkCommand) -> Result<LinkReply, ControllerError> {
         block_on(self.control.change_link(link.to_owned(), command))
+    }
+
+    fn topic_defaults(&self) -> TopicDefaults {
+        let config = self.state.config();
+        config.map(|it| it.topic_defaults).unwrap_or_default()
     }
 }
 

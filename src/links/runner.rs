@@ -203,12 +203,7 @@ impl Runner {
 
     fn assign(&self, image: &MetadataImage, directory: &SourceMetadata, homes: Option<&Homes>) {
         let node = self.host.state.node_id();
-        let defaults = self
-            .host
-            .state
-            .config()
-            .map(|it| it.topic_defaults)
-            .unwrap_or_default();
+        let defaults = self.host.topic_defaults();
         let (mut assignments, mut led) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         let mut probes = BTreeMap::new();
         let (mut topics, mut leaders) = (BTreeSet::new(), BTreeSet::new());
@@ -411,7 +406,7 @@ impl Runner {
 }
 
 /// Whether the mirror's history differs from the source's, so that comparing offsets no longer gives the lag.
-fn has_other_history(image: &MetadataImage, key: PartitionKey) -> bool {
+pub(super) fn has_other_history(image: &MetadataImage, key: PartitionKey) -> bool {
     let mirror = image.links().mirror(key.topic_id);
     let stop = mirror.and_then(|it| it.stops.get(&key.partition));
     matches!(stop, Some(Stop::Truncated { .. } | Stop::Diverged { .. }))

@@ -108,11 +108,7 @@ impl Survey {
         link: &Link,
     ) -> Result<Self, String> {
         let (image, mut matcher) = (host.state.image(), Matcher::new(&link.spec.topics)?);
-        let defaults = host
-            .state
-            .config()
-            .map(|it| it.topic_defaults)
-            .unwrap_or_default();
+        let defaults = host.topic_defaults();
         // Any setting may change during an outage.
         let info = source
             .metadata(None)

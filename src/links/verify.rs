@@ -35,8 +35,7 @@ pub(super) fn step(
     let (mut source, mut names) = (Source::new(runner.access()?), BTreeSet::new());
     names.extend(partitions.iter().map(|it| it.topic.as_str()));
     let directory = source.metadata(Some(&Vec::from_iter(names)))?;
-    let (image, config) = (runner.host.state.image(), runner.host.state.config());
-    let defaults = config.map(|it| it.topic_defaults).unwrap_or_default();
+    let (image, defaults) = (runner.host.state.image(), runner.host.topic_defaults());
     let (deadline, mut count) = (Instant::now() + TIME_MAX, 0);
     for verified in &mut partitions {
         let (name, partition) = (verified.topic.clone(), verified.partition);

@@ -223,7 +223,6 @@ impl ConsumerGroup {
     pub(crate) fn classic_leave(
         &mut self,
         context: &mut EventContext<'_>,
-        _: &dyn Topics,
         leaving: &[LeavingMember],
     ) -> Vec<Result<(), GroupError>> {
         let find = |one: &LeavingMember| match &one.instance {

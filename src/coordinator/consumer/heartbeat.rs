@@ -128,13 +128,8 @@ impl ConsumerGroup {
         owned: Option<&Partitions>,
     ) -> Result<Option<Text>, GroupError> {
         let id = &membership.member;
-        let found = match &membership.instance {
-            Some(instance) => self.instances.get(instance),
-            None => Some(id),
-        };
-        let found = found.and_then(|found| self.members.get_key_value(found));
         let epoch = membership.generation;
-        match found {
+        match self.named_member(membership) {
             None if epoch == JOIN_EPOCH => Ok(None),
             None => Err(GroupError::UnknownMember),
             Some((known, member)) if epoch == JOIN_EPOCH => {
@@ -157,6 +152,15 @@ impl ConsumerGroup {
                 }
             }
         }
+    }
+
+    /// The member that has the request's instance id, or its member id if the request has none.
+    fn named_member(&self, membership: &Membership) -> Option<(&Text, &Member)> {
+        let id = match &membership.instance {
+            Some(instance) => self.instances.get(instance)?,
+            None => &membership.member,
+        };
+        self.members.get_key_value(id)
     }
 
     /// Transfers the current and target assignments of a static member that has returned under a new id.
@@ -221,11 +225,7 @@ impl ConsumerGroup {
         membership: &Membership,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let id = &membership.member;
-        let found = match &membership.instance {
-            Some(instance) => self.instances.get(instance),
-            None => Some(id),
-        };
-        let found = found.and_then(|found| self.members.get_key_value(found));
+        let found = self.named_member(membership);
         let (known, member) = found.ok_or(GroupError::UnknownMember)?;
         if known != id {
             return Err(GroupError::FencedInstance);
@@ -276,12 +276,7 @@ impl ConsumerGroup {
     }
 
     /// Handles the expiry of a member's session.
-    pub(crate) fn session_timeout(
-        &mut self,
-        context: &mut EventContext<'_>,
-        _: &dyn Topics,
-        id: &Text,
-    ) {
+    pub(crate) fn session_timeout(&mut self, context: &mut EventContext<'_>, id: &Text) {
         if self.members.contains_key(id) {
             self.remove_for(
                 context,
@@ -292,12 +287,7 @@ impl ConsumerGroup {
     }
 
     /// Handles a member that did not complete its rebalance step within the rebalance timeout.
-    pub(crate) fn step_timeout(
-        &mut self,
-        context: &mut EventContext<'_>,
-        _: &dyn Topics,
-        id: &Text,
-    ) {
+    pub(crate) fn step_timeout(&mut self, context: &mut EventContext<'_>, id: &Text) {
         let is_late = |member: &Member| {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
         };

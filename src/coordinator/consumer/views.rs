@@ -88,13 +88,7 @@ impl ConsumerGroup {
         &self,
         membership: &Membership,
     ) -> Result<(), GroupError> {
-        let Membership {
-            generation,
-            member,
-            instance,
-            ..
-        } = membership;
-        match *generation < 0 && member.is_empty() && instance.is_none() {
+        match membership.claims_nothing() {
             true => Ok(()),
             false => self.check_commit(membership),
         }

@@ -497,13 +497,10 @@ impl ClassicGroup {
 
     /// Checks whether a member, or a client without group management, may commit now.
     pub fn check_commit(&self, membership: &Membership) -> Result<(), GroupError> {
-        let claims_nothing = membership.generation < 0
-            && membership.member.is_empty()
-            && membership.instance.is_none();
         if self.state == State::Empty && membership.generation < 0 {
             return Ok(());
         }
-        if claims_nothing {
+        if membership.claims_nothing() {
             return Err(GroupError::UnknownMember);
         }
         self.check_member(membership)?;
@@ -517,14 +514,8 @@ impl ClassicGroup {
     /// Like [`Self::check_commit`], for a transactional commit. Old producers send no member id, and a transaction that
     /// began before a rebalance may still commit its offsets.
     pub fn check_transactional_commit(&self, membership: &Membership) -> Result<(), GroupError> {
-        let Membership {
-            generation,
-            member,
-            instance,
-            ..
-        } = membership;
-        let claims_nothing = *generation < 0 && member.is_empty() && instance.is_none();
-        if claims_nothing || (self.state == State::Empty && *generation < 0) {
+        if membership.claims_nothing() || (self.state == State::Empty && membership.generation < 0)
+        {
             return Ok(());
         }
         self.check_member(membership)?;

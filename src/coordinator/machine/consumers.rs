@@ -32,8 +32,7 @@ impl GroupCoordinator {
         self.check_heartbeat(request)?;
         let id = &request.membership.group;
         let joins = request.membership.generation == 0;
-        let is_consumer = |group: &Group| group.consumer.is_some();
-        if !self.groups.get(id).is_some_and(is_consumer) {
+        if self.consumer(id).is_none() {
             if !joins {
                 return Err(GroupError::UnknownGroup);
             }
@@ -63,11 +62,7 @@ impl GroupCoordinator {
             if let Some(consumer) = &mut group.consumer {
                 consumer.forget_rights_of_non_member(&request.membership.member);
             }
-            let has_no_state = group
-                .consumer
-                .as_ref()
-                .is_some_and(ConsumerGroup::has_no_state);
-            group.consumer.take_if(|_| has_no_state);
+            group.consumer.take_if(|it| it.has_no_state());
         });
         beat.unwrap_or(Err(GroupError::UnknownGroup))
     }
@@ -124,9 +119,11 @@ impl GroupCoordinator {
 
     /// Whether the group is a consumer group with members.
     pub(super) fn has_consumers(&self, id: &Text) -> bool {
-        let group = self.groups.get(id);
-        let consumer = group.and_then(|group| group.consumer.as_ref());
-        consumer.is_some_and(|consumer| !consumer.is_empty())
+        self.consumer(id).is_some_and(|it| !it.is_empty())
+    }
+
+    pub(super) fn consumer(&self, id: &Text) -> Option<&ConsumerGroup> {
+        self.groups.get(id)?.consumer.as_ref()
     }
 
     pub(super) fn store_consumer(&mut self, id: &Text, out: &mut Decision, record: ConsumerRecord) {

@@ -116,8 +116,7 @@ impl GroupCoordinator {
 
     /// Converts an empty consumer group to a classic group, keeping its offsets.
     pub(super) fn become_classic(&mut self, id: &Text, out: &mut Decision) {
-        let group = self.groups.get(id);
-        let consumer = group.and_then(|group| group.consumer.as_ref());
+        let consumer = self.consumer(id);
         for record in consumer.map(ConsumerGroup::tombstones).unwrap_or_default() {
             self.store_consumer(id, out, record);
         }
@@ -125,8 +124,7 @@ impl GroupCoordinator {
 
     /// Downgrades a consumer group whose members all use the classic protocol.
     pub(super) fn downgrade_if_due(&mut self, now: TimestampMs, id: &Text, out: &mut Decision) {
-        let group = self.groups.get(id);
-        let consumer = group.and_then(|group| group.consumer.as_ref());
+        let consumer = self.consumer(id);
         let consumer = consumer.filter(|_| self.settings.consumer.downgrades);
         let Some(metadata) = consumer.and_then(|it| it.as_classic(now, &*self.topics)) else {
             return;

@@ -15,7 +15,7 @@ impl GroupCoordinator {
                 group,
                 record: record @ ConsumerRecord::Current(member, _),
             } => {
-                let consumer = self.groups.get(group).and_then(|it| it.consumer.as_ref());
+                let consumer = self.consumer(group);
                 record.encode(group, &|topic, partition| {
                     consumer?.assignment_epoch(member, topic, partition)
                 })
