@@ -302,8 +302,14 @@ fn warnings_of_registry(status: &Status) -> Vec<String> {
         .collect()
 }
 
-/// The admin HTTP server on the bootstrap broker's host.
-pub(super) fn find_admin(connect: &ConnectArgs) -> Result<AdminClient, Failure> {
+/// The given admin HTTP server, or else the one on the bootstrap broker's host.
+pub(super) fn find_admin(
+    given: Option<&str>,
+    connect: &ConnectArgs,
+) -> Result<AdminClient, Failure> {
+    if let Some(address) = given {
+        return AdminClient::new(address, connect);
+    }
     let mut cluster = connect.connect()?;
     let found = locate(None, connect, &mut cluster)?.map(|(admin, _)| admin);
     found.ok_or_else(|| no_admin(cluster.home().address()))
@@ -394,19 +400,9 @@ fn report(
         topic_count: info.topics.len(),
         partition_count: partitions().count(),
         offline_partitions: offline,
-        disk_problems: Vec::new(),
-        remote_problems: Vec::new(),
-        missing_records: Vec::new(),
-        relaxed_flush: RelaxedFlush::default(),
-        io_backends: BTreeMap::new(),
-        warnings: Vec::new(),
         under_replicated_partitions: under_replicated,
-        reassignments: None,
         node,
-        nodes: None,
-        replication: None,
-        availability: Availability::default(),
-        reported: None,
+        ..Report::default()
     }
 }
 

@@ -100,7 +100,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         return check(loaded);
     }
     let (config, warnings) = loaded.map_err(one_line)?;
-    logging::init_with(config.observability.log_format);
+    logging::init(config.observability.log_format);
     for warning in warnings {
         warn!("{warning}");
     }
@@ -134,7 +134,7 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
                 _ => {}
             }
             // Loading a key store logs warnings, such as for an expiring certificate.
-            logging::init_with(config.observability.log_format);
+            logging::init(config.observability.log_format);
             problems.extend(
                 Node::problems(config)
                     .iter()

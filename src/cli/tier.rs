@@ -61,10 +61,7 @@ struct NodeArgs {
 
 impl NodeArgs {
     fn admin(&self) -> Result<AdminClient, Failure> {
-        match &self.admin {
-            Some(address) => AdminClient::new(address, &self.connect),
-            None => find_admin(&self.connect),
-        }
+        find_admin(self.admin.as_deref(), &self.connect)
     }
 
     fn long_timeout(&self) -> Duration {
@@ -160,9 +157,7 @@ fn fetch_status(
     }
     let query = topic.map_or_else(String::new, |it| format!("?topic={it}"));
     let timeout = connect.timeout.max(STATUS_TIMEOUT_MIN);
-    let body = admin.get(&format!("/v1/tier{query}"), timeout)?;
-    serde_json::from_slice(&body)
-        .map_err(|error| format!("the response of {} is unreadable: {error}", admin.address))
+    admin.get_json(&format!("/v1/tier{query}"), timeout)
 }
 
 /// For `topic describe`.
@@ -181,10 +176,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let node = &args.node;
     let status = fetch_status(&node.admin()?, args.topic.as_deref(), &node.connect);
     let status = status.map_err(Failure::run)?;
-    match node.json {
-        true => print_json(&status)?,
-        false => print_lines(&status_text(&status))?,
-    }
+    print_result(node.json, &status, || status_text(&status))?;
     match status.error {
         Some(_) => Err(Failure::run("see docs/tiering.md#failures")),
         None => Ok(()),

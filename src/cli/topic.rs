@@ -15,7 +15,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_base::memory::Unlimited;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
-use ringmain_client::configs::{ConfigChange, ConfigEntry};
+use ringmain_client::configs::{ConfigChange, ConfigSource, DescribedConfig};
 use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::topic_description::{self, DescribedPartition, describe_partitions};
 use ringmain_client::topics::all_of;
@@ -287,10 +287,10 @@ fn description(
         true => TopicCores::ask(cluster, args.admin.as_deref(), &args.connect, &topic.name)?,
         false => TopicCores::default(),
     };
-    let is_tiered = |it: &ConfigEntry| it.name == ENABLE && it.value.as_deref() == Some("true");
+    let is_tiered = |it: &DescribedConfig| it.name == ENABLE && it.value.as_deref() == Some("true");
     let tier = (configs.iter().any(is_tiered))
         .then(|| super::tier::of_topic(cluster, args.admin.as_deref(), &args.connect, &topic.name));
-    configs.retain(|config| args.all || config.is_own);
+    configs.retain(|config| args.all || config.source == ConfigSource::Topic);
     if args.json {
         let mut object = json!(Summary::new(topic));
         if let Some(tier) = &tier {
@@ -311,7 +311,7 @@ fn description(
     Ok(Description::Text(text))
 }
 
-fn configs_json(configs: &[ConfigEntry]) -> Value {
+fn configs_json(configs: &[DescribedConfig]) -> Value {
     let entries = configs
         .iter()
         .map(|config| (config.name.clone(), json!(config.value)));
@@ -322,7 +322,7 @@ fn describe_text(
     topic: &TopicInfo,
     partitions: &[DescribedPartition],
     cores: &TopicCores,
-    configs: &[ConfigEntry],
+    configs: &[DescribedConfig],
     all: bool,
 ) -> String {
     let has_sizes = partitions.iter().any(|it| it.size_bytes.is_some());
@@ -375,7 +375,8 @@ fn describe_text(
         "settings of its own:"
     });
     for config in configs {
-        let mark = if all && config.is_own { "* " } else { "  " };
+        let is_own = config.source == ConfigSource::Topic;
+        let mark = if all && is_own { "* " } else { "  " };
         let value = config
             .value
             .as_deref()
@@ -494,7 +495,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 /// Builds the confirmation prompt, with what would be lost as far as the cluster reports it.
 fn question(cluster: &mut Cluster, topics: &[TopicInfo]) -> String {
     let losses = topics.iter().map(|topic| {
-        let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+        let indexes = topic.indexes();
         let records = match ranges(cluster, topic, &indexes, false).and_then(all_of) {
             Ok(ranges) => {
                 let offsets = ranges.into_iter().map(|(index, it)| (index, it.0..it.1));

@@ -9,7 +9,7 @@ use ringmain_base::TimestampMs;
 use ringmain_base::text::{counted, printable};
 use ringmain_client::groups::KeyType;
 use ringmain_client::hanging::HangingTransaction;
-use ringmain_client::transactions::TransactionInfo;
+use ringmain_client::transactions::{TransactionInfo, TransactionListing};
 use ringmain_client::{Cluster, hanging};
 use ringmain_command::output::{print_json, print_line, print_lines, print_result};
 use ringmain_command::when::{parse_time, show_time};
@@ -147,13 +147,6 @@ pub fn run(args: TxnArgs) -> Result<(), Failure> {
     }
 }
 
-#[derive(Debug, Serialize)]
-struct ListedTransaction {
-    id: String,
-    state: String,
-    producer_id: i64,
-}
-
 fn list(args: &ListArgs) -> Result<(), Failure> {
     let longer_than_ms = args.before.map_or(-1, |before| {
         TimestampMs::now().0.saturating_sub(before.0).max(0)
@@ -163,14 +156,6 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let list = |it: &mut Cluster| it.transactions(&states, longer_than_ms);
     let mut cluster = args.connect.connect()?;
     let (transactions, missing) = cluster.with_all_coordinators(KeyType::Transaction, list)?;
-    let transactions: Vec<ListedTransaction> = transactions
-        .into_iter()
-        .map(|transaction| ListedTransaction {
-            id: transaction.id,
-            state: transaction.state,
-            producer_id: transaction.producer_id,
-        })
-        .collect();
     match args.json {
         true => print_json(&transactions)?,
         false if !transactions.is_empty() => print_transactions(transactions)?,
@@ -185,7 +170,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     }
 }
 
-fn print_transactions(transactions: Vec<ListedTransaction>) -> Result<(), Failure> {
+fn print_transactions(transactions: Vec<TransactionListing>) -> Result<(), Failure> {
     let mut listing = Listing::new(&[
         Column::Text("TRANSACTIONAL ID"),
         Column::Text("STATE"),

@@ -125,7 +125,7 @@ impl Client {
         resource: Resource<'_>,
         name: &str,
     ) -> Result<Option<String>, ClientError> {
-        let entries = self.configs(resource, Some(&[name]))?;
+        let entries = self.describe_configs(resource, Some(&[name]))?;
         Ok(entries
             .into_iter()
             .find(|it| it.name == name)

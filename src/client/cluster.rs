@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::configs::{ConfigEntry, Resource};
+use super::configs::{DescribedConfig, Resource};
 use super::connection::{Client, ConnectOptions};
 use super::connector::Connector;
 use super::error::ClientError;
@@ -187,11 +187,11 @@ impl Cluster {
     }
 
     /// Reads a setting from an arbitrary broker; `None` if the broker has no such setting.
-    pub fn broker_setting(&mut self, name: &str) -> Result<Option<ConfigEntry>, ClientError> {
+    pub fn broker_setting(&mut self, name: &str) -> Result<Option<DescribedConfig>, ClientError> {
         self.with_failover(|cluster| match cluster.live_brokers()?.first() {
             Some(it) => Ok(cluster
                 .broker(&it.address)?
-                .configs(Resource::Broker(it.id), Some(&[name]))?
+                .describe_configs(Resource::Broker(it.id), Some(&[name]))?
                 .pop()),
             None => Ok(None),
         })
@@ -324,7 +324,7 @@ impl Cluster {
     /// used later.
     pub fn addresses(&mut self) -> Result<String, ClientError> {
         let mut addresses = vec![self.home.address().to_owned()];
-        let brokers = self.metadata(Some(&[]))?.brokers;
+        let brokers = self.live_brokers()?;
         addresses.extend(brokers.into_iter().map(|broker| broker.address));
         Ok(addresses.join(","))
     }

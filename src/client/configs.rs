@@ -64,16 +64,6 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-/// A setting as the broker describes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConfigEntry {
-    pub name: String,
-    /// `None` if the value is sensitive.
-    pub value: Option<String>,
-    /// Whether the value is a topic-level override.
-    pub is_own: bool,
-}
-
 /// A setting with all that DescribeConfigs says about it. Ordered by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DescribedConfig {
@@ -126,22 +116,8 @@ impl Client {
         &mut self,
         topic: &str,
         names: Option<&[&str]>,
-    ) -> Result<Vec<ConfigEntry>, ClientError> {
-        self.configs(Resource::Topic(topic), names)
-    }
-
-    pub(super) fn configs(
-        &mut self,
-        owner: Resource<'_>,
-        names: Option<&[&str]>,
-    ) -> Result<Vec<ConfigEntry>, ClientError> {
-        let configs = self.describe_configs(owner, names)?.into_iter();
-        let entries = configs.map(|config| ConfigEntry {
-            name: config.name,
-            value: config.value,
-            is_own: config.source == ConfigSource::Topic,
-        });
-        Ok(entries.collect())
+    ) -> Result<Vec<DescribedConfig>, ClientError> {
+        self.describe_configs(Resource::Topic(topic), names)
     }
 
     pub fn describe_configs(
@@ -149,17 +125,9 @@ impl Client {
         owner: Resource<'_>,
         names: Option<&[&str]>,
     ) -> Result<Vec<DescribedConfig>, ClientError> {
-        let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
-        let names = names.map(|names| {
-            let names = names.iter().map(|name| text(name));
-            names.collect()
-        });
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(owner.kind())
-            .with_resource_name(owner.name())
-            .with_configuration_keys(names);
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let described = self.query(ApiKey::DescribeConfigs, version, &request, read_configs)?;
+        let Some((_, described)) = self.describe_resources(&[owner], names)?.pop() else {
+            return Ok(Vec::new());
+        };
         described.map_err(|(code, message)| {
             let what = format!("no settings of {owner}");
             ClientError::refused(what, code, message.as_deref())
@@ -172,11 +140,20 @@ impl Client {
         topics: &[&str],
         names: Option<&[&str]>,
     ) -> Result<Vec<(String, Described)>, ClientError> {
+        let owners = Vec::from_iter(topics.iter().copied().map(Resource::Topic));
+        self.describe_resources(&owners, names)
+    }
+
+    fn describe_resources(
+        &mut self,
+        owners: &[Resource<'_>],
+        names: Option<&[&str]>,
+    ) -> Result<Vec<(String, Described)>, ClientError> {
         let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
-        let resources = topics.iter().map(|topic| {
+        let resources = owners.iter().map(|owner| {
             DescribeConfigsResource::default()
-                .with_resource_type(Resource::Topic(topic).kind())
-                .with_resource_name(text(topic))
+                .with_resource_type(owner.kind())
+                .with_resource_name(owner.name())
                 .with_configuration_keys(names.map(|it| it.iter().copied().map(text).collect()))
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
@@ -253,12 +230,6 @@ impl Client {
 type Refusal = (i16, Option<String>);
 
 pub(crate) type Described = Result<Vec<DescribedConfig>, Refusal>;
-
-/// DescribeConfigs 1 to 4, of one resource.
-fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
-    let last = read_resources(body, version)?.pop();
-    Ok(last.map_or(Ok(Vec::new()), |(_, described)| described))
-}
 
 /// DescribeConfigs 1 to 4, with each resource's name.
 pub fn read_resources(body: &[u8], version: i16) -> Result<Vec<(String, Described)>, WireError> {
@@ -354,7 +325,8 @@ mod tests {
         for version in 1..=4 {
             let mut body = BytesMut::new();
             response.encode(&mut body, version).unwrap();
-            let entries = read_configs(&body, version).unwrap().unwrap();
+            let (_, entries) = read_resources(&body, version).unwrap().pop().unwrap();
+            let entries = entries.unwrap();
             let seen: Vec<_> = entries
                 .iter()
                 .map(|entry| (entry.name.as_str(), entry.value.as_deref(), entry.source))
@@ -384,7 +356,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_make_a_reader_panic(body: Vec<u8>, version in 0_i16..=4) {
-            let _ = read_configs(&body, version);
+            let _ = read_resources(&body, version);
             let _ = read_altered(&body, version);
         }
     }

@@ -77,7 +77,7 @@ pub struct Client {
 #[must_use]
 pub struct InFlightRequest {
     api: ApiKey,
-    version: i16,
+    pub(crate) version: i16,
     correlation_id: i32,
 }
 
@@ -164,8 +164,7 @@ impl Client {
                 return Ok(version);
             }
         }
-        let has = |api: ApiKey| self.versions.contains_key(&(api as i16));
-        if has(ApiKey::DescribeQuorum) && !has(ApiKey::Metadata) {
+        if self.offers(ApiKey::DescribeQuorum) && !self.offers(ApiKey::Metadata) {
             return Err(ClientError::Refused {
                 what: format!("cannot use {}", self.address),
                 code: kafka_protocol::ResponseError::MismatchedEndpointType.code(),

@@ -467,7 +467,7 @@ impl Reader {
             let contents = BatchContents::read(&batch)
                 .map_err(|error| unreadable(range.next, error.to_string()))?;
             let next = contents.header.next_offset().0;
-            let is_aborted = aborted.covers(&contents) && self.options.read_committed;
+            let is_aborted = aborted.covers(&contents.header) && self.options.read_committed;
             let is_control = contents.header.attributes.is_control();
             let is_wanted = next > range.next && !is_control && !is_aborted;
             let event = match is_wanted {
@@ -540,11 +540,7 @@ impl AbortedTransactions {
     }
 
     /// Whether the log's next batch belongs to an aborted transaction.
-    fn covers(&mut self, batch: &BatchContents) -> bool {
-        self.covers_header(&batch.header)
-    }
-
-    pub fn covers_header(&mut self, header: &BatchHeader) -> bool {
+    pub fn covers(&mut self, header: &BatchHeader) -> bool {
         let behind = self.ahead.split_off(&header.next_offset().0);
         let begun = std::mem::replace(&mut self.ahead, behind);
         self.open.extend(begun.into_values().flatten());

@@ -51,7 +51,7 @@ impl Cluster {
         let mut count = 0;
         for info in &found {
             // Metadata is not enough: on a single node, a corrupt partition keeps its leader.
-            let partitions: Vec<i32> = info.partitions.iter().map(|it| it.index).collect();
+            let partitions = info.indexes();
             let starts = self.offsets(info, &partitions, EARLIEST, false)?;
             count += starts.values().filter(|it| it.is_err()).count();
         }

@@ -9,12 +9,12 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, GroupId, OffsetDeleteRequest};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest, OffsetDeleteRequest};
 
 use super::cluster::{Cluster, by_leader, is_leader_change};
 use super::connection::Client;
 use super::error::ClientError;
+use super::groups::id;
 use super::metadata::TopicInfo;
 use super::topics::{PerPartition, topic_name};
 use ringmain_base::compact::CollectCompact;
@@ -109,22 +109,16 @@ impl Client {
             .iter()
             .map(|it| OffsetDeleteRequestPartition::default().with_partition_index(*it));
         let request = OffsetDeleteRequest::default()
-            .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
+            .with_group_id(id(group))
             .with_topics(vec![
                 OffsetDeleteRequestTopic::default()
                     .with_name(topic_name(topic))
                     .with_partitions(partitions.collect()),
             ]);
-        let body = self.call(ApiKey::OffsetDelete, version, &request)?;
-        let (code, rows) = read_offset_delete(&body)
-            .map_err(|source| self.unreadable(ApiKey::OffsetDelete, source))?;
-        let check = |code| match code {
-            0 => Ok(()),
-            _ => {
-                let what = format!("cannot delete offsets of group `{group}` in `{topic}`");
-                Err(ClientError::refused(what, code, None))
-            }
-        };
+        let (code, rows) =
+            self.query(ApiKey::OffsetDelete, version, &request, read_offset_delete)?;
+        let what = format!("cannot delete offsets of group `{group}` in `{topic}`");
+        let check = |code| ClientError::check(what.as_str(), code, None);
         check(code)?;
         Ok(rows
             .into_iter()
@@ -134,7 +128,7 @@ impl Client {
 }
 
 /// OffsetDelete 0: the group's error code, and each partition's.
-fn read_offset_delete(body: &[u8]) -> Result<(i16, Vec<(i32, i16)>), WireError> {
+fn read_offset_delete(body: &[u8], _version: i16) -> Result<(i16, Vec<(i32, i16)>), WireError> {
     let mut reader = Reader::of_response(body);
     let code = reader.read_i16()?;
     reader.read_i32()?; // throttle time

@@ -37,14 +37,10 @@ impl Client {
         let request = DescribeLogDirsRequest::default()
             .with_topics(None)
             .with_unknown_tagged_field(TAG, Bytes::new());
-        let body = self.call(api, version, &request)?;
-        match read_dirs(&body, version).map_err(|source| self.unreadable(api, source))? {
-            (0, dirs) => Ok(dirs),
-            (code, _) => {
-                let what = format!("no data directories from {}", self.address());
-                Err(ClientError::refused(what, code, None))
-            }
-        }
+        let (code, dirs) = self.query(api, version, &request, read_dirs)?;
+        let what = format!("no data directories from {}", self.address());
+        ClientError::check(what, code, None)?;
+        Ok(dirs)
     }
 
     /// Requests disk moves of replicas to the directory `path`. Returns the error codes of the rejected moves.
@@ -64,8 +60,7 @@ impl Client {
             .with_path(text(path))
             .with_topics(topics.collect());
         let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
-        let body = self.call(api, version, &request)?;
-        read_refusals(&body).map_err(|source| self.unreadable(api, source))
+        self.query(api, version, &request, |body, _| read_refusals(body))
     }
 }
 

@@ -68,7 +68,7 @@ impl Cluster {
     pub fn groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
         self.with_retries(|cluster| {
             let mut groups = Vec::new();
-            for broker in cluster.metadata(Some(&[]))?.brokers {
+            for broker in cluster.live_brokers()? {
                 groups.extend(cluster.broker(&broker.address)?.list_groups()?);
             }
             groups.sort_compact_by(|a, b| a.name.cmp(&b.name));
@@ -173,15 +173,13 @@ impl Client {
     pub fn delete_group(&mut self, group: &str) -> Result<(), ClientError> {
         let version = self.version(ApiKey::DeleteGroups, 0, 1)?;
         let request = DeleteGroupsRequest::default().with_groups_names(vec![id(group)]);
-        let body = self.call(ApiKey::DeleteGroups, version, &request)?;
-        let code =
-            read_deleted(&body).map_err(|source| self.unreadable(ApiKey::DeleteGroups, source))?;
+        let code = self.query(ApiKey::DeleteGroups, version, &request, read_deleted)?;
         let what = format!("cannot delete group `{group}`");
         ClientError::check(what, code, None)
     }
 }
 
-fn id(group: &str) -> GroupId {
+pub(crate) fn id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
@@ -276,7 +274,7 @@ fn read_committed(body: &[u8], version: i16) -> Result<i16, WireError> {
 }
 
 /// DeleteGroups 0 and 1, of one group.
-fn read_deleted(body: &[u8]) -> Result<i16, WireError> {
+fn read_deleted(body: &[u8], _version: i16) -> Result<i16, WireError> {
     let mut reader = skip_throttle_time(body, true)?;
     if reader.read_count(false, 4)? == 0 {
         return Ok(0);

@@ -110,7 +110,7 @@ fn open_writers(
     topic: &TopicInfo,
     warn: &mut dyn FnMut(String),
 ) -> Result<Vec<OpenTransaction>, ClientError> {
-    let partitions: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let partitions = topic.indexes();
     if let Ok(writers) = cluster.open_writers(topic, &partitions) {
         return Ok(writers);
     }

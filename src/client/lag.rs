@@ -195,7 +195,7 @@ fn topic_ranges(cluster: &mut Cluster, name: &str) -> Result<TopicRanges, Client
     let Some(topic) = cluster.find_topic(name)? else {
         return Ok(TopicRanges::default());
     };
-    let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let indexes = topic.indexes();
     let mut found = ranges(cluster, &topic, &indexes, false)?;
     let range = |index| (index, found.remove(&index).and_then(Result::ok));
     Ok(indexes.into_iter().map(range).collect())

@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ApiKey, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
+    ApiKey, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -22,7 +22,7 @@ use super::cluster::Cluster;
 use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
-use super::groups::{GroupOffsets, read_assignment};
+use super::groups::{GroupOffsets, id, read_assignment};
 use super::responses::{skip_throttle_time, text};
 use super::retry::Retry;
 use ringmain_base::compact::{CollectCompact, SortCompact};
@@ -278,10 +278,6 @@ impl Client {
             }
         }
     }
-}
-
-fn id(group: &str) -> GroupId {
-    GroupId(text(group))
 }
 
 /// Encodes version 0 of a consumer's subscription: the topics, without user data.

@@ -62,6 +62,19 @@ pub struct PartitionInfo {
     pub offline: Vec<i32>,
 }
 
+impl TopicInfo {
+    pub fn indexes(&self) -> Vec<i32> {
+        self.partitions.iter().map(|it| it.index).collect()
+    }
+}
+
+impl PartitionInfo {
+    /// The leader's id, if it is one of the live brokers.
+    pub fn live_leader(&self) -> Option<i32> {
+        self.leader.is_some().then_some(self.leader_id)
+    }
+}
+
 impl ClusterInfo {
     pub fn broker(&self, id: i32) -> Option<&BrokerInfo> {
         self.brokers.iter().find(|broker| broker.id == id)

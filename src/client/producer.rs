@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::{ApiKey, InitProducerIdRequest};
 
 use super::cluster::Cluster;
+use super::configs::Resource;
 use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::TopicInfo;
@@ -395,12 +396,8 @@ impl State {
 fn message_bytes_max(client: &mut Client, topic: &str) -> usize {
     const NAME: &str = "max.message.bytes";
     const DEFAULT: usize = 1_048_588;
-    let configs = client.topic_configs(topic, Some(&[NAME]));
-    configs
-        .ok()
-        .and_then(|configs| configs.into_iter().find(|config| config.name == NAME))
-        .and_then(|config| config.value?.parse().ok())
-        .unwrap_or(DEFAULT)
+    let value = client.config_value(Resource::Topic(topic), NAME).ok();
+    value.and_then(|it| it?.parse().ok()).unwrap_or(DEFAULT)
 }
 
 fn new_producer_id(client: &mut Client) -> Result<(ProducerId, ProducerEpoch), ClientError> {

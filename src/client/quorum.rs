@@ -26,8 +26,8 @@ impl Client {
             .with_topic_name(TopicName(METADATA_TOPIC.into()))
             .with_partitions(vec![PartitionData::default()]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        let body = self.call(api, self.version(api, 2, 2)?, &request)?;
-        read_quorum(&body).map_err(|source| self.unreadable(api, source))?
+        let version = self.version(api, 2, 2)?;
+        self.query(api, version, &request, |body, _| read_quorum(body))?
     }
 
     /// Sends no directory id and no address, which Ringmain knows and Kafka requires.

@@ -328,7 +328,7 @@ impl<'a> Scan<'a> {
                 return false;
             }
         };
-        let is_hidden = aborted.covers_header(&header) || header.attributes.is_control();
+        let is_hidden = aborted.covers(&header) || header.attributes.is_control();
         let next = header.next_offset().0;
         if next <= offset {
             return false;

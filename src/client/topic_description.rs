@@ -25,7 +25,7 @@ impl DescribedPartition {
     fn new(partition: &PartitionInfo, range: Option<(i64, i64)>, size_bytes: Option<u64>) -> Self {
         Self {
             partition: partition.index,
-            leader: partition.leader.is_some().then_some(partition.leader_id),
+            leader: partition.live_leader(),
             replicas: partition.replicas.clone(),
             in_sync: partition.in_sync.clone(),
             offline: partition.offline.clone(),
@@ -40,7 +40,7 @@ pub fn describe_partitions(
     cluster: &mut Cluster,
     topic: &TopicInfo,
 ) -> Result<Vec<DescribedPartition>, ClientError> {
-    let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let indexes = topic.indexes();
     let ranges = ranges(cluster, topic, &indexes, false)?;
     let sizes = cluster.leader_sizes(topic, &indexes)?;
     let described = topic.partitions.iter().map(|it| {

@@ -118,14 +118,9 @@ impl Client {
         what: &str,
         read: impl Fn(&[u8]) -> Result<Vec<TopicResult>, WireError>,
     ) -> Result<(), ClientError> {
-        let body = self.call(api, version, request)?;
-        let results = read(&body).map_err(|source| self.unreadable(api, source))?;
-        match results.first() {
-            Some((code, message)) if *code != 0 => {
-                Err(ClientError::refused(what, *code, message.as_deref()))
-            }
-            _ => Ok(()),
-        }
+        let results = self.query(api, version, request, |body, _| read(body))?;
+        let (code, message) = results.into_iter().next().unwrap_or_default();
+        ClientError::check(what, code, message.as_deref())
     }
 
     /// Returns each partition's offset for a timestamp in milliseconds, [`EARLIEST`] or [`LATEST`]; -1 if all records

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, TransactionalId, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use serde::Serialize;
 
 use super::cluster::{Cluster, by_leader, require_leaders};
 use super::error::ClientError;
@@ -21,12 +22,13 @@ use ringmain_protocol::wire::{Reader, WireError};
 
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// `ringmain txn list --json` prints this as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TransactionListing {
     pub id: String,
-    pub producer_id: i64,
     /// `Ongoing`, `CompleteCommit` and so on.
     pub state: String,
+    pub producer_id: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,18 +70,17 @@ impl Cluster {
         longer_than_ms: i64,
     ) -> Result<Vec<TransactionListing>, ClientError> {
         let states: Vec<StrBytes> = states.iter().map(|state| text(state)).collect();
-        let brokers = self.metadata(Some(&[]))?.brokers;
+        let api = ApiKey::ListTransactions;
         let mut transactions = Vec::new();
-        for broker in brokers {
+        for broker in self.live_brokers()? {
             let client = self.broker(&broker.address)?;
             let version_min = i16::from(longer_than_ms >= 0);
-            let version = client.version(ApiKey::ListTransactions, version_min, 1)?;
+            let version = client.version(api, version_min, 1)?;
             let request = ListTransactionsRequest::default()
                 .with_state_filters(states.clone())
                 .with_duration_filter(if version >= 1 { longer_than_ms } else { -1 });
-            let body = client.call(ApiKey::ListTransactions, version, &request)?;
-            let (code, unknown, listed) = read_transactions(&body)
-                .map_err(|source| client.unreadable(ApiKey::ListTransactions, source))?;
+            let (code, unknown, listed) =
+                client.query(api, version, &request, read_transactions)?;
             let what = format!("{} does not list its transactions", client.address());
             ClientError::check(what, code, None)?;
             if let Some(state) = unknown.first() {
@@ -123,18 +124,9 @@ impl Cluster {
             let request = InitProducerIdRequest::default()
                 .with_transactional_id(Some(TransactionalId(text(id))))
                 .with_transaction_timeout_ms(TIMEOUT_MS);
-            let body = coordinator.call(ApiKey::InitProducerId, version, &request)?;
-            let mut reader = Reader::of_response(&body);
-            let code = reader.read_i32().and_then(|_throttled| reader.read_i16());
-            let code =
-                code.map_err(|source| coordinator.unreadable(ApiKey::InitProducerId, source))?;
-            match code {
-                0 => Ok(()),
-                _ => {
-                    let what = format!("cannot end the transaction of `{id}`");
-                    Err(ClientError::refused(what, code, None))
-                }
-            }
+            let api = ApiKey::InitProducerId;
+            let code = coordinator.call_and_read(api, version, &request, |it| it.read_i16())?;
+            ClientError::check(format!("cannot end the transaction of `{id}`"), code, None)
         })
     }
 
@@ -199,9 +191,7 @@ impl Cluster {
             .with_coordinator_epoch(writer.coordinator_epoch.max(0))
             .with_topics(vec![marked]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let body = client.call(ApiKey::WriteTxnMarkers, version, &request)?;
-        let code = read_marked(&body)
-            .map_err(|source| client.unreadable(ApiKey::WriteTxnMarkers, source))?;
+        let code = client.query(ApiKey::WriteTxnMarkers, version, &request, read_marked)?;
         let what = format!("cannot abort the transaction in {}-{partition}", topic.name);
         ClientError::check(what, code, None)
     }
@@ -210,6 +200,7 @@ impl Cluster {
 /// ListTransactions 0 and 1: error code, unknown state filters, transactions.
 fn read_transactions(
     body: &[u8],
+    _version: i16,
 ) -> Result<(i16, Vec<String>, Vec<TransactionListing>), WireError> {
     let mut reader = skip_throttle_time(body, true)?;
     let code = reader.read_i16()?;
@@ -303,7 +294,7 @@ pub(super) fn read_producers(body: &[u8]) -> Result<Vec<PartitionWriters>, WireE
 }
 
 /// WriteTxnMarkers 1: the first error.
-fn read_marked(body: &[u8]) -> Result<i16, WireError> {
+fn read_marked(body: &[u8], _version: i16) -> Result<i16, WireError> {
     let mut reader = Reader::of_response(body);
     let mut first = 0;
     for _ in 0..reader.read_count(true, 10)? {

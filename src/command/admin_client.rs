@@ -190,6 +190,15 @@ impl AdminClient {
         })
     }
 
+    pub fn get_json<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<T, String> {
+        serde_json::from_slice(&self.get(path, timeout)?)
+            .map_err(|error| format!("the response of {} is unreadable: {error}", self.address))
+    }
+
     fn failure(&self, error: &ureq::Error) -> AdminError {
         let fault = match error {
             ureq::Error::StatusCode(404) => AdminFault::NoRoute,

@@ -184,7 +184,7 @@ pub fn select_partitions(
     topic: &TopicInfo,
     list: Option<&PartitionList>,
 ) -> Result<Vec<i32>, Failure> {
-    let all: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
+    let all = topic.indexes();
     let Some(PartitionList(wanted)) = list else {
         return Ok(all);
     };

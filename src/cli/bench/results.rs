@@ -245,3 +245,14 @@ pub struct Verdict {
     /// How to raise the throughput, in whole sentences.
     pub(crate) next_step: String,
 }
+
+impl Verdict {
+    pub(crate) fn new(bound: Bound, label: &str, text: String, next_step: &str) -> Self {
+        Self {
+            bound,
+            label: label.to_owned(),
+            text,
+            next_step: next_step.to_owned(),
+        }
+    }
+}

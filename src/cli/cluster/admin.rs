@@ -129,9 +129,7 @@ impl StatusPages for AdminClient {
     fn cores(&self, topic: Option<&str>, timeout: Duration) -> Result<CoresPage, String> {
         // A topic's name needs no escaping.
         let query = topic.map_or_else(String::new, |it| format!("?topic={it}"));
-        let body = self.get(&format!("/v1/cores{query}"), timeout)?;
-        serde_json::from_slice(&body)
-            .map_err(|error| format!("the response of {} is unreadable: {error}", self.address))
+        self.get_json(&format!("/v1/cores{query}"), timeout)
     }
 }
 

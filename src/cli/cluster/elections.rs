@@ -104,14 +104,10 @@ pub fn run(args: &ElectArgs) -> Result<(), Failure> {
     }
 }
 
-fn leader(partition: &PartitionInfo) -> Option<i32> {
-    partition.leader.as_ref().map(|_| partition.leader_id)
-}
-
 fn needs(partition: &PartitionInfo, election: Election) -> bool {
     match election {
-        Election::Preferred => leader(partition) != partition.replicas.first().copied(),
-        Election::Unclean => leader(partition).is_none(),
+        Election::Preferred => partition.live_leader() != partition.replicas.first().copied(),
+        Election::Unclean => partition.live_leader().is_none(),
     }
 }
 
@@ -128,8 +124,8 @@ fn candidates(topics: &[TopicInfo], election: Election) -> Rows {
             topic: name.0.clone(),
             partition: it.index,
             replicas: it.replicas.clone(),
-            old_leader: leader(it),
-            leader: leader(it),
+            old_leader: it.live_leader(),
+            leader: it.live_leader(),
             is_elected: false,
             error: None,
         };
@@ -166,7 +162,7 @@ fn elect(cluster: &mut Cluster, rows: &mut Rows, election: Election) -> Result<(
         .topics;
     for (name, partition) in partitions(&topics) {
         if let Some(row) = rows.get_mut(&name) {
-            row.leader = leader(partition);
+            row.leader = partition.live_leader();
         }
     }
     Ok(())

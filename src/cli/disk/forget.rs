@@ -74,10 +74,7 @@ struct Report<'a> {
 }
 
 pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
-    let admin = match &args.admin {
-        Some(address) => AdminClient::new(address, &args.connect)?,
-        None => find_admin(&args.connect)?,
-    };
+    let admin = find_admin(args.admin.as_deref(), &args.connect)?;
     let send_request = |dry_run, timeout| {
         let request = ForgetRequest {
             disk: args.disk.clone(),

@@ -10,7 +10,7 @@ use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_client::Cluster;
 use ringmain_client::groups::GroupOffsets;
-use ringmain_command::output::{print_json, print_lines};
+use ringmain_command::output::print_result;
 use ringmain_command::{Column, Failure, Listing};
 use ringmain_http::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
 
@@ -73,10 +73,7 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
     if !args.dry_run {
         commit_offsets(&mut cluster, &mut report);
     }
-    match node.json {
-        true => print_json(&report)?,
-        false => print_lines(&text(&report, args.dry_run))?,
-    }
+    print_result(node.json, &report, || text(&report, args.dry_run))?;
     match report.problems.len() {
         0 => Ok(()),
         count => Err(Failure::run(format!(

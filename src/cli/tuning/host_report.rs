@@ -1,6 +1,6 @@
 //! The hardware and the findings of `tune check` as one object, for `/v1/host` and `debug bundle`.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use serde_json::{Value, json};
 
@@ -9,6 +9,7 @@ use super::machine::Machine;
 use super::sizing::Host;
 use super::{Report, points};
 use crate::bench::host::this_host;
+use ringmain_base::sync::lock;
 use ringmain_config::BrokerConfig;
 use ringmain_io::probe::ProbeError;
 
@@ -45,7 +46,7 @@ pub(crate) fn offer(
         io_uring: obstacle.map_or(Ok(()), Err),
     });
     ringmain_http::admin::set_host_report(move || {
-        let mut plan = plan.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut plan = lock(&plan);
         let paths = plan.config.log_dirs();
         plan.directories = paths.into_iter().map(Directory::inspect).collect();
         of(&plan)

@@ -35,7 +35,7 @@ fn records_of_aborted_transactions_are_left_out_up_to_their_marker() {
     let mut aborted = AbortedTransactions::new(&[(7, 1), (8, 5)]);
     for (offset, producer, attributes, is_aborted) in log {
         let batch = batch(offset, producer, attributes);
-        assert_eq!(aborted.covers(&batch), is_aborted, "offset {offset}");
+        assert_eq!(aborted.covers(&batch.header), is_aborted, "offset {offset}");
     }
 }
 

@@ -88,12 +88,8 @@ impl Client {
         if self.version(API, 1, 1).is_err() || group.is_empty() {
             return Ok(None);
         }
-        let body = self.call(
-            API,
-            1,
-            &ShareGroupDescribeRequest::default().with_group_ids(vec![id(group)]),
-        )?;
-        let results = read_share_groups(&body).map_err(|source| self.unreadable(API, source))?;
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![id(group)]);
+        let results = self.query(API, 1, &request, |body, _| read_share_groups(body))?;
         match results.into_iter().next() {
             Some(result) if result.code == 0 => Ok(Some(result.group)),
             Some(result) if ![GROUP_ID_NOT_FOUND, UNSUPPORTED_VERSION].contains(&result.code) => {

@@ -65,13 +65,7 @@ pub(super) struct Sender {
 struct Request {
     leader: String,
     batches: Vec<Batch>,
-    sent: Sent,
-}
-
-#[derive(Debug)]
-struct Sent {
-    in_flight_request: InFlightRequest,
-    version: i16,
+    sent: InFlightRequest,
 }
 
 /// The sender's next action.
@@ -282,7 +276,7 @@ impl Sender {
         &mut self,
         leader: &str,
         batches: &[Batch],
-    ) -> Result<Option<Sent>, ClientError> {
+    ) -> Result<Option<InFlightRequest>, ClientError> {
         let acks = self.options.acks;
         let partitions = batches.iter().map(|batch| {
             PartitionProduceData::default()
@@ -307,19 +301,16 @@ impl Sender {
         let client = self.connection(leader)?;
         let version = client.version(ApiKey::Produce, oldest, PRODUCE_VERSIONS.1)?;
         let in_flight_request = client.send_request(ApiKey::Produce, version, &request)?;
-        Ok((acks != 0).then_some(Sent {
-            in_flight_request,
-            version,
-        }))
+        Ok((acks != 0).then_some(in_flight_request))
     }
 
     fn responses(
         &mut self,
         leader: &str,
-        sent: &Sent,
+        sent: &InFlightRequest,
     ) -> Result<Vec<ProducedPartition>, ClientError> {
         let client = self.connection(leader)?;
-        let body = client.response(&sent.in_flight_request)?;
+        let body = client.response(sent)?;
         parse_produce_response(&body, sent.version)
             .map(|(partitions, _)| partitions)
             .map_err(|source| client.unreadable(ApiKey::Produce, source))

@@ -43,8 +43,7 @@ impl Field {
 
     fn with_text(whole: &[u8], mut decoded: Option<Result<Decoded, String>>) -> Self {
         if let Some(Ok(Decoded { text, .. })) = &mut decoded {
-            let end = (0..=text.len().min(FIELD_BYTES_MAX)).rfind(|it| text.is_char_boundary(*it));
-            text.truncate(end.unwrap_or(0));
+            text.truncate(text.floor_char_boundary(FIELD_BYTES_MAX));
             text.shrink_to_fit();
         }
         Self {

@@ -11,6 +11,7 @@ use super::progress::Progress;
 use super::survey::Survey;
 use super::words::nodes;
 use crate::bench::results::{Disk, Link};
+use ringmain_base::text::percent;
 use ringmain_client::error::io_reason;
 use ringmain_command::Failure;
 use ringmain_loadgen::disk::{self, FILE_BYTES_DEFAULT};
@@ -118,7 +119,7 @@ pub(super) fn measure(
     for volume in volumes {
         let dir = &volume.dirs[0];
         let bar = progress.begin(&format!("measuring the disk of {}", dir.display()));
-        let on_progress = |share: f64| bar.set_message(format!("{:.0} %", share * 100.0));
+        let on_progress = |share: f64| bar.set_message(percent(share));
         let file_bytes = args.bytes.unwrap_or(FILE_BYTES_DEFAULT);
         let (limit, report) =
             match disk::find_limit(dir, file_bytes, time.mul_f64(1.5), &on_progress) {

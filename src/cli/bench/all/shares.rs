@@ -57,15 +57,6 @@ pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage, best: &Usage) -
     found
 }
 
-pub(super) fn verdict(bound: Bound, label: &str, text: String, next_step: &str) -> Verdict {
-    Verdict {
-        bound,
-        label: label.to_owned(),
-        text,
-        next_step: next_step.to_owned(),
-    }
-}
-
 /// Returns the advice for a disk that is saturated in anything but operations per second.
 pub(super) fn disk_next_step(kind: Kind) -> &'static str {
     match kind {
@@ -137,7 +128,7 @@ impl Users {
                 part(self.others())
             );
             let next_step = "Run again when the host is quiet; `top` shows what else runs. If that is the broker, give --broker-pid.";
-            return Some(verdict(
+            return Some(Verdict::new(
                 Bound::OtherPrograms,
                 "other programs",
                 text,
@@ -157,7 +148,7 @@ impl Users {
 fn shared(text: String) -> Verdict {
     let next_step = "Run the generator on another host, or leave it some cores with `ringmain serve --cores LIST` \
                      (`taskset` for other brokers).";
-    verdict(
+    Verdict::new(
         Bound::SharedCores,
         "CPU shared with the generator",
         text,
@@ -194,7 +185,7 @@ impl Step<'_> {
                 text += &self.why_written_more(disk, share.used);
             }
             Some(Finding {
-                verdict: verdict(Bound::Disk, &format!("disk {what}"), text, next_step),
+                verdict: Verdict::new(Bound::Disk, &format!("disk {what}"), text, next_step),
                 is_fixed: true,
                 share,
             })
@@ -343,7 +334,7 @@ impl Step<'_> {
             }
         }
         Some(Finding {
-            verdict: verdict(Bound::Link, "network link", text, &next_step),
+            verdict: Verdict::new(Bound::Link, "network link", text, &next_step),
             is_fixed: true,
             share,
         })
@@ -447,7 +438,7 @@ impl Step<'_> {
             if self.setup.nodes.iter().any(overlaps) {
                 text += " Other nodes run on the same cores.";
             }
-            verdict(
+            Verdict::new(
                 Bound::Core,
                 &label,
                 text,
@@ -493,7 +484,7 @@ impl Step<'_> {
                 let text = format!(
                     "The control group of {name} allows {limit:.2} CPUs, and {part} of that was used."
                 );
-                verdict(
+                Verdict::new(
                     Bound::Core,
                     &label,
                     text,
@@ -521,7 +512,7 @@ impl Step<'_> {
         let contention = (all >= thread).then(|| users.contention(on, users.brokers));
         let verdict = contention.flatten().unwrap_or_else(|| {
             let text = format!("The load on {label} was {}.", percent(share.share));
-            verdict(Bound::Generator, "generator", text, GENERATOR_NEXT_STEP)
+            Verdict::new(Bound::Generator, "generator", text, GENERATOR_NEXT_STEP)
         });
         Some(Finding {
             share,
@@ -542,7 +533,7 @@ impl Step<'_> {
         (users.brokers == 0.0).then(|| Finding {
             share,
             is_fixed: true,
-            verdict: verdict(Bound::Generator, "generator", text, GENERATOR_NEXT_STEP),
+            verdict: Verdict::new(Bound::Generator, "generator", text, GENERATOR_NEXT_STEP),
         })
     }
 }

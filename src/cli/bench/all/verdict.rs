@@ -14,7 +14,7 @@
 
 use super::evidence::{Kind, Reported, Setup, Usage};
 use super::shares::{
-    BYTES_NEXT_STEP, Finding, IOPS_NEXT_STEP, LINK_NEXT_STEP, disk_next_step, findings, verdict,
+    BYTES_NEXT_STEP, Finding, IOPS_NEXT_STEP, LINK_NEXT_STEP, disk_next_step, findings,
 };
 use super::words::{figure, nodes};
 use crate::bench::results::{Bound, Share, Verdict};
@@ -194,7 +194,7 @@ impl Case<'_> {
         (self.best.is_throttled || self.heaviest.is_throttled).then(|| {
             let text = "The broker throttled the generator under a client quota, so the hardware was not tested.";
             let next_step = "Run as a user without a quota; `ringmain quota list` shows them.";
-            verdict(Bound::Quota, "client quota", text.to_owned(), next_step)
+            Verdict::new(Bound::Quota, "client quota", text.to_owned(), next_step)
         })
     }
 
@@ -212,7 +212,7 @@ impl Case<'_> {
             "Node {id} reports that its volume is at or near its limit of {} {unit}.",
             figure(limit)
         );
-        Some(verdict(Bound::Disk, label, text, next_step))
+        Some(Verdict::new(Bound::Disk, label, text, next_step))
     }
 
     /// The nodes whose CPU use is unknown.
@@ -240,7 +240,7 @@ impl Case<'_> {
                         "No core was full, and the same connections read {} MB/s from memory.",
                         figure(tail)
                     );
-                    verdict(Bound::Disk, "disk reads", text, disk_next_step(self.kind))
+                    Verdict::new(Bound::Disk, "disk reads", text, disk_next_step(self.kind))
                 })
             }
             _ => self.by_produce_stages(),
@@ -271,7 +271,7 @@ impl Case<'_> {
                 "{} waiting for the disk of node {id} to write and fsync it.",
                 waited(flush)
             );
-            return Some(verdict(
+            return Some(Verdict::new(
                 Bound::Disk,
                 "disk (fsync time)",
                 text,
@@ -301,7 +301,7 @@ impl Case<'_> {
             ),
         };
         (!self.setup.is_all_loopback())
-            .then(|| verdict(Bound::Link, "network link", text, &next_step))
+            .then(|| Verdict::new(Bound::Link, "network link", text, &next_step))
     }
 
     fn by_busy_disk(&self) -> Option<Verdict> {
@@ -315,7 +315,7 @@ impl Case<'_> {
             disk.device.as_ref().unwrap_or(&disk.path),
             percent(busy.min(1.0))
         );
-        Some(verdict(
+        Some(Verdict::new(
             Bound::Disk,
             "disk (always busy)",
             text,
@@ -353,7 +353,7 @@ impl Case<'_> {
                 "Run again with more --partitions, and compare the broker's request times by stage in its metrics.",
             )
         };
-        verdict(Bound::Unknown, "unknown", text, next_step)
+        Verdict::new(Bound::Unknown, "unknown", text, next_step)
     }
 
     /// Returns a warning if catch-up reads came from a cache rather than from the disk.

@@ -17,12 +17,7 @@ const STEAL_SHARE: f64 = 0.1;
 const IDLE_SHARE: f64 = 0.6;
 
 pub(crate) fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -> Verdict {
-    let found = |bound, label: &str, text: String, next_step: &str| Verdict {
-        bound,
-        label: label.to_owned(),
-        text,
-        next_step: next_step.to_owned(),
-    };
+    let found = Verdict::new;
     let (cores, is_shared) = (placement.broker.len() as f64, placement.is_shared());
     let busy = mean(&sample.broker_core_busy_shares);
     let busy_text = format!("The broker's cores were {} busy", percent(busy));
