@@ -1,7 +1,9 @@
 //! The broker's readiness.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use ringmain_base::sync::lock;
 
 /// The reasons why the broker is not ready, by component. The broker is ready if there are none.
 #[derive(Debug, Default)]
@@ -17,22 +19,17 @@ impl Health {
 
     /// Marks `part` as not ready, replacing its earlier reason.
     pub fn set(&self, part: &str, reason: &str) {
-        self.with(|reasons| reasons.insert(part.to_owned(), reason.to_owned()));
+        lock(&self.0).insert(part.to_owned(), reason.to_owned());
     }
 
     /// Marks `part` as ready.
     pub fn clear(&self, part: &str) {
-        self.with(|reasons| reasons.remove(part));
+        lock(&self.0).remove(part);
     }
 
     /// Returns the components that are not ready, with their reasons.
     pub fn reasons(&self) -> BTreeMap<String, String> {
-        self.with(|reasons| reasons.clone())
-    }
-
-    fn with<R>(&self, action: impl FnOnce(&mut BTreeMap<String, String>) -> R) -> R {
-        // Poisoning can be ignored: entries are inserted and removed whole, so a panic leaves the map consistent.
-        action(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        lock(&self.0).clone()
     }
 }
 

@@ -31,7 +31,7 @@ static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// Logs events to stderr, at level info and above unless `RINGMAIN_LOG` overrides that. Later calls do nothing, so the
 /// tests of one process share the first subscriber.
-pub fn init_with(format: LogFormat) {
+pub fn init(format: LogFormat) {
     let asked = std::env::var(LEVEL_VARIABLE).ok();
     let (filter, complaint) = filter(asked.as_deref());
     let directives = filter.to_string();

@@ -15,6 +15,13 @@ use super::snapshot::GroupLag;
 /// The `Content-Type` of [`MetricsRegistry::render`]'s text.
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
+pub fn append_text(text: &mut String, registry: &Registry) {
+    // Writing to a string does not fail, and neither does a collector of ours.
+    if let Err(error) = prometheus_text::encode(text, registry) {
+        ringmain_base::log::error!(%error, "metrics cannot be written");
+    }
+}
+
 /// Everything that `/metrics` shows. The values are read at each scrape.
 #[derive(Debug)]
 pub struct MetricsRegistry {
@@ -73,10 +80,7 @@ impl MetricsRegistry {
             audience,
         );
         let mut text = String::new();
-        // Writing to a string does not fail, and neither does a collector of ours.
-        if let Err(error) = prometheus_text::encode(&mut text, &registry) {
-            ringmain_base::log::error!(%error, "metrics cannot be written");
-        }
+        append_text(&mut text, &registry);
         self.node
             .clients()
             .append_to(&mut text, Instant::now(), audience);

@@ -21,7 +21,7 @@ use ringmain_base::time::nanoseconds;
 ///
 /// Each counter is a separate relaxed atomic, so a scrape may see related counters slightly out of step. The struct has
 /// its own cache lines, to avoid false sharing between cores.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct ShardMetrics {
     /// The shard's index.
@@ -109,69 +109,7 @@ impl ShardMetrics {
             shard,
             core,
             node,
-            snapshots: Snapshots::default(),
-            apis: ByApi::default(),
-            requests: PerApi::default(),
-            request_errors: PerApi::default(),
-            received_bytes: Count::default(),
-            sent_bytes: Count::default(),
-            connections_opened: Count::default(),
-            connections_closed: Count::default(),
-            connections_rejected: Count::default(),
-            connections_arrived: Count::default(),
-            connections_departed: Count::default(),
-            connection_moves: Count::default(),
-            successful_authentications: Count::default(),
-            failed_authentications: Count::default(),
-            throttled_requests: Count::default(),
-            schema_refusals: Count::default(),
-            share_delivered: Count::default(),
-            share_redelivered: Count::default(),
-            share_accepted: Count::default(),
-            share_released: Count::default(),
-            share_rejected: Count::default(),
-            share_expired: Count::default(),
-            share_exhausted: Count::default(),
-            share_letters_written: Count::default(),
-            share_letters_dropped: Count::default(),
-            share_letter_retries: Count::default(),
-            appended_batches: Count::default(),
-            appended_records: Count::default(),
-            appended_bytes: Count::default(),
-            fetched_memory_bytes: Count::default(),
-            fetched_spliced_bytes: Count::default(),
-            fetched_direct_bytes: Count::default(),
-            fetched_read_ahead_bytes: Count::default(),
-            commits: Count::default(),
-            replica_repairs: Count::default(),
-            damaged_replicas: Count::default(),
-            disk_full: Count::default(),
-            moves: Count::default(),
-            move_pause_us: Count::default(),
-            heartbeats: Count::default(),
-            heartbeat_late_ns: Count::default(),
-            heartbeat_late_ns_max: Count::default(),
-            executor: ExecutorMetrics::default(),
-            stalls: Count::default(),
-            mailbox_depth: Count::default(),
-            mailbox_depth_sum: Count::default(),
-            parked_fetches: Count::default(),
-            is_packed: Count::default(),
-            cross_core_messages: Count::default(),
-            wakeups: Count::default(),
-            tasks: Count::default(),
-            fetch_partition_reads: Count::default(),
-            fetch_located_bytes: Count::default(),
-            unsent_response_bytes: Count::default(),
-            producer_state_bytes: Count::default(),
-            producers_refused: Count::default(),
-            producers_evicted: Count::default(),
-            coordinator_bytes: Count::default(),
-            open_transactions: Count::default(),
-            oldest_transaction_start: Count::default(),
-            commit_log: CommitLogMetrics::default(),
-            offline_partitions: Mutex::default(),
-            last_stall: Mutex::default(),
+            ..Self::default()
         }
     }
 
@@ -427,15 +365,11 @@ impl ShardMetrics {
     }
 
     /// Records how late the executor's heartbeat ran, which is the worst-case wait of a ready task.
-    pub(crate) fn heartbeat_late_ns(&self, late: u64) {
+    pub fn heartbeat(&self, late: Duration) {
+        let late = nanoseconds(late);
         self.heartbeats.add(1);
         self.heartbeat_late_ns.add(late);
         self.heartbeat_late_ns_max.raise(late);
-    }
-
-    /// [`Self::heartbeat_late_ns`] for a duration.
-    pub fn heartbeat(&self, late: Duration) {
-        self.heartbeat_late_ns(nanoseconds(late));
     }
 
     /// Marks a partition (`topic-0`) as offline. `reason` includes the remedy.
@@ -637,7 +571,7 @@ mod tests {
     fn the_maximum_heartbeat_delay_is_recorded() {
         let metrics = ShardMetrics::new(0, 0);
         metrics.heartbeat(Duration::from_nanos(700));
-        metrics.heartbeat_late_ns(50);
+        metrics.heartbeat(Duration::from_nanos(50));
         assert_eq!(metrics.heartbeats.get(), 2);
         assert_eq!(metrics.heartbeat_late_ns.get(), 750);
         assert_eq!(metrics.heartbeat_late_ns_max.get(), 700);

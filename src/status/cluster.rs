@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::{MetricType, gauge::ConstGauge};
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use ringmain_cluster::controller::internal_topics::Shortfall;
 use ringmain_cluster::image::NO_LEADER;
 use ringmain_config::Endpoint;
 use ringmain_engine::shard::ReplicaLag;
+use ringmain_observability::registry::append_text;
 
 /// Partitions are named as `topic-0`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -276,9 +277,7 @@ impl ClusterStatus {
     pub fn append_metrics(self, text: &mut String) {
         let mut registry = Registry::with_prefix("ringmain");
         registry.register_collector(Box::new(self));
-        if let Err(error) = prometheus_text::encode(text, &registry) {
-            ringmain_base::log::error!(%error, "metrics cannot be written");
-        }
+        append_text(text, &registry);
     }
 }
 

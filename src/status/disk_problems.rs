@@ -4,12 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::{MetricType, gauge::ConstGauge};
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 
 use super::state::AdminState;
+use ringmain_observability::registry::append_text;
 use ringmain_placement::log_dirs::{LogDir, LogDirs};
 
 pub const FAILED_ACTION: &str = "If the disk can be mounted or repaired, do so and restart the node. \
@@ -99,9 +100,7 @@ pub fn append_metrics(state: &AdminState, text: &mut String) {
     };
     let mut registry = Registry::with_prefix("ringmain");
     registry.register_collector(Box::new(DiskGauges(dirs)));
-    if let Err(error) = prometheus_text::encode(text, &registry) {
-        ringmain_base::log::error!(%error, "metrics cannot be written");
-    }
+    append_text(text, &registry);
 }
 
 impl Collector for DiskGauges {

@@ -1,10 +1,10 @@
 //! The schema registry's part of `/metrics`.
 
-use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::state::AdminState;
+use ringmain_observability::registry::append_text;
 
 pub fn append_metrics(state: &AdminState, text: &mut String) {
     let Some(status) = state.schema_registry() else {
@@ -45,7 +45,5 @@ pub fn append_metrics(state: &AdminState, text: &mut String) {
     ] {
         registry.register(name, help, ConstGauge::new(value));
     }
-    if let Err(error) = prometheus_text::encode(text, &registry) {
-        ringmain_base::log::error!(%error, "metrics cannot be written");
-    }
+    append_text(text, &registry);
 }

@@ -20,7 +20,6 @@ use ringmain_cluster::controller::stop_permit::StopPermit;
 use ringmain_cluster::quorum::{QuorumDescription, QuorumRequest};
 use ringmain_cluster::{ControlHandle, MetadataImage};
 use ringmain_config::BrokerConfig;
-use ringmain_config::memory::HttpBudgets;
 use ringmain_engine::shard::messages::PartitionKey;
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_engine::shard::{ReplicaLag, broker_config};
@@ -42,7 +41,6 @@ pub struct AdminState(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    node_id: NodeId,
     metrics: Arc<MetricsRegistry>,
     health: Health,
     image: Mutex<Arc<MetadataImage>>,
@@ -62,9 +60,9 @@ struct Inner {
     replica_lag: Mutex<Vec<ReplicaLag>>,
     schema_registry: Mutex<Option<RegistryStatus>>,
     history: History,
-    http_memory: OnceLock<Arc<HttpMemory>>,
+    http_memory: Arc<HttpMemory>,
     /// Without the dynamic settings.
-    config: OnceLock<BrokerConfig>,
+    config: BrokerConfig,
 }
 
 #[derive(Debug, Default)]
@@ -113,21 +111,15 @@ impl MovedPartition {
 impl AdminState {
     /// Not ready, and with an empty image.
     pub fn new(metrics: Arc<MetricsRegistry>, config: &BrokerConfig, cluster_id: &str) -> Self {
-        let state = Self::of(config.node_id, metrics, cluster_id);
-        state.0.config.get_or_init(|| config.clone());
+        let health = Health::starting();
         if !config.cluster.has_broker_role {
-            state.0.health.set(BROKER, "the controller is starting");
+            health.set(BROKER, "the controller is starting");
         } else if let Some(backend) = config.io.backend {
-            state.metrics().node().set_io_backend(backend);
+            metrics.node().set_io_backend(backend);
         }
-        state
-    }
-
-    pub fn of(node_id: NodeId, metrics: Arc<MetricsRegistry>, cluster_id: &str) -> Self {
         Self(Arc::new(Inner {
-            node_id,
             metrics,
-            health: Health::starting(),
+            health,
             image: Mutex::new(Arc::new(MetadataImage::empty(cluster_id))),
             stop_permit: Mutex::default(),
             changed: Notify::new(),
@@ -142,8 +134,8 @@ impl AdminState {
             replica_lag: Mutex::default(),
             schema_registry: Mutex::default(),
             history: History::default(),
-            http_memory: OnceLock::new(),
-            config: OnceLock::new(),
+            http_memory: HttpMemory::new(config.http_budgets()),
+            config: config.clone(),
         }))
     }
 
@@ -288,16 +280,13 @@ impl AdminState {
 
     /// Empty on a dedicated controller, whose configuration does not specify the coordinators' topics.
     pub(super) fn short_internal_topics(&self, image: &MetadataImage) -> Vec<Shortfall> {
-        let config = self.0.config.get().filter(|it| it.cluster.has_broker_role);
+        let config = self.has_broker_role().then_some(&self.0.config);
         let wanted = config.map(|it| it.cluster.internal_topics);
         shortfalls(image, wanted.unwrap_or_default())
     }
 
     pub fn http_memory(&self) -> &Arc<HttpMemory> {
-        self.0.http_memory.get_or_init(|| {
-            let budgets = self.0.config.get().map(BrokerConfig::http_budgets);
-            HttpMemory::new(budgets.unwrap_or(HttpBudgets::new(None, false)))
-        })
+        &self.0.http_memory
     }
 
     /// Resolves at the next image change, or when the node starts serving clients.
@@ -389,13 +378,12 @@ impl AdminState {
 
     /// False on a dedicated controller.
     pub fn has_broker_role(&self) -> bool {
-        let config = self.0.config.get();
-        config.is_none_or(|it| it.cluster.has_broker_role)
+        self.0.config.cluster.has_broker_role
     }
 
     /// Returns the effective settings according to the image that the shards are using.
     pub fn config(&self) -> Option<BrokerConfig> {
-        broker_config(&self.image(), self.0.config.get()?).ok()
+        broker_config(&self.image(), &self.0.config).ok()
     }
 
     /// For the controller listener and admin HTTP, which belong to no shard. The failure is counted under the first
@@ -415,6 +403,6 @@ impl AdminState {
     }
 
     pub fn node_id(&self) -> NodeId {
-        self.0.node_id
+        self.0.config.node_id
     }
 }

@@ -15,7 +15,6 @@ use super::state::{AdminState, MovedPartition};
 use super::status_filter;
 use ringmain_base::compact::SortCompact;
 use ringmain_cluster::MetadataImage;
-use ringmain_engine::shard::messages::PartitionKey;
 use ringmain_observability::ShardActivity;
 use ringmain_observability::audience::Audience;
 use ringmain_observability::schema_registry::RegistryStatus;
@@ -198,14 +197,11 @@ fn partition_counts(state: &AdminState, image: &MetadataImage, shard_count: usiz
         return counts;
     }
     for topic in image.topics() {
-        for (index, partition) in topic.partitions.iter().enumerate() {
+        for (key, partition) in topic.keys().zip(&topic.partitions) {
             if !partition.replicas.contains(&state.node_id()) {
                 continue;
             }
-            let owner = state.owner_of(PartitionKey {
-                topic_id: topic.id,
-                partition: i32::try_from(index).unwrap_or(i32::MAX),
-            });
+            let owner = state.owner_of(key);
             if let Some(count) = counts.get_mut(usize::from(owner.0)) {
                 *count += 1;
             }

@@ -7,7 +7,6 @@ use kafka_protocol::messages::ApiKey;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::{counters, family, gauges};
@@ -396,8 +395,8 @@ impl Cores {
 
     fn encode_times(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         for time in TIME_COUNTERS {
-            let series = self.series(|shard| ConstCounter::new(time.seconds(shard)));
-            family(encoder, time.name, time.help, MetricType::Counter, series)?;
+            let series = self.series(|shard| time.seconds(shard));
+            counters(encoder, time.name, time.help, series)?;
         }
         for time in TIME_GAUGES {
             let series = self.series(|shard| ConstGauge::new(time.seconds(shard)));
@@ -415,15 +414,8 @@ impl Cores {
         let series = self.series(|shard| u64::from(backlog(shard).is_overloaded));
         gauges(encoder, "disk_overloaded", help, series)?;
         let help = "Time in which appends waited for space in the commit log";
-        let seconds = |shard: &ShardMetrics| backlog(shard).commit_log_full_time.as_secs_f64();
-        let series = self.series(|shard| ConstCounter::new(seconds(shard)));
-        family(
-            encoder,
-            "commit_log_full_seconds",
-            help,
-            MetricType::Counter,
-            series,
-        )?;
+        let series = self.series(|shard| backlog(shard).commit_log_full_time.as_secs_f64());
+        counters(encoder, "commit_log_full_seconds", help, series)?;
         let help = "Bytes of batches written to the backlog instead of their segments";
         let series = self.series(|shard| total(shard, |it| it.deferred_bytes));
         counters(encoder, "backlog_deferred_bytes", help, series)?;
@@ -444,14 +436,8 @@ impl Cores {
         let series = self.series(|shard| writes(shard).flushes);
         counters(encoder, "log_flushes", help, series)?;
         let help = "Time that the flushes of ringmain_log_flushes_total took";
-        let series = self.series(|shard| ConstCounter::new(writes(shard).flush_time.as_secs_f64()));
-        family(
-            encoder,
-            "log_flush_seconds",
-            help,
-            MetricType::Counter,
-            series,
-        )
+        let series = self.series(|shard| writes(shard).flush_time.as_secs_f64());
+        counters(encoder, "log_flush_seconds", help, series)
     }
 }
 

@@ -101,12 +101,15 @@ impl prometheus_client::collector::Collector for Bounded {
 }
 
 /// The name gets `_total`.
-fn counters<L: EncodeLabelSet>(
+fn counters<L: EncodeLabelSet, N>(
     encoder: &mut DescriptorEncoder,
     name: &str,
     help: &str,
-    series: impl IntoIterator<Item = (L, u64)>,
-) -> fmt::Result {
+    series: impl IntoIterator<Item = (L, N)>,
+) -> fmt::Result
+where
+    ConstCounter<N>: EncodeMetric,
+{
     let series = series.into_iter();
     let series = series.map(|(labels, value)| (labels, ConstCounter::new(value)));
     family(encoder, name, help, MetricType::Counter, series)

@@ -8,8 +8,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::{gauge, gauges};
 use crate::node_metrics::NodeMetrics;
 use crate::process::ProcessUsage;
 
@@ -22,7 +22,7 @@ pub(super) struct Process {
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let usage = ProcessUsage::read();
-        let gauges = [
+        let values = [
             (
                 "process_resident_bytes",
                 "Memory in use by the process",
@@ -40,10 +40,9 @@ impl Collector for Process {
                 Some(self.started.elapsed().as_secs()),
             ),
         ];
-        for (name, help, value) in gauges {
+        for (name, help, value) in values {
             if let Some(value) = value {
-                let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-                ConstGauge::new(value).encode(gauge)?;
+                gauge(&mut encoder, name, help, value)?;
             }
         }
         if let Some(cpu_s) = usage.cpu_s {
@@ -58,13 +57,11 @@ impl Collector for Process {
         }
         if let Some(backend) = self.node.io_backend() {
             let help = "Always 1; the label says how the shards do I/O";
-            let mut family =
-                encoder.encode_descriptor("io_backend_info", help, None, MetricType::Gauge)?;
-            ConstGauge::new(1_i64).encode(family.encode_family(&[("backend", backend)])?)?;
+            let labels = [("backend", backend)];
+            gauges(&mut encoder, "io_backend_info", help, [(labels, 1)])?;
         }
         let help = "Always 1; the labels say what runs";
-        let mut family = encoder.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
         let labels = [("version", env!("CARGO_PKG_VERSION"))];
-        ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)
+        gauges(&mut encoder, "build_info", help, [(labels, 1)])
     }
 }

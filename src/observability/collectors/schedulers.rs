@@ -5,7 +5,6 @@ use std::fmt;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::groups::label_of;
@@ -33,24 +32,11 @@ impl Collector for Schedulers {
         let bytes = series().map(|(labels, it)| (labels, it.bytes));
         counters(&mut encoder, "io_class_bytes", help, bytes)?;
         let help = "Time in which a class of background work had I/O in flight";
-        let busy = series().map(|(labels, it)| (labels, ConstCounter::new(it.busy.as_secs_f64())));
-        family(
-            &mut encoder,
-            "io_class_busy_seconds",
-            help,
-            MetricType::Counter,
-            busy,
-        )?;
+        let busy = series().map(|(labels, it)| (labels, it.busy.as_secs_f64()));
+        counters(&mut encoder, "io_class_busy_seconds", help, busy)?;
         let help = "Time in which a class of background work waited for the disk's scheduler";
-        let waited =
-            series().map(|(labels, it)| (labels, ConstCounter::new(it.waited.as_secs_f64())));
-        family(
-            &mut encoder,
-            "io_class_wait_seconds",
-            help,
-            MetricType::Counter,
-            waited,
-        )?;
+        let waited = series().map(|(labels, it)| (labels, it.waited.as_secs_f64()));
+        counters(&mut encoder, "io_class_wait_seconds", help, waited)?;
         let help =
             "The most bytes of background writes that were in flight at once beside small appends";
         let peaks = (disks.iter()).map(|(dir, it)| ([("dir", dir.as_str())], it.peak_write_bytes));

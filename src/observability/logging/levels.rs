@@ -3,7 +3,7 @@
 //! A logger is a `tracing` target with dots for its `::`, because `kafka-configs` allows no colon in a name.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use ringmain_base::log::warn;
 use tracing::level_filters::LevelFilter;
@@ -11,6 +11,7 @@ use tracing::{Level, enabled};
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::sync::lock;
 
 pub const ROOT: &str = "root";
 
@@ -70,8 +71,7 @@ pub fn loggers() -> Option<&'static Loggers> {
 impl Loggers {
     /// Each logger, with the name of the level that it has or inherits.
     pub fn list(&self) -> BTreeMap<String, &'static str> {
-        let levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
-        levels.list()
+        lock(&self.levels).list()
     }
 
     /// With `None` a logger inherits its level again. Unknown loggers are ignored.
@@ -82,7 +82,7 @@ impl Loggers {
                     new_level = level.map(level_name), "log level changed");
             }
         };
-        let mut levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut levels = lock(&self.levels);
         // Log before or after the change, so that it is recorded whether it disables or enables this line.
         let logs_before = enabled!(target: "events::log", Level::WARN);
         if logs_before {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use serde_json::Value;
 use tracing::{Event, Level, Subscriber};
@@ -11,6 +11,7 @@ use tracing_subscriber::layer::Context;
 
 use super::format::json_line;
 use crate::audience::{Audience, Names};
+use ringmain_base::sync::lock;
 use ringmain_base::text::NAME_BYTES_MAX;
 use ringmain_config::secrets::HIDDEN;
 
@@ -26,7 +27,7 @@ static WARNINGS: Mutex<Ring> = Mutex::new(Ring::new());
 pub fn json(audience: &Audience) -> String {
     let [events, warnings] = [&EVENTS, &WARNINGS].map(|ring| {
         // Copy the ring, so that logging threads do not wait for the ACL checks.
-        let ring = ring.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let ring = lock(ring).clone();
         ring.json(audience)
     });
     format!(r#"{{"events":{events},"warnings":{warnings}}}"#)
@@ -82,8 +83,7 @@ impl<S: Subscriber> Layer<S> for RecentLayer {
             _ => return,
         };
         let line = json_line(event);
-        let mut ring = ring.lock().unwrap_or_else(PoisonError::into_inner);
-        ring.push(line);
+        lock(ring).push(line);
     }
 }
 

@@ -19,7 +19,7 @@ mod topics;
 pub mod volume;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
@@ -33,6 +33,7 @@ pub use topics::{TOPIC_SECONDS, TOPIC_STEP_MS};
 use hardware::Hardware;
 use hot::Hot;
 use lag::LagHistory;
+use ringmain_base::sync::lock;
 use series::{CoreSample, Series, TrafficSample};
 use topics::TopicHistory;
 
@@ -74,7 +75,7 @@ impl History {
     }
 
     fn samples(&self) -> MutexGuard<'_, Samples> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.samples)
     }
 }
 

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::*;
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::{MetadataImage, MetadataRecord, PartitionImage};
+use ringmain_config::BrokerConfig;
 use ringmain_observability::MetricsRegistry;
 
 struct Served {
@@ -28,7 +29,9 @@ fn start() -> Served {
         .with([&record])
         .unwrap();
     let metrics = Arc::new(MetricsRegistry::new(&[2, 5]));
-    let state = AdminState::of(NodeId(7), metrics, "AAECAwQFBgcICQoLDA0ODw");
+    let mut config = BrokerConfig::from_settings(Default::default()).unwrap();
+    config.node_id = NodeId(7);
+    let state = AdminState::new(metrics, &config, "AAECAwQFBgcICQoLDA0ODw");
     state.set_image(Arc::new(image));
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

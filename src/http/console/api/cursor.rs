@@ -4,7 +4,7 @@
 //! a lookup key.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use axum::http::StatusCode;
 use base64::Engine;
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::console::ApiError;
 use ringmain_base::TopicId;
+use ringmain_base::sync::lock;
 use ringmain_client::scan::{Cursor, Origin};
 
 /// 4,000 characters; proxies commonly refuse URLs of twice that.
@@ -119,7 +120,7 @@ fn store(bytes: Vec<u8>) -> String {
         "{KEY_PREFIX}{}",
         URL_SAFE_NO_PAD.encode(digest(&SHA256, &bytes))
     );
-    let mut stored = STORED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut stored = lock(&STORED);
     stored.retain(|it| it.0 != key);
     let mut total = stored.iter().map(|it| it.1.len()).sum::<usize>() + bytes.len();
     while total > STORED_BYTES_MAX
@@ -132,7 +133,7 @@ fn store(bytes: Vec<u8>) -> String {
 }
 
 fn load(key: &str) -> Option<Vec<u8>> {
-    let stored = STORED.lock().unwrap_or_else(PoisonError::into_inner);
+    let stored = lock(&STORED);
     stored.iter().find(|it| it.0 == key).map(|it| it.1.clone())
 }
 

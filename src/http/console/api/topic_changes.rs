@@ -35,7 +35,7 @@ pub(super) async fn create(
     check_count("replication_factor", body.replication_factor.map(i32::from))?;
     configs::check_sizes(body.configs.iter().map(|(name, value)| (name, Some(value))))?;
     for (name, value) in &mut body.configs {
-        convert_unit(name, value)?;
+        *value = plain_topic_value(name, value).map_err(ApiError::bad_request)?;
     }
     let need = Need::Change(format!("create topic {}", body.name));
     let create = move |cluster: &mut Cluster| -> Result<_, ApiError> {
@@ -131,11 +131,6 @@ pub(super) async fn delete(
         Ok(Json(Changed { name }))
     };
     session.kafka(need, delete).await
-}
-
-fn convert_unit(name: &str, value: &mut String) -> Result<(), ApiError> {
-    *value = plain_topic_value(name, value).map_err(|it| ApiError::bad_request(it.to_string()))?;
-    Ok(())
 }
 
 fn check_count(field: &str, count: Option<i32>) -> Result<(), ApiError> {
