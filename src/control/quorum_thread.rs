@@ -80,6 +80,12 @@ struct Inputs {
 }
 
 impl QuorumLink {
+    /// Waits for an image to publish whose number is above `published`, and returns both.
+    pub async fn image_after(&self, published: u64) -> (u64, Arc<MetadataImage>) {
+        self.wait_for(|it| it.publish.clone().filter(|(number, _)| *number > published))
+            .await
+    }
+
     pub async fn send(&self, event: Event) {
         // The thread outlives all `QuorumLink` handles.
         let _ = self.events.send(event).await;

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A batch's scheduled send time, and whether it is measured, which it is not during the warm-up.
+/// When a batch or a fetch was due to be sent, and whether it is measured, which it is not during the warm-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SendTime {
     pub due: Instant,

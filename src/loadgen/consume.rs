@@ -146,7 +146,7 @@ pub fn read_until_over(mut receiver: Receiver, load: &Load) -> Result<Histogram<
             return Err("the broker sends no records although there should be some; if a batch is larger than --fetch-bytes, raise it".to_owned());
         }
         if response.attempt.counts {
-            latency.saturating_record(nanoseconds(response.attempt.since.elapsed()));
+            latency.saturating_record(nanoseconds(response.attempt.due.elapsed()));
             load.add(response.fetched.records, response.fetched.bytes);
         }
     }

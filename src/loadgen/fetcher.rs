@@ -10,6 +10,7 @@ use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::ApiKey;
 use rustix::event::PollFlags;
 
+use super::batch_tracker::SendTime;
 use super::fetching::{Cursor, Fetched, put_fetch_request, read_fetch_response};
 use super::router::{Connection, RESPONSE_WAIT_MAX};
 use ringmain_base::compact::CollectCompact;
@@ -30,16 +31,9 @@ pub struct FetchShape {
     pub lanes_max: usize,
 }
 
-/// When a fetch was sent, and whether it is measured.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Attempt {
-    pub since: Instant,
-    pub counts: bool,
-}
-
 #[derive(Debug)]
 pub struct Response {
-    pub(crate) attempt: Attempt,
+    pub(crate) attempt: SendTime,
     pub(crate) fetched: Fetched,
     /// Partitions that left the connection, with their retriable error codes.
     pub failed: Vec<(Cursor, i16)>,
@@ -70,7 +64,7 @@ struct InFlight {
     /// How many of the lane's cursors are in the request; the rest were assigned since.
     requested: usize,
     correlation_id: i32,
-    attempt: Attempt,
+    attempt: SendTime,
 }
 
 impl Connection for Fetcher {
@@ -152,12 +146,12 @@ impl Fetcher {
             let written = stream
                 .write_all(&self.request)
                 .and_then(|()| stream.flush());
-            let since = Instant::now();
+            let due = Instant::now();
             self.in_flight.push_back(InFlight {
                 requested: lane.cursors.len(),
                 lane,
                 correlation_id,
-                attempt: Attempt { since, counts },
+                attempt: SendTime { due, counts },
             });
             written.map_err(|error| self.lost(error))?;
         }
@@ -231,7 +225,7 @@ impl Fetcher {
     }
 
     /// Closes the connection and returns its partitions, each with its outstanding fetch.
-    pub fn into_cursors(self) -> impl Iterator<Item = (Cursor, Option<Attempt>)> {
+    pub fn into_cursors(self) -> impl Iterator<Item = (Cursor, Option<SendTime>)> {
         let idle = self.idle.into_iter().flat_map(|lane| lane.cursors);
         let busy = self.in_flight.into_iter().flat_map(|fetch| {
             let attempt = move |position| (position < fetch.requested).then_some(fetch.attempt);

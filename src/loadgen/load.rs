@@ -24,7 +24,7 @@ pub struct Goal {
 }
 
 /// The state shared by all workers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Load {
     measuring: AtomicBool,
     stopping: AtomicBool,
@@ -43,17 +43,9 @@ pub struct Load {
 impl Load {
     fn new(goal: &Goal) -> Self {
         Self {
-            measuring: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
             requests_left: AtomicU64::new(goal.requests.unwrap_or(u64::MAX)),
             bytes_wanted: goal.bytes.unwrap_or(u64::MAX),
-            records: AtomicU64::new(0),
-            bytes: AtomicU64::new(0),
-            delivered_bytes: AtomicU64::new(0),
-            retries: AtomicU64::new(0),
-            lost_connections: AtomicU64::new(0),
-            failed: AtomicBool::new(false),
-            throttled: AtomicBool::new(false),
+            ..Self::default()
         }
     }
 

@@ -4,6 +4,8 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Instant;
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use serde::Serialize;
 
 use super::resources::{Counters, Resources};
@@ -131,16 +133,8 @@ impl Machine {
 
 /// User and system time of all threads of a process so far.
 pub(crate) fn process_cpu_seconds(pid: u32) -> Option<f64> {
-    parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-}
-
-/// Sums fields 14 and 15. They are counted from the end of the command name, which may contain any character.
-pub(super) fn parse_stat(text: &str) -> Option<f64> {
-    let (_, fields) = text.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(11);
-    let user: f64 = fields.next()?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some((user + system) / TICKS_PER_SECOND)
+    let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+    Some((stat.utime + stat.stime) as f64 / TICKS_PER_SECOND)
 }
 
 /// Resident memory of a process, now and at its highest.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::fetcher::{Attempt, FetchShape, Fetcher, Response};
+use super::batch_tracker::SendTime;
+use super::fetcher::{FetchShape, Fetcher, Response};
 use super::fetching::Cursor;
 use super::load::Load;
 use super::router::{Connection, Event, Router};
@@ -25,7 +26,7 @@ pub struct Receiver {
 
 #[derive(Debug)]
 struct Retry {
-    first_attempt: Option<Attempt>,
+    first_attempt: Option<SendTime>,
     failed_at: Instant,
 }
 
@@ -118,7 +119,7 @@ impl Receiver {
             self.retry(cursor, Some(response.attempt), load);
         }
         for first in retried.iter().filter(|first| first.counts) {
-            response.attempt.since = response.attempt.since.min(first.since);
+            response.attempt.due = response.attempt.due.min(first.due);
         }
         Ok(any_succeeded.then_some(response))
     }
@@ -165,7 +166,7 @@ impl Receiver {
         Ok(())
     }
 
-    fn retry(&mut self, cursor: Cursor, attempt: Option<Attempt>, load: &Load) {
+    fn retry(&mut self, cursor: Cursor, attempt: Option<SendTime>, load: &Load) {
         load.add_retries(attempt.is_some().into());
         self.retries.entry(cursor.partition).or_insert(Retry {
             first_attempt: attempt,

@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use proptest::prelude::*;
 
 use super::fetching::{Cursor, put_fetch_request, read_fetch_response};
-use super::meter::{listening_inodes, parse_stat};
+use super::meter::listening_inodes;
 use super::request::{ProduceRequest, ProduceShape, read_produce_response};
 use super::workload::Records;
 use ringmain_base::TimestampMs;
@@ -309,9 +309,6 @@ fn partition_assignments_are_disjoint_if_there_are_enough_partitions() {
 
 #[test]
 fn proc_files_are_read() {
-    let stat = "7 (a) b) S 1 7 7 0 -1 0 0 0 0 0 250 150 0 0 20 0 3";
-    assert_eq!(parse_stat(stat), Some(4.0));
-    assert_eq!(parse_stat(""), None);
     let table = "\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4242 1

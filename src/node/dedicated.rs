@@ -93,10 +93,7 @@ impl DedicatedController {
     async fn follow_images(&self) {
         let mut published = 0;
         loop {
-            let (number, image) = self
-                .quorum
-                .wait_for(|it| it.publish.clone().filter(|(number, _)| *number > published))
-                .await;
+            let (number, image) = self.quorum.image_after(published).await;
             published = number;
             self.defaults.apply(&image);
             let own = image.registration(self.config.node_id);

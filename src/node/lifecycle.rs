@@ -13,7 +13,9 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::listeners::Listeners;
-use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
+use super::log_dirs::{
+    Forgetter, HeldDirs, Joined, exit_if_fatal, exit_without_map, report_cordons, watch,
+};
 use super::own_flags::OwnFlag;
 use super::settings::{EffectiveSettings, update_connection_limits};
 use super::{NodeError, clean_stop, delegation_tokens, initial_topics, security};
@@ -423,10 +425,7 @@ impl Bridge {
     async fn publish_images(self, defaults: EffectiveSettings, quotas: Arc<ConnectionQuotas>) {
         let mut published = 0;
         loop {
-            let (number, image) = self
-                .quorum
-                .wait_for(|it| it.publish.clone().filter(|(number, _)| *number > published))
-                .await;
+            let (number, image) = self.quorum.image_after(published).await;
             published = number;
             if let Some(settings) = defaults.apply(&image) {
                 update_connection_limits(&quotas, &settings).await;
@@ -474,10 +473,7 @@ impl Bridge {
             });
             let placed = placed.await;
             if let Err(error) = placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
-                let message = format!(
-                    "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
-                );
-                logging::exit(1, &message);
+                exit_without_map(&error);
             }
         }
     }

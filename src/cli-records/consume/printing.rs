@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 
 use super::decoding::Decoding;
 use super::format::{Printer, RecordFormat};
@@ -17,6 +17,7 @@ use ringmain_client::fetch_response::whole_batches;
 use ringmain_client::share_member::Delivery;
 use ringmain_command::interrupt::{die_of, on_signal};
 use ringmain_command::output::Output;
+use ringmain_command::progress::style;
 use ringmain_command::{Failure, is_watched, tell};
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
@@ -282,10 +283,7 @@ fn progress_bar(stretches: &[PartitionRange]) -> ProgressBar {
             "{spinner} {human_pos} records, {per_sec}",
         ),
     };
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar
+    bar.with_style(style(template))
 }
 
 /// Returns the number of offsets to read, or `None` if there is no end.

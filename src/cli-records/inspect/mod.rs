@@ -10,3 +10,12 @@ pub(crate) mod salvage;
 mod segment;
 pub mod verify;
 pub(crate) mod write_back;
+
+use std::io;
+use std::path::Path;
+
+use ringmain_command::Failure;
+
+pub(crate) fn cannot_read(path: &Path, error: io::Error) -> Failure {
+    Failure::run(format!("cannot read {}: {error}", path.display()))
+}

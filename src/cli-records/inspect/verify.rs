@@ -20,6 +20,7 @@ use futures_lite::future::block_on;
 use indicatif::ProgressBar;
 
 use super::backlog::{BacklogView, markers};
+use super::cannot_read;
 use super::holder::holder;
 use super::segment::Finding;
 use durable_state::DurableState;
@@ -74,7 +75,7 @@ pub(crate) fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Fi
             Kind::Kafka => verification.foreign_dir(dir),
             Kind::Partition => verification.lone_partition(dir, data_dir.as_deref()),
         }
-        .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+        .map_err(|error| cannot_read(dir, error))?;
         // A broker may have been started meanwhile.
         refuse_beside_broker(data_dir.as_deref())?;
     }
@@ -88,7 +89,7 @@ pub(super) fn marked_segments(dir: &Path, bar: ProgressBar) -> Result<u64, Failu
     verification.is_only_marked = true;
     let read = verification.data_dir(dir);
     verification.bar.finish_and_clear();
-    read.map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+    read.map_err(|error| cannot_read(dir, error))?;
     match verification.findings.iter().find(|it| it.is_damage) {
         None => Ok(verification.found.bytes_in_backlog),
         Some(damage) => Err(Failure::run(format!(
@@ -110,8 +111,7 @@ fn refuse_beside_broker(data_dir: Option<&Path>) -> Result<(), Failure> {
 }
 
 fn kind(dir: &Path) -> Result<Kind, Failure> {
-    let entries = std::fs::read_dir(dir)
-        .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+    let entries = std::fs::read_dir(dir).map_err(|error| cannot_read(dir, error))?;
     let names: Vec<String> = entries
         .flatten()
         .filter_map(|entry| entry.file_name().into_string().ok())

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::backlog::markers;
 use super::holder::holder;
-use super::verify;
+use super::{cannot_read, verify};
 use ringmain_base::ShardId;
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
@@ -80,8 +80,7 @@ fn lock(dir: &Path) -> Result<File, Failure> {
 
 /// Needs space for all data at once, since no backlog file is removed before all segments are complete.
 fn refuse_without_space(dir: &Path, needed_bytes: u64) -> Result<(), Failure> {
-    let space = Space::of(dir)
-        .map_err(|error| Failure::run(format!("cannot read {}: {error}", dir.display())))?;
+    let space = Space::of(dir).map_err(|error| cannot_read(dir, error))?;
     let free_bytes = space.free_bytes;
     if free_bytes >= needed_bytes {
         return Ok(());

@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use crate::inspect::backlog::{BacklogView, SegmentView, markers};
+use crate::inspect::cannot_read;
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::{Offset, ShardId, TimestampMs};
 use ringmain_client::record_json::PrintedRecord;
@@ -68,8 +69,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<(), Failure> {
                 file.display()
             ))
         })?;
-        let unreadable =
-            |error: io::Error| Failure::run(format!("cannot read {}: {error}", file.display()));
+        let unreadable = |error: io::Error| cannot_read(file, error);
         if args.files.len() > 1 && !args.json {
             print_line(&format!("{}:", file.display()))?;
         }
@@ -171,8 +171,7 @@ fn dump_segment(args: &DumpArgs, path: &Path, segment: &SegmentView) -> Result<u
 
 impl SegmentDump<'_> {
     async fn walk(&mut self, path: &Path, segment: &SegmentView) -> Result<u64, Failure> {
-        let unreadable =
-            |error: io::Error| Failure::run(format!("cannot read {}: {error}", path.display()));
+        let unreadable = |error: io::Error| cannot_read(path, error);
         let (size_bytes, mut scanner) = (segment.size_bytes, segment.walk());
         let (mut position, mut damaged) = (0, 0);
         loop {

@@ -266,7 +266,7 @@ fn unchanged(reason: &str) -> ForgetError {
     ForgetError::Unavailable(format!("{reason}, and try again. Nothing was changed"))
 }
 
-fn exit_without_map(error: &io::Error) -> ! {
+pub(crate) fn exit_without_map(error: &io::Error) -> ! {
     let message = format!(
         "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
     );

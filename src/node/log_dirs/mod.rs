@@ -30,7 +30,7 @@ use ringmain_placement::log_dirs::survey::{Content, Role};
 
 pub use checks::check_apart;
 pub(super) use cordons::report_cordons;
-pub(super) use forgetting::Forgetter;
+pub(super) use forgetting::{Forgetter, exit_without_map};
 pub(super) use preparing::Joined;
 pub(super) use watching::{exit_if_fatal, watch};
 
