@@ -31,25 +31,23 @@ pub struct RequestContext {
 
 impl RequestContext {
     pub fn new(broker: &Broker, connection: &ConnectionContext, api: ApiKey) -> Self {
-        Self {
-            principal: Rc::clone(&connection.principal),
-            address: connection.peer.ip(),
-            api,
-            rules: broker.rules(),
-            redirection: None,
-            meter: None,
-            is_token_session: false,
-        }
+        let principal = Rc::clone(&connection.principal);
+        Self::of(principal, connection.peer.ip(), api, broker.rules())
     }
 
-    /// Creates the context of a request that no shard serves.
-    pub(super) fn of(principal: &str, address: IpAddr, api: ApiKey, rules: Option<Rules>) -> Self {
+    /// Needs no broker, for requests that no shard serves.
+    pub(super) fn of(
+        principal: Rc<str>,
+        address: IpAddr,
+        api: ApiKey,
+        rules: Option<Rc<Rules>>,
+    ) -> Self {
         Self {
             is_token_session: false,
-            principal: principal.into(),
+            principal,
             address,
             api,
-            rules: rules.map(Rc::new),
+            rules,
             redirection: None,
             meter: None,
         }

@@ -203,7 +203,7 @@ impl BrokerService {
     ) -> BrokerStarted {
         match api {
             ApiKey::Produce => {
-                produce::handle(&self.0, &context, header, frame, Some(Rc::clone(charge))).await
+                produce::handle(&self.0, &context, header, frame, Rc::clone(charge)).await
             }
             ApiKey::Fetch => self.start_fetch(context, header, frame, charge),
             ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {

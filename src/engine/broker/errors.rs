@@ -21,6 +21,46 @@ pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(utf8::truncate(text).to_owned())
 }
 
+/// The error of a request or of one of its items. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Refusal {
+    pub code: ResponseError,
+    pub message: StrBytes,
+}
+
+impl Refusal {
+    pub fn new(code: ResponseError, message: &str) -> Self {
+        Self {
+            code,
+            message: text(message),
+        }
+    }
+
+    pub(crate) fn invalid(message: &str) -> Self {
+        Self::new(ResponseError::InvalidRequest, message)
+    }
+}
+
+impl From<ControllerError> for Refusal {
+    fn from(error: ControllerError) -> Self {
+        Self::new(controller_code(&error), &error.message)
+    }
+}
+
+impl From<AlterError> for Refusal {
+    fn from(error: AlterError) -> Self {
+        Self::new(alter_code(&error), &error.to_string())
+    }
+}
+
+/// Returns `error_code` and `error_message`.
+pub(crate) fn error_fields(result: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
+    match result {
+        Ok(()) => (0, None),
+        Err(refusal) => (refusal.code.code(), Some(refusal.message)),
+    }
+}
+
 pub(crate) fn partition_code(error: &PartitionError) -> ResponseError {
     use PartitionError as Error;
     match error {
@@ -200,7 +240,7 @@ pub(crate) fn session_code(error: &SessionError) -> ResponseError {
     }
 }
 
-pub(crate) fn alter_code(error: &AlterError) -> ResponseError {
+fn alter_code(error: &AlterError) -> ResponseError {
     match error {
         AlterError::InvalidConfig(_) => ResponseError::InvalidConfig,
         AlterError::InvalidRequest(_) => ResponseError::InvalidRequest,

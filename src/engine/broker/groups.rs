@@ -21,6 +21,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code, text};
+use super::metadata::operations_if;
 use crate::shard::Shard;
 use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of_group};
 use ringmain_base::time::monotonic_now;
@@ -138,10 +139,8 @@ pub(crate) async fn describe_groups(
     version: i16,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let operations = match version >= 3 && request.include_authorized_operations {
-        true => GROUP_OPERATIONS,
-        false => i32::MIN,
-    };
+    let wants_operations = version >= 3 && request.include_authorized_operations;
+    let operations = operations_if(wants_operations, GROUP_OPERATIONS);
     let mut waiting = Vec::with_capacity(request.groups.len());
     for id in request.groups {
         let group = Text::from(id.as_str());

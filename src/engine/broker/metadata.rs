@@ -21,7 +21,6 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::view::ClusterView;
-use crate::shard::messages::PartitionKey;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::controller::validate_topic_name;
@@ -41,6 +40,14 @@ const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 
 /// The value when authorized operations were not requested.
 pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
+pub(super) fn operations_if(is_wanted: bool, operations: i32) -> i32 {
+    if is_wanted {
+        operations
+    } else {
+        OPERATIONS_OMITTED
+    }
+}
+
 pub(crate) async fn handle_metadata(
     broker: &Broker,
     context: &RequestContext,
@@ -49,7 +56,7 @@ pub(crate) async fn handle_metadata(
 ) -> MetadataResponse {
     let view = broker.view();
     let wants_operations = request.include_topic_authorized_operations;
-    let mut topics: Vec<_> = match wanted_topics(version, request.topics) {
+    let mut topics: Vec<MetadataResponseTopic> = match wanted_topics(version, request.topics) {
         None => view
             .image
             .topics()
@@ -67,23 +74,14 @@ pub(crate) async fn handle_metadata(
         }
     };
     broker.redirect(context, &mut topics);
-    let topics = topics
-        .into_iter()
-        .map(|topic: MetadataResponseTopic| {
-            let operations = if wants_operations {
-                TOPIC_OPERATIONS
-            } else {
-                OPERATIONS_OMITTED
-            };
-            topic.with_topic_authorized_operations(operations)
-        })
-        .collect();
+    for topic in &mut topics {
+        topic.topic_authorized_operations = operations_if(wants_operations, TOPIC_OPERATIONS);
+    }
     let view = broker.view();
-    let cluster_operations = if request.include_cluster_authorized_operations {
-        CLUSTER_OPERATIONS
-    } else {
-        OPERATIONS_OMITTED
-    };
+    let cluster_operations = operations_if(
+        request.include_cluster_authorized_operations,
+        CLUSTER_OPERATIONS,
+    );
     // After a restart of the whole cluster, all brokers are fenced for a moment. An empty list makes
     // librdkafka 2.12 forget every address, its bootstrap servers too, and never reconnect.
     let all_are_fenced = view.brokers().all(|node| node.fenced);
@@ -265,11 +263,10 @@ pub(crate) fn describe_cluster(
             .with_cluster_authorized_operations(OPERATIONS_OMITTED);
     }
     let view = broker.view();
-    let operations = if request.include_cluster_authorized_operations {
-        CLUSTER_OPERATIONS
-    } else {
-        OPERATIONS_OMITTED
-    };
+    let operations = operations_if(
+        request.include_cluster_authorized_operations,
+        CLUSTER_OPERATIONS,
+    );
     response
         .with_cluster_id(text(view.image.cluster_id()))
         .with_controller_id(BrokerId(view.admin_broker(broker.node_id()).0))
@@ -389,10 +386,7 @@ fn described_partitions(
     count_max: usize,
 ) -> Vec<DescribeTopicPartitionsResponsePartition> {
     let describe = |(partition, index): (&PartitionImage, i32)| {
-        let key = PartitionKey {
-            topic_id: topic.id,
-            partition: index,
-        };
+        let key = topic.key(index);
         DescribeTopicPartitionsResponsePartition::default()
             .with_partition_index(index)
             .with_leader_id(BrokerId(view.leader(key, partition).unwrap_or(NO_LEADER).0))

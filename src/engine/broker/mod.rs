@@ -27,6 +27,7 @@ mod view;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -45,7 +46,6 @@ use ringmain_io::executor::ExecutorError;
 use ringmain_io::local::Semaphore;
 use ringmain_protocol::fetch::TopicRef;
 use ringmain_security::acl::{Authorizer, Rules};
-use transactions::producer_ids::ProducerIds;
 use view::ClusterView;
 
 /// Starts a node's shards, each with a broker for every listener.
@@ -78,7 +78,8 @@ pub struct Broker {
     rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     sessionless_cache: SessionlessCache,
-    producer_ids: Rc<ProducerIds>,
+    /// The remainder of this shard's block of producer ids.
+    producer_ids: Rc<RefCell<Range<i64>>>,
     produce_buffers: Rc<produce::Buffers>,
     early_batches: EarlyBatches,
     redirections: cut_off::Redirections,
@@ -190,10 +191,7 @@ fn repeated<T: Ord + Clone>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
 
 /// Returns the partition's key, if the topic has that partition.
 fn key_of(topic: &TopicImage, partition: PartitionIndex) -> Option<PartitionKey> {
-    topic.partition(partition).map(|_| PartitionKey {
-        topic_id: topic.id,
-        partition,
-    })
+    topic.partition(partition).map(|_| topic.key(partition))
 }
 
 fn find_topic<'a>(image: &'a MetadataImage, topic: &TopicRef) -> Option<&'a Arc<TopicImage>> {

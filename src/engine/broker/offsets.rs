@@ -22,6 +22,7 @@ use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
+use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, PartitionError};
 use crate::shard::calls::PartitionCall;
 use crate::shard::messages::{EpochEndQuery, ListOffsetsQuery};
@@ -78,13 +79,13 @@ pub(crate) async fn list_offsets(
         for partition in &topic.partitions {
             let key = broker.key_by_name(&topic.name, partition.partition_index);
             let key = key.filter(|_| !is_repeated(&topic.name, partition.partition_index));
-            queries.push(key.map(|key| ListOffsetsQuery {
-                key,
+            let request = OffsetRequest {
                 timestamp: partition.timestamp,
                 version,
                 leader_epoch: LeaderEpoch(partition.current_leader_epoch),
                 isolation,
-            }));
+            };
+            queries.push(key.map(|key| ListOffsetsQuery { key, request }));
         }
     }
     let replies = find_offsets(broker, queries, request.timeout_ms).await;
@@ -135,7 +136,7 @@ async fn find_offsets(
 ) -> Vec<Result<Option<ListedOffset>, PartitionError>> {
     let image = broker.image();
     let is_tiered =
-        |it: &mut ListOffsetsQuery| is_search(it.timestamp) && image.tier(it.key).is_some();
+        |it: &mut ListOffsetsQuery| is_search(it.request.timestamp) && image.tier(it.key).is_some();
     let searches: Vec<_> = queries.iter_mut().map(|it| it.take_if(is_tiered)).collect();
     let replies = call_owners(broker, ListOffsets, &queries).await.into_iter();
     let mut replies: Vec<_> = replies.map(|it| it.map(Some)).collect();
@@ -156,8 +157,8 @@ async fn find_offsets(
         let lacks_epoch = matches!(reply, Ok(Some(it)) if it.leader_epoch == LeaderEpoch::UNKNOWN);
         *query = query.filter(|it| {
             lacks_epoch
-                && it.version >= 4
-                && is_earliest(it.timestamp)
+                && it.request.version >= 4
+                && is_earliest(it.request.timestamp)
                 && image.tier(it.key).is_some()
         });
     }

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::PoisonError;
 
 use bytes::BytesMut;
 
@@ -23,6 +22,7 @@ use crate::shard::produce::{Produce, Producing, RequestState};
 use crate::shard::registry_link::TopicWriter;
 use ringmain_base::free_list::{FreeList, capacity_bytes};
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
+use ringmain_base::sync::lock;
 use ringmain_base::{Offset, TimestampMs, TopicId};
 use ringmain_coordinator::Text;
 use ringmain_io::executor;
@@ -51,7 +51,7 @@ struct Response {
     wants_reply: bool,
     redirects: Redirects,
     throttle_ms: i32,
-    charge: Option<Rc<ReplyCharge>>,
+    charge: Rc<ReplyCharge>,
     buffers: Rc<Buffers>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     header: RequestHeader,
     frame: Frame,
-    charge: Option<Rc<ReplyCharge>>,
+    charge: Rc<ReplyCharge>,
 ) -> BrokerStarted {
     // The connection yields by bytes read, but a few bytes of a compressed batch can take milliseconds.
     executor::yield_if_needed().await;
@@ -94,15 +94,13 @@ pub(crate) async fn handle(
         .map(|it| it.topic.heap_bytes() + capacity_bytes(&it.partitions));
     let bytes = bytes.sum::<usize>() + capacity_bytes(&request.topics) + capacity_bytes(&ranges);
     buffers.requests.put((request, ranges), bytes);
-    if let Some(charge) = &charge {
-        broker.count_usage(
-            charge.usage(),
-            producing
-                .items()
-                .iter()
-                .map(|it| (it.key, it.records.len() as u64)),
-        );
-    }
+    broker.count_usage(
+        charge.usage(),
+        producing
+            .items()
+            .iter()
+            .map(|it| (it.key, it.records.len() as u64)),
+    );
     producing.start(call, frame.permits).await;
     let response = Response {
         header,
@@ -219,8 +217,7 @@ fn note_schemas_writer(broker: &Broker, context: &RequestContext, header: &Reque
         principal: context.caller().principal.to_owned(),
         address: context.caller().address,
     };
-    let last_writer = registry.last_writer.lock();
-    *last_writer.unwrap_or_else(PoisonError::into_inner) = Some(writer);
+    *lock(&registry.last_writer) = Some(writer);
 }
 
 fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {
@@ -243,9 +240,12 @@ impl Response {
             *partition =
                 completed_response(self.header.api_version, partition.index, result.clone());
         }
-        if let Some(charge) = &self.charge {
-            record(charge.trace(), request.times, &self.topics, &self.redirects);
-        }
+        record(
+            self.charge.trace(),
+            request.times,
+            &self.topics,
+            &self.redirects,
+        );
         let (outcome, mut bytes) = (self.outcome(), capacity_bytes(&self.topics));
         for topic in &mut self.topics {
             topic.partitions.clear();

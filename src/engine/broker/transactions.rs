@@ -195,11 +195,7 @@ async fn add_partitions(
     let partitions = request.partitions.clone();
     let exists = |it: &TopicPartition| broker.key_by_name(&it.topic, it.partition).is_some();
     let codes: Vec<i16> = if partitions.iter().all(exists) {
-        let request = Request::AddPartitions(request);
-        let outcome = match broker.shard().transact(request).await {
-            Reply::AddPartitions(outcome) => outcome,
-            _ => Err(TransactionError::NotAvailable),
-        };
+        let outcome = broker.shard().add_partitions(request, Vec::new()).await;
         let code = |error| code(error, version >= FENCED_FROM).code();
         match outcome {
             Ok(answers) => answers
@@ -255,16 +251,13 @@ pub(crate) async fn add_offsets_to_txn(
         topic: OFFSETS_TOPIC.into(),
         partition: partition_of_group(&request.group_id, topic.partitions.len()),
     };
-    let add = Request::AddPartitions(AddPartitions {
+    let add = AddPartitions {
         transactional_id: Text::from(request.transactional_id.as_str()),
         producer: session_of(request.producer_id, request.producer_epoch),
         partitions: vec![partition],
         verify_only: false,
-    });
-    let error = match broker.shard().transact(add).await {
-        Reply::AddPartitions(outcome) => outcome.err(),
-        _ => Some(TransactionError::NotAvailable),
     };
+    let error = broker.shard().add_partitions(add, Vec::new()).await.err();
     let code = error.map_or(0, |error| code(error, version >= FENCED_FROM).code());
     AddOffsetsToTxnResponse::default().with_error_code(code)
 }

@@ -9,11 +9,12 @@ mod policy;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use ringmain_base::log::warn;
+use ringmain_base::sync::lock;
 use tokio::sync::SetOnce;
 
 use policy::{ConnectionId, Decision, Policy};
@@ -145,7 +146,7 @@ impl Admission {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

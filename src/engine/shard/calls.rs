@@ -167,6 +167,16 @@ pub(super) fn replies_now<T: 'static>(replies: impl Iterator<Item = T>) -> Repli
     Box::pin(ready(replies.collect()))
 }
 
+pub(super) fn all_of<T: 'static>(tasks: Vec<executor::Task<T>>) -> Replies<T> {
+    Box::pin(async move {
+        let mut replies = Vec::with_capacity(tasks.len());
+        for task in tasks {
+            replies.push(task.await);
+        }
+        replies
+    })
+}
+
 impl Shard {
     /// Waits for a permit, unless `to` is this shard.
     pub(super) async fn callee(&self, to: ShardId, lane: Lane) -> Callee<'_> {

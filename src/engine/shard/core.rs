@@ -383,10 +383,13 @@ impl Shard {
 
     /// The partition of the offsets topic that a group belongs to.
     pub(super) fn partition_of(&self, group: &str) -> Option<PartitionKey> {
-        self.image().topic(OFFSETS_TOPIC).map(|topic| PartitionKey {
-            topic_id: topic.id,
-            partition: partition_of_group(group, topic.partitions.len()),
-        })
+        self.partition_in(OFFSETS_TOPIC, group)
+    }
+
+    fn partition_in(&self, topic: &str, id: &str) -> Option<PartitionKey> {
+        let image = self.image();
+        let topic = image.topic(topic)?;
+        Some(topic.key(partition_of_group(id, topic.partitions.len())))
     }
 
     /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a
@@ -420,13 +423,7 @@ impl Shard {
             true => TransactionError::EmptyId,
             false => TransactionError::NotCoordinator,
         });
-        let key = self.image().topic(TRANSACTIONS_TOPIC).map(|topic| {
-            let partition_count = topic.partitions.len();
-            PartitionKey {
-                topic_id: topic.id,
-                partition: partition_of_group(request.transactional_id(), partition_count),
-            }
-        });
+        let key = self.partition_in(TRANSACTIONS_TOPIC, request.transactional_id());
         let Some(key) = key else { return refusal };
         let callee = self.callee(self.owner_of(key), lane_of(&request)).await;
         let start = move |shard: &Rc<Self>| shard.start_transact(key, request, &topic_ids);

@@ -54,22 +54,23 @@ impl ShardsHandle {
 
     /// Makes all shards accept connections. Resolves when they do, or with false if a shard has stopped.
     pub async fn start(&self) -> bool {
-        self.request_all(|saved| Request::Save { saved }).await
-            && self.request_all(|started| Request::Start { started }).await
+        let save = |saved| Request::Save { saved };
+        let start = |started| Request::Start { started };
+        self.request_all(save).await.len() == self.0.len()
+            && self.request_all(start).await.len() == self.0.len()
     }
 
-    /// Sends a request to all shards. Returns true if all responded.
-    async fn request_all(&self, request: impl Fn(flume::Sender<ShardId>) -> Request) -> bool {
+    /// Sends a request to all shards. Returns the responses of those that have not stopped.
+    async fn request_all<T: 'static>(
+        &self,
+        request: impl Fn(flume::Sender<T>) -> Request,
+    ) -> Vec<T> {
         let (answers, acks) = flume::bounded(self.0.len());
         for address in &self.0 {
             let _ = address.send_control(request(answers.clone())).await;
         }
         drop(answers);
-        let mut count = 0;
-        while acks.recv_async().await.is_ok() {
-            count += 1;
-        }
-        count == self.0.len()
+        acks.into_stream().collect().await
     }
 
     /// Moves a set of one shard's partitions. No move may be in progress when the shards are stopped.
@@ -105,13 +106,7 @@ impl ShardsHandle {
 
     /// Returns the partitions' costs since the last call, by shard.
     pub async fn take_costs(&self) -> Vec<ShardCosts> {
-        let (costs, answers) = flume::bounded(self.0.len());
-        for address in &self.0 {
-            let costs = costs.clone();
-            let _ = address.send_control(Request::Costs { costs }).await;
-        }
-        drop(costs);
-        let mut found: Vec<ShardCosts> = answers.into_stream().collect().await;
+        let mut found = self.request_all(|costs| Request::Costs { costs }).await;
         found.sort_compact_by_key(|costs| costs.shard);
         found
     }

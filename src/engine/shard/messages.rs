@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use crate::partition::state::Isolation;
+use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::replica_manager::ReplicaManager;
 use ringmain_base::{LeaderEpoch, ShardId};
 use ringmain_cluster::MetadataImage;
@@ -38,11 +38,7 @@ pub(crate) struct ProduceItem {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ListOffsetsQuery {
     pub key: PartitionKey,
-    /// Milliseconds, or one of the special values.
-    pub timestamp: i64,
-    pub version: i16,
-    pub leader_epoch: LeaderEpoch,
-    pub isolation: Isolation,
+    pub request: OffsetRequest,
 }
 
 /// One partition of an OffsetForLeaderEpoch request.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::calls::{Lane, PartitionCall, Pending, Replies};
+use super::calls::{Lane, PartitionCall, Pending, Replies, all_of, replies_now};
+use super::coordinators::OFFSETS_TOPIC;
 use super::coordinators::watermarks::query_leaders;
-use super::coordinators::{OFFSETS_TOPIC, partition_of_group};
 use super::core::{Shard, TakeRequest};
 use super::messages::{PartitionKey, ShardDisk};
 use super::offsets::Inspect;
@@ -152,12 +152,7 @@ impl MirrorPort {
         self.run(|shard| {
             Box::pin(async move {
                 let start = |it| executor::spawn_local(commit_anywhere(Rc::clone(&shard), it));
-                let tasks: Vec<_> = groups.into_iter().map(start).collect();
-                let mut outcomes = Vec::with_capacity(tasks.len());
-                for task in tasks {
-                    outcomes.push(task.await);
-                }
-                outcomes
+                all_of(groups.into_iter().map(start).collect()).await
             })
         })
     }
@@ -183,10 +178,9 @@ async fn list_anywhere(
 }
 
 async fn commit_anywhere(shard: Rc<Shard>, linked: LinkedOffsets) -> LinkedOutcome {
-    let coordinator = shard.image().topic(OFFSETS_TOPIC).and_then(|topic| {
-        let index = partition_of_group(&linked.group, topic.partitions.len());
-        Some(topic.partition(index)?.leader)
-    });
+    let coordinator = shard
+        .partition_of(&linked.group)
+        .and_then(|key| shard.image().partition(key).map(|(_, it)| it.leader));
     match coordinator.filter(|it| *it != shard.replicas().config().node_id) {
         None => shard.commit_linked(linked).await,
         Some(node) => match shard
@@ -333,7 +327,7 @@ impl PartitionCall for ListLinked {
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         let list =
             |(key, after): Self::Item| shard.group_coordinators().linked_offsets(key, &after);
-        Box::pin(std::future::ready(items.into_iter().map(list).collect()))
+        replies_now(items.into_iter().map(list))
     }
 
     fn stopping() -> Self::Reply {

@@ -3,15 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::calls::{Lane, PartitionCall, Replies, replies_now};
+use super::calls::{Lane, PartitionCall, Replies, all_of, replies_now};
 use super::core::Shard;
 use super::messages::{EpochEndQuery, ListOffsetsQuery, PartitionKey, ShardDisk};
-use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError, StorageError};
 use crate::replica_manager::events;
 use ringmain_base::Offset;
 use ringmain_base::time::monotonic_now;
-use ringmain_io::executor::{self, Task};
+use ringmain_io::executor;
 
 #[derive(Clone)]
 pub struct ListOffsets;
@@ -29,8 +28,8 @@ impl PartitionCall for ListOffsets {
         let partitions = shard.replicas().clone();
         Box::pin(async move {
             let mut replies = Vec::with_capacity(items.len());
-            for it in items {
-                replies.push(match partitions.get(it.key) {
+            for ListOffsetsQuery { key, request: it } in items {
+                replies.push(match partitions.get(key) {
                     Ok(partition) => {
                         let listed = partition.find_offset(
                             it.timestamp,
@@ -39,7 +38,7 @@ impl PartitionCall for ListOffsets {
                             it.isolation,
                         );
                         partitions
-                            .unless_stalled(it.key, listed)
+                            .unless_stalled(key, listed)
                             .await
                             .and_then(|it| it)
                     }
@@ -73,15 +72,9 @@ impl PartitionCall for SearchTiers {
         let deadline = monotonic_now().saturating_add(self.0);
         let search = |it: ListOffsetsQuery| {
             let (shard, partition) = (Rc::clone(shard), shard.replicas().get(it.key));
-            let request = OffsetRequest {
-                timestamp: it.timestamp,
-                version: it.version,
-                leader_epoch: it.leader_epoch,
-                isolation: it.isolation,
-            };
             executor::spawn_local(async move {
                 let (partition, tiering) = (partition?, shard.tiering().map(Rc::as_ref));
-                let found = partition.search_tiers(tiering, request, deadline);
+                let found = partition.search_tiers(tiering, it.request, deadline);
                 shard.replicas().unless_stalled(it.key, found).await?
             })
         };
@@ -91,16 +84,6 @@ impl PartitionCall for SearchTiers {
     fn stopping() -> Self::Reply {
         Err(PartitionError::Stopping)
     }
-}
-
-fn all_of<T: 'static>(tasks: Vec<Task<T>>) -> Replies<T> {
-    Box::pin(async move {
-        let mut replies = Vec::with_capacity(tasks.len());
-        for task in tasks {
-            replies.push(task.await);
-        }
-        replies
-    })
 }
 
 #[derive(Clone)]

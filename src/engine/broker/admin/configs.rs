@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
 use ringmain_base::log::warn;
 
 use super::AdminAccess;
-use crate::broker::errors::{ResponseError, alter_code, controller_code, text};
+use crate::broker::errors::{Refusal, ResponseError, text};
 use crate::broker::repeated;
 use ringmain_base::NodeId;
 use ringmain_cluster::controller::named_configs::{Named, NamedEdits};
@@ -46,19 +46,17 @@ pub(crate) const GROUP: i8 = 32;
 
 pub(crate) const NAMED_TWICE: &str = "Each resource must appear at most once.";
 
-type Refusal = (ResponseError, String);
-
 fn invalid_request<T>(message: String) -> Result<T, Refusal> {
-    Err((ResponseError::InvalidRequest, message))
+    Err(Refusal::invalid(&message))
 }
 
 fn unknown_topic(name: &str) -> Refusal {
     match validate_topic_name(name) {
-        Ok(()) => (
+        Ok(()) => Refusal::new(
             ResponseError::UnknownTopicOrPartition,
-            "This server does not host this topic-partition.".to_owned(),
+            "This server does not host this topic-partition.",
         ),
-        Err(error) => (controller_code(&error), error.message),
+        Err(error) => error.into(),
     }
 }
 
@@ -107,9 +105,9 @@ pub(crate) async fn describe_configs(
                 });
                 result.with_configs(configs.chain(of_families).collect())
             }
-            Err((code, message)) => result
+            Err(Refusal { code, message }) => result
                 .with_error_code(code.code())
-                .with_error_message(Some(text(&message))),
+                .with_error_message(Some(message)),
         });
     }
     DescribeConfigsResponse::default().with_results(results)
@@ -275,7 +273,7 @@ fn resource_of(broker: &AdminAccess, kind: i8, name: &str) -> Result<ConfigResou
         BROKER => match BrokerScope::of_resource(name, broker.node_id().0) {
             Ok(BrokerScope::ClusterDefault) => Ok(ConfigResource::BrokerDefault),
             Ok(BrokerScope::ThisBroker) => Ok(ConfigResource::Broker(broker.node_id())),
-            Err(error) => Err((alter_code(&error), error.to_string())),
+            Err(error) => Err(error.into()),
         },
         _ => invalid_request(format!("Unknown resource type {kind}")),
     }
@@ -454,9 +452,9 @@ pub(crate) async fn alter_configs(
             .with_resource_name(text(&name));
         match refusal {
             None => response,
-            Some((code, message)) => response
+            Some(Refusal { code, message }) => response
                 .with_error_code(code.code())
-                .with_error_message(Some(text(&message))),
+                .with_error_message(Some(message)),
         }
     });
     AlterConfigsResponse::default().with_responses(responses.collect())
@@ -489,9 +487,9 @@ pub(crate) async fn incremental_alter_configs(
             .with_resource_name(text(&name));
         match refusal {
             None => response,
-            Some((code, message)) => response
+            Some(Refusal { code, message }) => response
                 .with_error_code(code.code())
-                .with_error_message(Some(text(&message))),
+                .with_error_message(Some(message)),
         }
     });
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
@@ -535,7 +533,7 @@ async fn alter_all(
     } else {
         broker.control.alter_configs(changes, validate_only).await
     };
-    let as_refusal = |error: &ControllerError| (controller_code(error), error.message.clone());
+    let as_refusal = |error: &ControllerError| Refusal::from(error.clone());
     alterations
         .into_iter()
         .map(|one| {
@@ -622,7 +620,7 @@ mod tests {
         refuse_repeated(&mut alterations);
         let messages: Vec<String> = alterations
             .into_iter()
-            .filter_map(|one| Some(one.change.err()?.1))
+            .filter_map(|one| Some(one.change.err()?.message.to_string()))
             .collect();
         let once = "Each resource must appear at most once.";
         assert_eq!(messages, [once, "of its own", "of its own", once]);

@@ -2,6 +2,7 @@
 //! shard.
 
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_lite::future::block_on;
@@ -76,8 +77,10 @@ impl ControllerRequest {
             .filter(|it| is_served(&it.key))
             .copied()
             .collect();
-        let context =
-            |api| RequestContext::of(&self.principal, self.address, api, admin.security().rules());
+        let context = |api| {
+            let rules = admin.security().rules().map(Rc::new);
+            RequestContext::of(self.principal.as_str().into(), self.address, api, rules)
+        };
         if header.api_key == ApiKey::ApiVersions as i16 {
             let newer = if self.is_for_controller {
                 NEWER_APIS

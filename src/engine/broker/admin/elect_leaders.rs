@@ -6,15 +6,13 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 
 use super::AdminAccess;
-use crate::broker::errors::{ResponseError, controller_code, text};
+use crate::broker::errors::{Refusal, ResponseError, error_fields, text};
 use ringmain_base::PartitionIndex;
 use ringmain_base::compact::CollectCompact;
 
 use ringmain_cluster::controller::elect_leaders::{ElectionResult, ElectionResults, ElectionType};
 use ringmain_cluster::{MetadataImage, PartitionImage};
 use ringmain_storage::log_manager::PartitionKey;
-
-pub(crate) type Refusal = (ResponseError, String);
 
 pub(crate) fn find<'a>(
     image: &'a MetadataImage,
@@ -29,7 +27,7 @@ pub(crate) fn find<'a>(
 
 fn unknown(topic: &str, partition: PartitionIndex) -> Refusal {
     let message = format!("There is no partition {partition} of a topic '{topic}'.");
-    (ResponseError::UnknownTopicOrPartition, message)
+    Refusal::new(ResponseError::UnknownTopicOrPartition, &message)
 }
 
 /// Runs the elections, and responds when this node's shards know the new leaders.
@@ -43,7 +41,7 @@ pub(crate) async fn hold_elections(
             .control
             .elect_leaders(kind, partitions)
             .await
-            .map_err(|error| (controller_code(&error), error.message)),
+            .map_err(Refusal::from),
         Err(refusal) => Err(refusal),
     };
     election_response(&image, request, &results)
@@ -57,10 +55,8 @@ fn wanted_elections(
         0 => ElectionType::Preferred,
         1 => ElectionType::Unclean,
         other => {
-            return Err((
-                ResponseError::InvalidRequest,
-                format!("There is no election type {other}."),
-            ));
+            let message = format!("There is no election type {other}.");
+            return Err(Refusal::invalid(&message));
         }
     };
     let partitions = request.topic_partitions.as_ref().map(|topics| {
@@ -99,22 +95,25 @@ fn election_response(
                 let message = format!(
                     "Broker {node} may have the best log, but is not ready. Try again, or stop it to elect another replica."
                 );
-                return Err((ResponseError::EligibleLeadersNotAvailable, message));
+                return Err(Refusal::new(
+                    ResponseError::EligibleLeadersNotAvailable,
+                    &message,
+                ));
             }
             Some(ElectionResult::NoneAvailable) => (
                 ResponseError::EligibleLeadersNotAvailable,
                 "No replica of the partition is online.",
             ),
         };
-        Err((code, message.to_owned()))
+        Err(Refusal::new(code, message))
     };
     let topic_result = |topic: TopicName, partitions: Vec<PartitionIndex>| {
         let partitions = partitions.into_iter().map(|partition| {
-            let refusal = result_of(&topic, partition).err();
+            let (code, message) = error_fields(result_of(&topic, partition));
             PartitionResult::default()
                 .with_partition_id(partition)
-                .with_error_code(refusal.as_ref().map_or(0, |(code, _)| code.code()))
-                .with_error_message(refusal.map(|(_, message)| text(&message)))
+                .with_error_code(code)
+                .with_error_message(message)
         });
         ReplicaElectionResult::default()
             .with_partition_result(partitions.collect())
@@ -141,6 +140,6 @@ fn election_response(
             .collect(),
     };
     ElectLeadersResponse::default()
-        .with_error_code(results.as_ref().err().map_or(0, |(code, _)| code.code()))
+        .with_error_code(results.as_ref().err().map_or(0, |it| it.code.code()))
         .with_replica_election_results(topics)
 }

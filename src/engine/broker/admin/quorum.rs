@@ -17,15 +17,13 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::AdminAccess;
-use crate::broker::errors::controller_code;
+use crate::broker::errors::Refusal;
 use ringmain_base::{NodeId, TimestampMs, TopicId};
 use ringmain_cluster::ControllerErrorKind;
 use ringmain_cluster::quorum::{MemberDescription, QuorumDescription, QuorumRequest};
 use ringmain_protocol::METADATA_TOPIC;
 
 const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
-
-type Refusal = (ResponseError, String);
 
 /// DescribeCluster on the controller listener (KIP-919): the voters, and which of them leads.
 pub(crate) async fn describe_controllers(
@@ -34,18 +32,18 @@ pub(crate) async fn describe_controllers(
 ) -> DescribeClusterResponse {
     let quorum = match request.endpoint_type {
         CONTROLLER_ENDPOINT_TYPE => call_quorum(access, QuorumRequest::Describe).await,
-        _ => Err((
+        _ => Err(Refusal::new(
             ResponseError::MismatchedEndpointType,
-            "This is a controller listener; use a broker's client listener.".to_owned(),
+            "This is a controller listener; use a broker's client listener.",
         )),
     };
     let response = DescribeClusterResponse::default();
     let quorum = match quorum {
         Ok(quorum) => quorum,
-        Err((code, message)) => {
+        Err(Refusal { code, message }) => {
             return response
                 .with_error_code(code.code())
-                .with_error_message(Some(message.into()));
+                .with_error_message(Some(message));
         }
     };
     let voters = quorum.members.iter().filter(|it| it.is_voter);
@@ -81,10 +79,10 @@ pub(crate) async fn describe_quorum(
                 }
                 metadata_partition(&quorum, version)
             }
-            Err((code, message)) => {
+            Err(Refusal { code, message }) => {
                 return response
                     .with_error_code(code.code())
-                    .with_error_message(Some(message.into()));
+                    .with_error_message(Some(message));
             }
         }
     } else {
@@ -120,9 +118,9 @@ pub(crate) async fn add_voter(
     .await
     {
         Ok(()) => response,
-        Err((code, message)) => response
+        Err(Refusal { code, message }) => response
             .with_error_code(code.code())
-            .with_error_message(Some(message.into())),
+            .with_error_message(Some(message)),
     }
 }
 
@@ -141,9 +139,9 @@ pub(crate) async fn remove_voter(
     .await
     {
         Ok(()) => response,
-        Err((code, message)) => response
+        Err(Refusal { code, message }) => response
             .with_error_code(code.code())
-            .with_error_message(Some(message.into())),
+            .with_error_message(Some(message)),
     }
 }
 
@@ -158,31 +156,22 @@ async fn set_voter(
     let image = access.image();
     let own_id = &**image.cluster_id();
     if cluster_id.is_some_and(|it| it.as_str() != own_id) {
-        return Err((
-            ResponseError::InconsistentClusterId,
-            format!("this cluster's id is {own_id}"),
-        ));
+        let message = format!("this cluster's id is {own_id}");
+        return Err(Refusal::new(ResponseError::InconsistentClusterId, &message));
     }
     if node.0 < 0 {
-        return Err((
-            ResponseError::InvalidRequest,
-            "a node id cannot be negative".to_owned(),
-        ));
+        return Err(Refusal::invalid("a node id cannot be negative"));
     }
     let quorum = call_quorum(access, QuorumRequest::Describe).await?;
     let member = quorum.members.iter().find(|it| it.node == node);
     match (member.is_some_and(|it| it.is_voter), is_voter) {
         (true, true) => {
-            return Err((
-                ResponseError::DuplicateVoter,
-                format!("node {node} is already a voter"),
-            ));
+            let message = format!("node {node} is already a voter");
+            return Err(Refusal::new(ResponseError::DuplicateVoter, &message));
         }
         (false, false) => {
-            return Err((
-                ResponseError::VoterNotFound,
-                format!("node {node} is not a voter"),
-            ));
+            let message = format!("node {node} is not a voter");
+            return Err(Refusal::new(ResponseError::VoterNotFound, &message));
         }
         _ => {}
     }
@@ -195,10 +184,8 @@ async fn set_voter(
         } else {
             ResponseError::VoterNotFound
         };
-        return Err((
-            code,
-            format!("the directory id of node {node} is {}", TopicId(actual)),
-        ));
+        let message = format!("the directory id of node {node} is {}", TopicId(actual));
+        return Err(Refusal::new(code, &message));
     }
     call_quorum(access, QuorumRequest::SetVoter { node, is_voter })
         .await
@@ -215,8 +202,10 @@ async fn call_quorum(
         .await
         .map_err(|error| match error.kind {
             // A Kafka broker returns this code when it cannot forward a request.
-            ControllerErrorKind::NotController => (ResponseError::RequestTimedOut, error.message),
-            _ => (controller_code(&error), error.message),
+            ControllerErrorKind::NotController => {
+                Refusal::new(ResponseError::RequestTimedOut, &error.message)
+            }
+            _ => error.into(),
         })
 }
 

@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
 };
 
 use super::AdminAccess;
-use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
+use super::security_changes::{authorize_cluster, commit};
 use crate::broker::context::RequestContext;
-use crate::broker::errors::{ResponseError, text};
+use crate::broker::errors::{Refusal, ResponseError, error_fields, text};
 use ringmain_base::compact::CollectCompact;
 use ringmain_io::executor::yield_if_needed;
 use ringmain_security::acl::Operation;
@@ -40,11 +40,9 @@ pub(crate) async fn handle_describe(
     context: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    if let Err(refusal) = authorize_cluster(context, Operation::DescribeConfigs) {
+    let authorized = authorize_cluster(context, Operation::DescribeConfigs);
+    if let Err(refusal) = authorized.and_then(|()| check_filter(&request.components)) {
         return refuse_describe(refusal);
-    }
-    if let Err((code, message)) = check_filter(&request.components) {
-        return refuse_describe(Refusal::new(code, &message));
     }
     let mut filter = request.components;
     for component in &mut filter {
@@ -89,8 +87,8 @@ pub(crate) async fn handle_describe(
     DescribeClientQuotasResponse::default().with_entries(Some(entries))
 }
 
-pub(crate) fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
-    let invalid = |message: String| Err((ResponseError::InvalidRequest, message));
+pub(crate) fn check_filter(components: &[ComponentData]) -> Result<(), Refusal> {
+    let invalid = |message: String| Err(Refusal::invalid(&message));
     let mut kinds = BTreeSet::new();
     for component in components {
         let kind = component.entity_type.as_str();
@@ -104,7 +102,7 @@ pub(crate) fn check_filter(components: &[ComponentData]) -> Result<(), (Response
         }
         if !["user", "client-id", "ip"].contains(&kind) {
             let message = format!("There is no entity type {kind}.");
-            return Err((ResponseError::UnsupportedVersion, message));
+            return Err(Refusal::new(ResponseError::UnsupportedVersion, &message));
         }
         match (component.match_type, &component._match) {
             (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT | MATCH_SPECIFIED, None) => {}

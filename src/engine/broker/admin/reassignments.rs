@@ -16,8 +16,8 @@ use kafka_protocol::messages::{
 use ringmain_base::log::info;
 
 use super::AdminAccess;
-use super::elect_leaders::{Refusal, find};
-use crate::broker::errors::{ResponseError, controller_code, text};
+use super::elect_leaders::find;
+use crate::broker::errors::{Refusal, ResponseError, controller_code, error_fields, text};
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
@@ -81,14 +81,14 @@ pub(crate) fn alter_response(
     };
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let refusal = match find(image, &topic.name, partition.partition_index) {
-                Ok((key, _)) => errors.get(&key).map(refusal_of),
-                Err(unknown) => Some(unknown),
-            };
+            let found = find(image, &topic.name, partition.partition_index);
+            let result =
+                found.and_then(|(key, _)| errors.get(&key).map(refusal_of).map_or(Ok(()), Err));
+            let (code, message) = error_fields(result);
             ReassignablePartitionResponse::default()
                 .with_partition_index(partition.partition_index)
-                .with_error_code(refusal.as_ref().map_or(0, |(code, _)| code.code()))
-                .with_error_message(refusal.map(|(_, message)| text(&message)))
+                .with_error_code(code)
+                .with_error_message(message)
         });
         ReassignableTopicResponse::default()
             .with_partitions(partitions.collect())
@@ -104,7 +104,7 @@ fn refusal_of(error: &ReassignError) -> Refusal {
         ReassignError::NotInProgress => ResponseError::NoReassignmentInProgress,
         ReassignError::Refused(error) => controller_code(error),
     };
-    (code, error.to_string())
+    Refusal::new(code, &error.to_string())
 }
 
 pub(crate) async fn list(
@@ -168,10 +168,9 @@ pub(crate) async fn unregister_broker(
 ) -> UnregisterBrokerResponse {
     let node = NodeId(request.broker_id.0);
     let result = broker.control.unregister_broker(node).await;
-    let error = result
-        .inspect(|()| info!(%node, "broker unregistered"))
-        .err();
+    let result = result.inspect(|()| info!(%node, "broker unregistered"));
+    let (code, message) = error_fields(result.map_err(Refusal::from));
     UnregisterBrokerResponse::default()
-        .with_error_code(error.as_ref().map_or(0, |it| controller_code(it).code()))
-        .with_error_message(error.map(|it| text(&it.message)))
+        .with_error_code(code)
+        .with_error_message(message)
 }

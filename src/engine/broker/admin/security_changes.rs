@@ -1,48 +1,11 @@
 //! Shared by the handlers of ACLs, SCRAM credentials and quotas: authorization, and committing validated changes.
 
-use kafka_protocol::protocol::StrBytes;
-
 use super::AdminAccess;
 use crate::broker::context::RequestContext;
-use crate::broker::errors::{ResponseError, controller_code, text};
-use ringmain_cluster::ControllerError;
+use crate::broker::errors::{Refusal, ResponseError};
 use ringmain_io::executor::yield_if_needed;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 use ringmain_security::image::SecurityChange;
-
-/// The error of a request or of one of its items. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct Refusal {
-    pub code: ResponseError,
-    pub message: StrBytes,
-}
-
-impl Refusal {
-    pub fn new(code: ResponseError, message: &str) -> Self {
-        Self {
-            code,
-            message: text(message),
-        }
-    }
-
-    pub(crate) fn invalid(message: &str) -> Self {
-        Self::new(ResponseError::InvalidRequest, message)
-    }
-}
-
-impl From<ControllerError> for Refusal {
-    fn from(error: ControllerError) -> Self {
-        Self::new(controller_code(&error), &error.message)
-    }
-}
-
-/// Returns `error_code` and `error_message`.
-pub(crate) fn error_fields(result: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
-    match result {
-        Ok(()) => (0, None),
-        Err(refusal) => (refusal.code.code(), Some(refusal.message)),
-    }
-}
 
 pub(crate) fn authorize_cluster(
     context: &RequestContext,

@@ -279,40 +279,34 @@ pub(crate) async fn delete_topics(
     } else {
         request.topic_names.into_iter().map(by_name).collect()
     };
-    let refuse_all = |error: ControllerError, selectors: Vec<TopicSelector>| {
-        selectors
-            .into_iter()
-            .map(|one| DeleteTopicResult {
-                name: one.name,
-                id: one.id,
-                result: Err(error.clone()),
-            })
-            .collect()
+    let response_for = |name: Option<String>, id: TopicId| {
+        DeletableTopicResult::default()
+            .with_name(name.as_deref().map(|name| TopicName(text(name))))
+            .with_topic_id(id.0)
     };
-    let results: Vec<DeleteTopicResult> = if broker.may_delete_topics() {
-        match broker.control.delete_topics(selectors.clone()).await {
-            Ok(results) => results,
-            Err(error) => refuse_all(error, selectors),
-        }
-    } else {
+    if !broker.may_delete_topics() {
         // Before version 3, Kafka had no code for this error.
         let code = if version < 3 {
             ResponseError::InvalidRequest
         } else {
             ResponseError::TopicDeletionDisabled
         };
-        let responses = selectors.into_iter().map(|one| {
-            DeletableTopicResult::default()
-                .with_name(one.name.as_deref().map(|name| TopicName(text(name))))
-                .with_topic_id(one.id.0)
-                .with_error_code(code.code())
-        });
+        let refuse =
+            |one: TopicSelector| response_for(one.name, one.id).with_error_code(code.code());
+        let responses = selectors.into_iter().map(refuse);
         return DeleteTopicsResponse::default().with_responses(responses.collect());
-    };
+    }
+    let deleted = broker.control.delete_topics(selectors.clone()).await;
+    let results = deleted.unwrap_or_else(|error| {
+        let refuse = |one: TopicSelector| DeleteTopicResult {
+            name: one.name,
+            id: one.id,
+            result: Err(error.clone()),
+        };
+        selectors.into_iter().map(refuse).collect()
+    });
     let responses = results.into_iter().map(|one| {
-        let response = DeletableTopicResult::default()
-            .with_name(one.name.as_deref().map(|name| TopicName(text(name))))
-            .with_topic_id(one.id.0);
+        let response = response_for(one.name, one.id);
         match one.result {
             Ok(()) => response,
             Err(error) => response

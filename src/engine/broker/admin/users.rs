@@ -15,9 +15,9 @@ use kafka_protocol::messages::{
 };
 
 use super::AdminAccess;
-use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
+use super::security_changes::{authorize_cluster, commit};
 use crate::broker::context::RequestContext;
-use crate::broker::errors::{ResponseError, text};
+use crate::broker::errors::{Refusal, ResponseError, error_fields, text};
 use ringmain_io::executor::yield_if_needed;
 use ringmain_security::acl::Operation;
 use ringmain_security::image::{CredentialSet, SecurityChange};

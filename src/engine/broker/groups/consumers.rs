@@ -15,6 +15,7 @@ use super::GROUP_OPERATIONS;
 use super::members::{client_host, nullable, owned};
 use crate::broker::Broker;
 use crate::broker::errors::{ResponseError, group_code, text};
+use crate::broker::metadata::operations_if;
 use crate::net::ConnectionContext;
 use crate::shard::coordinators::Sender;
 use ringmain_base::TopicId;
@@ -55,9 +56,6 @@ pub(crate) async fn consumer_group_heartbeat(
     header: &RequestHeader,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    if !is_served(broker) {
-        return heartbeat_not_served();
-    }
     if let Err(message) = check(header.api_version, &request) {
         return refuse(ResponseError::InvalidRequest, message);
     }
@@ -208,13 +206,7 @@ pub(crate) async fn consumer_group_describe(
     version: i16,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let operations = match request.include_authorized_operations {
-        true => GROUP_OPERATIONS,
-        false => i32::MIN,
-    };
-    if !is_served(broker) {
-        return describe_not_served(request);
-    }
+    let operations = operations_if(request.include_authorized_operations, GROUP_OPERATIONS);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     let mut waiting = Vec::with_capacity(request.group_ids.len());
     for id in request.group_ids {

@@ -51,10 +51,7 @@ pub(in crate::broker) async fn start(
     let (group, session) = match begin(broker, &context, &request, charge) {
         Ok(begun) => begun,
         Err((error, message)) => {
-            let status = Status {
-                code: error.code(),
-                message: Some(message),
-            };
+            let status = status((error, message));
             let outcome = respond(
                 &header,
                 &ShareResponse {

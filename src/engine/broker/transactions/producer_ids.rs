@@ -1,8 +1,6 @@
 //! InitProducerId and DescribeProducers, for idempotent producers. Producer ids come from blocks that the controller
 //! allocates.
 
-use std::cell::Cell;
-
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -19,29 +17,7 @@ use crate::partition::{ActiveProducer, Partition};
 use crate::shard::offsets::Inspect;
 use ringmain_base::{Offset, ProducerEpoch, ProducerId, ProducerSession};
 use ringmain_cluster::controller::producer_ids::is_abandoned;
-use ringmain_cluster::controller::{ProducerIdBlock, validate_topic_name};
-
-/// The remainder of this shard's block.
-#[derive(Debug, Default)]
-pub struct ProducerIds {
-    next: Cell<i64>,
-    left: Cell<i64>,
-}
-
-impl ProducerIds {
-    fn take(&self) -> Option<ProducerId> {
-        let left = self.left.get().checked_sub(1).filter(|left| *left >= 0)?;
-        self.left.set(left);
-        let id = self.next.get();
-        self.next.set(id + 1);
-        Some(ProducerId(id))
-    }
-
-    fn refill(&self, block: ProducerIdBlock) {
-        self.next.set(block.first.0);
-        self.left.set(block.count);
-    }
-}
+use ringmain_cluster::controller::validate_topic_name;
 
 pub(crate) async fn init_producer_id(
     broker: &Broker,
@@ -76,7 +52,7 @@ pub(crate) async fn init_producer_id(
 
 pub(crate) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError> {
     loop {
-        if let Some(id) = broker.producer_ids.take()
+        if let Some(id) = broker.producer_ids.borrow_mut().next().map(ProducerId)
             && !is_abandoned(&broker.image(), id)
         {
             return Ok(id);
@@ -84,7 +60,9 @@ pub(crate) async fn next_id(broker: &Broker) -> Result<ProducerId, ResponseError
         // Two requests may each allocate a block. The rest of the first block is then lost, which is harmless because
         // ids are plentiful.
         match broker.control.allocate_producer_ids().await {
-            Ok(block) => broker.producer_ids.refill(block),
+            Ok(block) => {
+                *broker.producer_ids.borrow_mut() = block.first.0..block.first.0 + block.count;
+            }
             // Producers retry this code.
             Err(error) if controller_code(&error) == ResponseError::NotController => {
                 return Err(ResponseError::CoordinatorLoadInProgress);
@@ -146,23 +124,5 @@ pub(crate) fn session_of(id: kafka_protocol::messages::ProducerId, epoch: i16) -
     ProducerSession {
         id: ProducerId(id.0),
         epoch: ProducerEpoch(epoch),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_block_is_handed_out_once() {
-        let ids = ProducerIds::default();
-        assert_eq!(ids.take(), None);
-        ids.refill(ProducerIdBlock {
-            first: ProducerId(1000),
-            count: 2,
-        });
-        assert_eq!(ids.take(), Some(ProducerId(1000)));
-        assert_eq!(ids.take(), Some(ProducerId(1001)));
-        assert_eq!(ids.take(), None);
     }
 }

@@ -33,6 +33,7 @@ pub struct ReadRequest {
 /// One partition of a ListOffsets request.
 #[derive(Debug, Clone, Copy)]
 pub struct OffsetRequest {
+    /// Milliseconds, or one of the special values.
     pub timestamp: i64,
     pub version: i16,
     pub leader_epoch: LeaderEpoch,

@@ -72,16 +72,15 @@ enum State {
 
 struct Identity {
     principal: Rc<str>,
-    mechanism: Mechanism,
-    expires_at: Option<Instant>,
-    /// The last delegation token that the connection has logged in with. A re-authentication as a user keeps it.
-    token: Option<ActiveToken>,
+    login: SaslLogin,
 }
 
 /// An [`Identity`] without its principal, which can move to another core.
+#[derive(Clone)]
 pub struct SaslLogin {
     mechanism: Mechanism,
     expires_at: Option<Instant>,
+    /// The last delegation token that the connection has logged in with. A re-authentication as a user keeps it.
     token: Option<ActiveToken>,
 }
 
@@ -108,12 +107,12 @@ impl SaslSession {
     }
 
     pub(super) fn delegation_token(&self) -> Option<&ActiveToken> {
-        self.identity.as_ref()?.token.as_ref()
+        self.identity.as_ref()?.login.token.as_ref()
     }
 
     /// Only SCRAM takes delegation tokens, and re-authentication keeps the mechanism.
     pub(super) fn can_have_token(&self) -> bool {
-        (self.identity.as_ref()).is_some_and(|it| matches!(it.mechanism, Mechanism::Scram(_)))
+        (self.identity.as_ref()).is_some_and(|it| matches!(it.login.mechanism, Mechanism::Scram(_)))
     }
 
     pub(super) fn is_logged_in(&self) -> bool {
@@ -123,20 +122,14 @@ impl SaslSession {
     /// `None` unless the client is logged in, and is not re-authenticating.
     pub(crate) fn login(&self) -> Option<SaslLogin> {
         let identity = self.identity.as_ref()?;
-        self.is_logged_in().then(|| SaslLogin {
-            mechanism: identity.mechanism,
-            expires_at: identity.expires_at,
-            token: identity.token.clone(),
-        })
+        self.is_logged_in().then(|| identity.login.clone())
     }
 
     /// Continues a session that began on another core.
     pub(crate) fn resume(&mut self, principal: &Rc<str>, login: SaslLogin) {
         self.identity = Some(Identity {
             principal: Rc::clone(principal),
-            mechanism: login.mechanism,
-            expires_at: login.expires_at,
-            token: login.token,
+            login,
         });
         self.state = State::LoggedIn;
     }
@@ -185,7 +178,7 @@ impl SaslSession {
             _ if self.delegation_token().is_some_and(ActiveToken::has_ended) => {
                 Err("the session's delegation token has expired or been revoked".to_owned())
             }
-            State::LoggedIn => match self.identity.as_ref().and_then(|it| it.expires_at) {
+            State::LoggedIn => match self.identity.as_ref().and_then(|it| it.login.expires_at) {
                 Some(_) if is(ApiKey::SaslHandshake) => self.handshake(frame),
                 Some(end) if Instant::now() > end => {
                     Err("the SASL session has expired without re-authentication".to_owned())
@@ -322,7 +315,7 @@ impl SaslSession {
         login: Login,
     ) -> Result<Option<Duration>, String> {
         if let Some(before) = &self.identity
-            && (before.mechanism != mechanism || *before.principal != login.principal)
+            && (before.login.mechanism != mechanism || *before.principal != login.principal)
         {
             let message = "Cannot change principals or mechanisms during re-authentication";
             self.audit(mechanism.name(), Some(&login.principal), message);
@@ -337,12 +330,14 @@ impl SaslSession {
             self.listener.current().session_lifetime_max(mechanism),
         ];
         let lifetime = limits.into_iter().flatten().min();
-        let former_token = self.identity.take().and_then(|it| it.token);
+        let former_token = self.identity.take().and_then(|it| it.login.token);
         self.identity = Some(Identity {
-            token: login.delegation_token.or(former_token),
             principal: login.principal.into(),
-            mechanism,
-            expires_at: lifetime.and_then(|it| Instant::now().checked_add(it)),
+            login: SaslLogin {
+                mechanism,
+                expires_at: lifetime.and_then(|it| Instant::now().checked_add(it)),
+                token: login.delegation_token.or(former_token),
+            },
         });
         self.state = State::LoggedIn;
         Ok(lifetime)

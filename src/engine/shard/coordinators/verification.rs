@@ -6,7 +6,7 @@ use crate::replica_manager::coordinators::markers::key_of;
 use crate::replica_manager::coordinators::verification::{
     check_coordinator_epoch, check_marker_epochs, coordinator_of,
 };
-use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{PeerRequest, PeerResponse, Verdicts, Verify};
@@ -76,7 +76,11 @@ impl Shard {
         self.add_partitions(addition, request.topic_ids).await
     }
 
-    async fn add_partitions(&self, request: AddPartitions, topic_ids: Vec<TopicId>) -> Verdicts {
+    pub(crate) async fn add_partitions(
+        &self,
+        request: AddPartitions,
+        topic_ids: Vec<TopicId>,
+    ) -> Verdicts {
         let request = Request::AddPartitions(request);
         match self.transact_with_topic_ids(request, topic_ids).await {
             Reply::AddPartitions(verdicts) => verdicts,
@@ -105,7 +109,7 @@ impl PartitionCall for LastCoordinatorEpoch {
                 .get(key)
                 .map_or(Self::stopping(), |it| it.last_coordinator_epoch(self.0))
         };
-        Box::pin(std::future::ready(keys.into_iter().map(epoch).collect()))
+        replies_now(keys.into_iter().map(epoch))
     }
 
     fn stopping() -> i32 {

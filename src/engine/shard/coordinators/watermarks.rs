@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::calls::{Lane, PartitionCall, Replies, all_of, replies_now};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{
@@ -39,7 +39,7 @@ impl PartitionCall for ReadWatermarks {
                 high_watermark: partition.confirmed_high_watermark()?,
             })
         };
-        Box::pin(std::future::ready(keys.into_iter().map(range).collect()))
+        replies_now(keys.into_iter().map(range))
     }
 
     fn stopping() -> Self::Reply {
@@ -54,12 +54,8 @@ pub(crate) async fn query_leaders(
 ) -> Vec<(PartitionKey, ReadableRange)> {
     let start =
         |(leader, keys)| executor::spawn_local(query_leader(Rc::clone(shard), leader, keys));
-    let tasks: Vec<_> = by_leader.into_iter().map(start).collect();
-    let mut ranges = Vec::new();
-    for task in tasks {
-        ranges.extend(task.await);
-    }
-    ranges
+    let tasks = by_leader.into_iter().map(start).collect();
+    all_of(tasks).await.concat()
 }
 
 async fn query_leader(

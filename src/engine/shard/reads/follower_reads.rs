@@ -7,13 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::partition::replica::ReadInfo;
-use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
 use crate::shard::messages::{PartitionKey, ReadItem};
-use crate::shard::replication::contacts::SHARING_INTERVAL;
 use ringmain_base::NodeId;
-use ringmain_base::sync::lock;
-use ringmain_base::time::monotonic_now;
 
 /// Three ping intervals of a replication connection.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -21,17 +18,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 impl Shard {
     pub(crate) fn has_leader_contact(&self, leader: NodeId) -> bool {
         // A follower that has just moved to this core has no connection yet.
-        let peers = self.peers();
-        peers.leader_contacts.is_within(leader, SILENCE_MAX)
-            || lock(&peers.node_leader_contacts).is_within(leader, SILENCE_MAX, monotonic_now())
+        self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
     }
 
     pub(crate) fn record_leader_contact(&self, leader: NodeId) {
-        let peers = self.peers();
-        if !peers.leader_contacts.is_within(leader, SHARING_INTERVAL) {
-            peers.leader_contacts.record(leader);
-            lock(&peers.node_leader_contacts).record(leader, monotonic_now());
-        }
+        self.peers().leader_contacts.record(leader);
     }
 }
 
@@ -58,7 +49,7 @@ impl PartitionCall for SelectReplica {
                 &self.0,
             )
         };
-        Box::pin(std::future::ready(items.iter().map(select).collect()))
+        replies_now(items.iter().map(select))
     }
 
     fn stopping() -> Self::Reply {

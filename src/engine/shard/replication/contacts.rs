@@ -15,7 +15,7 @@ use ringmain_base::time::monotonic_now;
 use ringmain_cluster::reports::QuorumContact;
 
 /// How often a core adds a peer to the node's contacts.
-pub(crate) const SHARING_INTERVAL: Duration = Duration::from_millis(500);
+const SHARING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The peer contacts of all cores, because a connection need not be on the core that owns its partitions.
 pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
@@ -43,40 +43,44 @@ impl SharedQuorumContact {
     }
 }
 
-/// [`cut_off::Contacts`] with the clock.
-pub(crate) struct Contacts(RefCell<cut_off::Contacts>);
+/// [`cut_off::Contacts`] with the clock: this core's, and those of all cores.
+pub(crate) struct Contacts {
+    own: RefCell<cut_off::Contacts>,
+    shared: NodeContacts,
+}
 
 impl Contacts {
-    pub fn new(session_timeout: Duration) -> Self {
-        Self(RefCell::new(cut_off::Contacts::new(session_timeout)))
+    pub fn new(session_timeout: Duration, shared: NodeContacts) -> Self {
+        let own = RefCell::new(cut_off::Contacts::new(session_timeout));
+        Self { own, shared }
     }
 
     pub fn record(&self, node: NodeId) {
-        self.0.borrow_mut().record(node, monotonic_now());
+        let (mut own, now) = (self.own.borrow_mut(), monotonic_now());
+        if !own.is_within(node, SHARING_INTERVAL, now) {
+            own.record(node, now);
+            lock(&self.shared).record(node, monotonic_now());
+        }
     }
 
+    /// Takes no lock if this core itself has had contact with the node.
     pub(crate) fn is_within(&self, node: NodeId, age: Duration) -> bool {
-        self.0.borrow().is_within(node, age, monotonic_now())
+        self.own.borrow().is_within(node, age, monotonic_now())
+            || lock(&self.shared).is_within(node, age, monotonic_now())
     }
 }
 
 impl Shard {
     pub(crate) fn record_follower_contact(&self, node: NodeId) {
-        let own = &self.peers().follower_contacts;
-        if !own.is_within(node, SHARING_INTERVAL) {
-            own.record(node);
-            self.node_contacts().record(node, monotonic_now());
-        }
+        self.peers().follower_contacts.record(node);
     }
 
-    /// Takes no lock if this core itself has had contact with the follower.
     pub(crate) fn has_follower_contact(&self, node: NodeId, age: Duration) -> bool {
         self.peers().follower_contacts.is_within(node, age)
-            || self.node_contacts().is_within(node, age, monotonic_now())
     }
 
     fn node_contacts(&self) -> MutexGuard<'_, cut_off::Contacts> {
-        lock(&self.peers().node_contacts)
+        lock(&self.peers().follower_contacts.shared)
     }
 
     /// Always false on a standalone node.
@@ -107,7 +111,7 @@ impl Shard {
 
     fn lapsed_quorum_contact(&self) -> Option<QuorumContact> {
         let quorum = self.peers().quorum_contact.get()?.get();
-        let followers = self.peers().follower_contacts.0.borrow();
+        let followers = self.peers().follower_contacts.own.borrow();
         Some(quorum).filter(|it| followers.has_lost_quorum(*it, monotonic_now()))
     }
 }

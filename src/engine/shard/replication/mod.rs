@@ -71,10 +71,7 @@ pub(super) struct Peers {
     /// Opens when requests see an image with this process's registration. Earlier images may be arbitrarily stale.
     pub registered: Gate,
     pub leader_contacts: Contacts,
-    pub node_leader_contacts: NodeContacts,
-    /// The contacts on this core's connections.
     pub follower_contacts: Contacts,
-    pub node_contacts: NodeContacts,
     /// Unset on a single node.
     pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
     /// Whether a replica's cut-off state has changed since the last maintenance round.
@@ -97,10 +94,8 @@ impl Peers {
     ) -> Self {
         Self {
             registered: Gate::closed(),
-            leader_contacts: Contacts::new(session_timeout),
-            follower_contacts: Contacts::new(session_timeout),
-            node_contacts,
-            node_leader_contacts,
+            leader_contacts: Contacts::new(session_timeout, node_leader_contacts),
+            follower_contacts: Contacts::new(session_timeout, node_contacts),
             quorum_contact: OnceCell::new(),
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound;
 use std::rc::Rc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
 use crate::partition::replication::Position;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_base::{NodeId, PartitionIndex, TopicId};
@@ -55,7 +56,7 @@ impl Quota {
     }
 
     fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
-        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.bucket)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::{Refusal, RequestedChange, invalid_request, refused};
 use crate::broker::admin::AdminAccess;
-use crate::broker::errors::alter_code;
 use ringmain_cluster::controller::ConfigEdit;
 use ringmain_cluster::controller::named_configs::Named;
 use ringmain_config::client_metrics::{self, Subscription};
@@ -35,9 +34,7 @@ pub(super) async fn edit(
     let trial = move || {
         Subscription::compile(&altered(&present, &requested_change)?).map(|_| requested_change)
     };
-    let requested_change = broker.run(trial).await;
-    let requested_change =
-        requested_change.map_err(|error| (alter_code(&error), error.to_string()))?;
+    let requested_change = broker.run(trial).await?;
     Ok(ConfigEdit::from_fn(move |present| {
         altered(present, &requested_change).map_err(refused)
     }))

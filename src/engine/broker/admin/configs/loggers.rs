@@ -9,7 +9,7 @@ use kafka_protocol::messages::describe_configs_response::{
 use tracing::level_filters::LevelFilter;
 
 use super::{Refusal, invalid_request};
-use crate::broker::errors::{ResponseError, alter_code, text};
+use crate::broker::errors::{ResponseError, text};
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::text::shortened;
@@ -46,9 +46,9 @@ fn loggers_of(node: NodeId, name: &str) -> Result<&'static Loggers, Refusal> {
 pub(super) fn describe(node: NodeId, resource: DescribeConfigsResource) -> DescribeConfigsResult {
     let result = match configs(node, &resource) {
         Ok(configs) => DescribeConfigsResult::default().with_configs(configs),
-        Err((code, message)) => DescribeConfigsResult::default()
+        Err(Refusal { code, message }) => DescribeConfigsResult::default()
             .with_error_code(code.code())
-            .with_error_message(Some(text(&message))),
+            .with_error_message(Some(message)),
     };
     result
         .with_resource_type(resource.resource_type)
@@ -78,8 +78,7 @@ fn configs(
 }
 
 pub(super) fn check(node: NodeId, name: &str, changes: &[Change]) -> Result<LevelChanges, Refusal> {
-    let operations =
-        checked_operations(changes).map_err(|error| (alter_code(&error), error.to_string()))?;
+    let operations = checked_operations(changes)?;
     let loggers = loggers_of(node, name)?;
     let known = loggers.list();
     let mut levels = Vec::new();
@@ -95,7 +94,7 @@ pub(super) fn check(node: NodeId, name: &str, changes: &[Change]) -> Result<Leve
                     shortened(logger),
                     names.join(", ")
                 );
-                return Err((ResponseError::InvalidConfig, message));
+                return Err(Refusal::new(ResponseError::InvalidConfig, &message));
             }
             Operation::Set(level) => Some(parse_level(level)?),
             Operation::Delete if logger == ROOT => {
@@ -117,6 +116,6 @@ fn parse_level(name: &str) -> Result<LevelFilter, Refusal> {
             "`{}` is not a log level; use one of {names}.",
             shortened(name)
         );
-        (ResponseError::InvalidConfig, message)
+        Refusal::new(ResponseError::InvalidConfig, &message)
     })
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::{BROKER, Refusal, RequestedChange, alter_broker};
 use crate::broker::admin::AdminAccess;
-use crate::broker::errors::ResponseError;
 use ringmain_base::NodeId;
 use ringmain_cluster::image::{MetadataImage, Registration};
 use ringmain_cluster::{ControllerError, ControllerErrorKind};
@@ -50,7 +49,7 @@ pub(super) async fn check(broker: &AdminAccess, settings: BrokerSettings) -> Res
     let (present, peers) = (broker.config(), peer_addresses(broker));
     let check = move || security.check(&present.settings, &settings, peers.as_ref());
     let checked = broker.run(check).await;
-    checked.map_err(|error| (ResponseError::InvalidRequest, error.0))
+    checked.map_err(|error| Refusal::invalid(&error.0))
 }
 
 /// Returns the addresses of the controller listener and the inter-broker listener, or `None` on a single node.
