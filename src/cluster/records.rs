@@ -41,10 +41,7 @@ pub enum MetadataRecord {
         partitions: Vec<PartitionImage>,
     },
     /// All settings of the topic.
-    TopicConfigsReplaced {
-        id: TopicId,
-        overrides: Overrides,
-    },
+    TopicConfigsReplaced { id: TopicId, overrides: Overrides },
     /// All dynamic settings of one broker, or of the cluster-wide default (`None`).
     BrokerConfigsReplaced {
         // Makes a missing field an error instead of `None`.

@@ -115,6 +115,7 @@ pub(crate) use recovery::RecoveryReport;
 pub use refill::CopiedBatches;
 pub use retention::{Age, Expiry, Retention};
 pub use space::RESERVE_PART;
+#[cfg(test)]
 pub(crate) use times::TimestampedOffset;
 pub use truncate::Cut;
 pub(crate) use write_back::{Copying, Cursor, SegmentCopy};

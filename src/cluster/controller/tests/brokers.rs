@@ -99,7 +99,9 @@ fn a_late_registration_does_not_displace_a_later_process() {
     let late = cluster.request(1);
     cluster.start(1, |_| {});
     let epoch = cluster.epoch(1);
-    cluster.controller.handle_registration(&cluster.image, late, true);
+    cluster
+        .controller
+        .handle_registration(&cluster.image, late, true);
     assert_eq!(cluster.settle(), 0);
     cluster.kill(1);
     assert_eq!(cluster.epoch(1), epoch);
@@ -114,9 +116,10 @@ fn a_second_process_with_a_live_id_is_rejected_and_changes_nothing() {
         request.identity.directory_id = directory.into();
         (request.controller, request.probed) = (Some(address(9)), None);
         for _ in 0..4 {
-            let reply = cluster
-                .controller
-                .handle_registration(&cluster.image, request.clone(), true);
+            let reply =
+                cluster
+                    .controller
+                    .handle_registration(&cluster.image, request.clone(), true);
             assert_eq!(
                 reply,
                 Some((

@@ -115,7 +115,8 @@ impl Cluster {
         edit(&mut request);
         self.running.insert(node, request.report.clone());
         assert_eq!(
-            self.controller.handle_registration(&self.image, request, true),
+            self.controller
+                .handle_registration(&self.image, request, true),
             None
         );
         self.settle();
