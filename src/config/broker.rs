@@ -196,8 +196,7 @@ impl BrokerConfig {
             observability: ObservabilityConfig::from_settings(&settings),
             console: ConsoleConfig::from_settings(&settings),
             num_partitions: reader.unsigned("num.partitions"),
-            default_replication_factor: i16::try_from(reader.integer("default.replication.factor"))
-                .unwrap_or(i16::MAX),
+            default_replication_factor: reader.replica_count("default.replication.factor"),
             auto_create_topics_enable: reader.boolean("auto.create.topics.enable"),
             delete_topic_enable: reader.boolean("delete.topic.enable"),
             topic_defaults,

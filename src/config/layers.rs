@@ -161,6 +161,11 @@ impl<F: Fn(&str) -> Option<Value>> Reader<F> {
         }
     }
 
+    /// Kafka allows 32 bits in these settings, and 16 in requests. No cluster reaches either limit.
+    pub fn replica_count(&self, name: &str) -> i16 {
+        i16::try_from(self.integer(name)).unwrap_or(i16::MAX)
+    }
+
     /// A setting in milliseconds that cannot be negative.
     pub fn duration(&self, name: &str) -> Duration {
         Duration::from_millis(self.unsigned(name))

@@ -31,7 +31,7 @@ impl TransactionsConfig {
             load_buffer_bytes: reader.unsigned("transaction.state.log.load.buffer.size"),
             topic_partitions: reader.unsigned("transaction.state.log.num.partitions"),
             topic_replication_factor: reader.unsigned("transaction.state.log.replication.factor"),
-            topic_min_isr: reader.unsigned("transaction.state.log.min.isr"),
+            topic_min_isr: reader.replica_count("transaction.state.log.min.isr"),
             topic_segment_bytes: reader.integer("transaction.state.log.segment.bytes"),
         }
     }
