@@ -1,4 +1,5 @@
 //! Writes directories of format 1, for the tests and fuzz targets of its reader.
+#![cfg_attr(fuzzing, allow(dead_code, reason = "only the tests use all of it"))]
 
 use std::path::{Path, PathBuf};
 
