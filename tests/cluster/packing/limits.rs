@@ -58,7 +58,7 @@ fn slow_producers_have_the_request_memory_of_all_cores_also_after_a_spread() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate, release, alone"] // A disk that other tests keep busy would rightly spread the node.
 fn a_lagging_consumer_has_the_tail_caches_of_all_cores() {
     const ROUNDS: usize = 90;
     let mut application = packed(&[
