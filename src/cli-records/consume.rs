@@ -23,7 +23,7 @@ use ringmain_command::options::{
 use ringmain_command::registry::RegistryOption;
 use ringmain_command::topic_selection::{PatternArgs, TopicSelection};
 use ringmain_command::when::{When, offsets_at, parse_when, ranges};
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 
 /// Print the records of topics.
 #[derive(Debug, Args)]
@@ -205,7 +205,7 @@ fn select(
         TopicSelection::Patterns(patterns) if args.follows() && args.share_group.is_none() => {
             let topics = patterns.find(cluster)?;
             if topics.is_empty() {
-                tell(&format!("waiting, because {}", patterns.no_match(cluster)));
+                print_notice(&format!("waiting, because {}", patterns.no_match(cluster)));
             }
             Ok((
                 names(&topics),

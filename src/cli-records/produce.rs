@@ -29,7 +29,7 @@ use ringmain_command::options::{
     CompressionArg, ConnectArgs, parse_acks, parse_pair, parse_separator,
 };
 use ringmain_command::output::{print_json, print_line};
-use ringmain_command::progress::{is_watched, style, tell};
+use ringmain_command::progress::{is_watched, print_notice, style};
 use ringmain_command::when::parse_time;
 
 /// Standard input is read in pieces of this size, in bytes.
@@ -133,7 +133,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     };
     let producer = Arc::new(Producer::start(cluster, &topic, options)?);
     if io::stdin().is_terminal() && is_watched() {
-        tell("each line is a record; Ctrl-D ends");
+        print_notice("each line is a record; Ctrl-D ends");
     }
     let defaults = Defaults {
         key: args.key,
@@ -302,7 +302,7 @@ impl Outcome {
             (End::Input(Err(error)), None) => error.to_string(),
             (End::Signal(signal), None) => {
                 if self.report.unacknowledged.is_empty() {
-                    tell(&self.success());
+                    print_notice(&self.success());
                     return Err(Failure::Signal(*signal));
                 }
                 "interrupted".to_owned()

@@ -18,7 +18,7 @@ use clap::{Args, Subcommand};
 use super::Failure;
 use page::Page;
 use ringmain_command::output::print_result;
-use ringmain_command::tell;
+use ringmain_command::print_notice;
 use ringmain_io::backend;
 use ringmain_loadgen::report::Report;
 use ringmain_loadgen::{OutputArgs, TargetArgs, consume, disk, end_to_end, net, produce};
@@ -87,7 +87,7 @@ fn measure_broker(
     run: &dyn Fn() -> Result<Report, Failure>,
 ) -> Result<(), Failure> {
     if let Some(note) = target.config.profile_note() {
-        tell(&format!(
+        print_notice(&format!(
             "measuring the cluster at {} ({note})",
             target.bootstrap()
         ));

@@ -18,7 +18,7 @@ use ringmain_client::reassignment_progress::{Move, progress};
 use ringmain_client::reassignments::Reassignments;
 use ringmain_client::{ClusterInfo, TopicInfo};
 use ringmain_command::output::print_result;
-use ringmain_command::{AdminClient, ConnectArgs, Failure, tell};
+use ringmain_command::{AdminClient, ConnectArgs, Failure, print_notice};
 use ringmain_config::flush::RelaxedFlush;
 use ringmain_config::io::IO_BACKEND;
 use ringmain_config::secrets::HIDDEN;
@@ -230,7 +230,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             disk_problems.clone_from(&second.disk_problems);
             let of_all_nodes = remote::of_all_nodes(&admin, args.connect.timeout);
             if of_all_nodes.is_none() && info.brokers.len() > 1 {
-                tell(
+                print_notice(
                     "links and the object store were checked on one node only, because its /v1/overview is unavailable; give --admin of each node",
                 );
             }
@@ -247,7 +247,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             match before.map(|it| Ok::<_, String>((it?, admin.cores(None, args.connect.timeout)?)))
             {
                 Some(Ok((before, now))) => nodes = Some(node.with_others(&before, now)),
-                Some(Err(reason)) => tell(&format!(
+                Some(Err(reason)) => print_notice(&format!(
                     "other nodes, and each core's partitions and settings, are not shown: {reason}"
                 )),
                 None => {}

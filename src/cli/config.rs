@@ -20,7 +20,7 @@ use ringmain_client::configs::{ConfigChange, ConfigSource};
 use ringmain_client::{BrokerInfo, Cluster};
 use ringmain_command::options::{ConnectArgs, distinct, parse_broker_setting};
 use ringmain_command::output::{print_json, print_line};
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_config::families::identity;
 use ringmain_config::per_core::node_wide_key;
 use ringmain_config::units::plain_broker_value;
@@ -239,12 +239,12 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
 
     let option = (args.group.as_ref()).map_or(String::new(), |it| format!(" --group {it}"));
     for name in absent {
-        tell(&format!(
+        print_notice(&format!(
             "`{name}` was not set {target}; `ringmain config get{option}` shows where each value comes from"
         ));
     }
     if stored.is_none() && !unset.is_empty() {
-        tell("a controller does not tell whether a name was set, so check its spelling");
+        print_notice("a controller does not tell whether a name was set, so check its spelling");
     }
     let names: Vec<&str> = set.iter().map(|(name, _)| name.as_str()).collect();
     if !names.is_empty() && !brokers.is_empty() && args.group.is_none() {
@@ -252,7 +252,7 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
         placement::warn_of_brokers(&mut cluster, &brokers, &names);
     }
     if !names.is_empty() && cluster.uses_controllers() && matches!(scope, Scope::ClusterDefault) {
-        tell(
+        print_notice(
             "a broker's own value overrides this default, and a controller does not tell which have one",
         );
     }
@@ -283,14 +283,14 @@ fn warn_of_overrides(
             Ok(configs) => configs,
             // The change itself has succeeded, so only warn.
             Err(error) => {
-                return tell(&format!(
+                return print_notice(&format!(
                     "cannot check broker {id} for its own values: {error}"
                 ));
             }
         };
         for key in configs.iter().map(|it| &it.name) {
             if node_wide_key(key).is_some_and(|it| names.contains(&it)) {
-                tell(&format!(
+                print_notice(&format!(
                     "on broker {id}, `{key}` still decides for its cores"
                 ));
             }
@@ -302,7 +302,7 @@ fn warn_of_overrides(
             .map(|it| it.name.as_str())
             .filter(|it| names.contains(it))
         {
-            tell(&format!(
+            print_notice(&format!(
                 "broker {id} keeps its own value; remove it with `ringmain config unset {name} --broker {id}`"
             ));
         }

@@ -29,7 +29,7 @@ use redaction::Secrets;
 use ringmain_base::text::{counted, listed, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_command::output::print_result;
-use ringmain_command::{ConnectArgs, tell};
+use ringmain_command::{ConnectArgs, print_notice};
 use ringmain_io::device::within;
 use ringmain_security::admin_token::{self, AdminToken};
 
@@ -93,7 +93,7 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
         args.connect.config.forget_current_profile();
     }
     if let Some(name) = args.connect.config.profile() {
-        tell(&format!("collecting from the cluster of profile `{name}`"));
+        print_notice(&format!("collecting from the cluster of profile `{name}`"));
     }
     if args.admin.is_empty() {
         args.admin

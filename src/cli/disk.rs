@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use ringmain_client::configs::Resource;
 use ringmain_client::disks::DescribedDir;
 use ringmain_client::{BrokerInfo, ClientError, Cluster};
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_config::dir_moves::CORDONED_DIRS;
 
 /// List the brokers' disks, move replicas between them, or give up a failed one.
@@ -121,7 +121,7 @@ fn describe_nodes(cluster: &mut Cluster, only: Option<i32>) -> Result<(Vec<Node>
         match Node::describe(cluster, broker) {
             Ok(node) => nodes.push(node),
             Err(error) if count == 1 => return Err(error.into()),
-            Err(error) => tell(&format!("node {id}: {error}")),
+            Err(error) => print_notice(&format!("node {id}: {error}")),
         }
     }
     let down = match only {
@@ -129,7 +129,7 @@ fn describe_nodes(cluster: &mut Cluster, only: Option<i32>) -> Result<(Vec<Node>
         None => cluster.with_retries(Cluster::fenced_brokers)?,
     };
     for id in &down {
-        tell(&format!("node {id} is down"));
+        print_notice(&format!("node {id} is down"));
     }
     let is_complete = nodes.len() == count && down.is_empty();
     Ok((nodes, is_complete))

@@ -18,7 +18,7 @@ use ringmain_command::options::{
 };
 use ringmain_command::output::{print_json, print_line, print_result};
 use ringmain_command::when::{When, parse_when};
-use ringmain_command::{Column, Failure, Listing, tell};
+use ringmain_command::{Column, Failure, Listing, print_notice};
 
 /// List, describe, reset and delete consumer groups and share groups.
 #[derive(Debug, Args)]
@@ -219,7 +219,7 @@ fn shiftable(
                 args.group
             )));
         }
-        tell(&format!(
+        print_notice(&format!(
             "skipping {} of `{topic}` without a committed offset",
             counted(skipped.len() as u64, "partition")
         ));

@@ -36,7 +36,7 @@ use std::sync::OnceLock;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use ringmain_cli_records::{consume, log, produce};
-use ringmain_command::{Failure, bad_command_line, interrupt, tell};
+use ringmain_command::{Failure, bad_command_line, interrupt, print_notice};
 
 /// A Kafka-compatible, thread-per-core broker for Linux.
 #[derive(Debug, Parser)]
@@ -141,7 +141,7 @@ fn run(definition: clap::Command) -> ExitCode {
     match result {
         Ok(()) | Err(Failure::NoReader) => ExitCode::SUCCESS,
         Err(Failure::Message { message, code }) => {
-            tell(&message);
+            print_notice(&message);
             ExitCode::from(code)
         }
         Err(Failure::Signal(signal)) => interrupt::die_of(signal),

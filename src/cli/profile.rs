@@ -10,7 +10,7 @@ use ringmain_command::client_config::{PROFILE_VARIABLE, overriding_variable};
 use ringmain_command::output::{confirm, print_result};
 use ringmain_command::profile::{check, load};
 use ringmain_command::profiles::{Profiles, parse_name};
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_config::client::ClientFile;
 use settings::SettingsArgs;
 
@@ -177,7 +177,7 @@ fn change(
     }
     profiles.save(name, &file).map_err(Failure::run)?;
     if let Some(problem) = problem {
-        tell(&format!("profile `{name}` is still unusable: {problem}"));
+        print_notice(&format!("profile `{name}` is still unusable: {problem}"));
     }
     print_result(*json, &json!({"changed": name}), || {
         format!("changed profile `{name}`")
@@ -228,7 +228,7 @@ fn warn_if_overridden(current: Option<&str>) {
     let names_other = named.is_some_and(|it| it != current.unwrap_or_default());
     let variable = overriding_variable().filter(|_| current.is_some());
     if let Some(variable) = variable.or(names_other.then_some(PROFILE_VARIABLE)) {
-        tell(&format!(
+        print_notice(&format!(
             "{variable} is set, and overrides the current profile; run `unset {variable}`"
         ));
     }

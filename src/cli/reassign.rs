@@ -19,7 +19,7 @@ use ringmain_client::Cluster;
 use ringmain_client::reassignments::{
     Election, PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition,
 };
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use snapshot::Snapshot;
 use throttle::Rate;
 
@@ -70,7 +70,7 @@ pub(super) fn execute(
             throttle::set(cluster, rate)?;
         }
         if !args.json {
-            tell(&format!(
+            print_notice(&format!(
                 "moving {}; throttle: {}",
                 counted(awaited.len() as u64, "partition"),
                 args.throttle.unwrap_or(former)
@@ -82,7 +82,7 @@ pub(super) fn execute(
             .collect();
         submit(cluster, &targets)
             .and_then(|()| watch::wait(cluster, &awaited))
-            .inspect_err(|_| tell(watch::DETACHED))?;
+            .inspect_err(|_| print_notice(watch::DETACHED))?;
         // Keep the throttle while reassignments of other commands are running.
         if args.throttle.is_some()
             && cluster

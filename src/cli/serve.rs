@@ -13,7 +13,7 @@ use crate::tuning::host_report;
 use crate::tuning::sizing::{Fitted, Host};
 use ringmain_cluster::quorum::is_single_node;
 use ringmain_command::output::print_line;
-use ringmain_command::{Failure, one_line, tell};
+use ringmain_command::{Failure, one_line, print_notice};
 use ringmain_config::io::{IO_BACKEND, IoBackend};
 use ringmain_config::load::ExtraSources;
 use ringmain_config::secrets::without_credentials;
@@ -126,7 +126,7 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
         Err(error) => problems.extend(error.problems.iter().map(ToString::to_string)),
         Ok((config, warnings)) => {
             for warning in warnings {
-                tell(&format!("warning: {warning}"));
+                print_notice(&format!("warning: {warning}"));
             }
             match check_host(&config) {
                 Ok(chosen) => io_backend = chosen,
@@ -145,11 +145,11 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
     }
     let Some(last) = problems.pop() else {
         if let Some(backend) = io_backend {
-            tell(&format!("the I/O backend is {backend}"));
+            print_notice(&format!("the I/O backend is {backend}"));
         }
         return print_line("the configuration is valid");
     };
-    problems.iter().for_each(|it| tell(it));
+    problems.iter().for_each(|it| print_notice(it));
     Err(Failure::usage(last))
 }
 
@@ -170,7 +170,7 @@ fn check_host(config: &BrokerConfig) -> Result<Option<IoBackend>, Failure> {
         .chain([fitted.warning, choice.warning()])
         .flatten()
     {
-        tell(&format!("warning: {warning}"));
+        print_notice(&format!("warning: {warning}"));
     }
     Ok(Some(choice.backend))
 }
@@ -278,7 +278,7 @@ fn stop_with_parent(parent: i32) -> Result<(), Failure> {
 /// Ends the process on the first panic. A broker that has lost a thread would keep running in part, and calls to that
 /// thread would never return.
 fn end_with_first_panic() {
-    let tell = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         // The writes below block forever if stderr is not being read.
         let _ = thread::Builder::new().spawn(|| {
@@ -286,7 +286,7 @@ fn end_with_first_panic() {
             std::process::abort();
         });
         logging::flush();
-        tell(panic);
+        default_hook(panic);
         eprintln!(
             "ringmain: this is a defect, and the broker ends; start it again, and report the lines above"
         );

@@ -14,7 +14,7 @@ use ringmain_client::tokens::Token;
 use ringmain_command::options::parse_timeout;
 use ringmain_command::output::{print_json, print_line, print_result};
 use ringmain_command::when::show_time;
-use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, print_notice};
 use ringmain_security::acl::validation::{parse_new_principal, parse_principal};
 
 /// Create, list, renew and expire delegation tokens.
@@ -173,7 +173,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     let rows = [Row::new(&token, args.show_hmac)];
     print_result(args.common.json, &rows[0], || table(&rows))?;
     if !args.show_hmac && !args.common.json {
-        tell(&format!(
+        print_notice(&format!(
             "`ringmain token list {} --show-hmac` shows its password",
             token.id
         ));
@@ -199,7 +199,9 @@ fn renew(args: &RenewArgs) -> Result<(), Failure> {
     let expiry_ms = cluster.with_failover(|it| it.home().renew_token(&token, args.period))?;
     await_expiry(&cluster, &token.id, Some(expiry_ms));
     if expiry_ms >= token.renewable_until_ms {
-        tell("the token has reached its maximum lifetime; create another before it expires");
+        print_notice(
+            "the token has reached its maximum lifetime; create another before it expires",
+        );
     }
     report(&args.common, &token.id, Some(expiry_ms))
 }

@@ -284,7 +284,7 @@ fn description(
     let mut configs = cluster.home().topic_configs(&topic.name, None)?;
     // Other broker implementations, and earlier releases, do not report their cores.
     let cores = match args.admin.is_some() || configs.iter().any(|it| it.name == TOPIC_POOL) {
-        true => TopicCores::ask(cluster, args.admin.as_deref(), &args.connect, &topic.name)?,
+        true => TopicCores::query(cluster, args.admin.as_deref(), &args.connect, &topic.name)?,
         false => TopicCores::default(),
     };
     let is_tiered = |it: &DescribedConfig| it.name == ENABLE && it.value.as_deref() == Some("true");

@@ -13,7 +13,7 @@ use crate::tuning::{self, Report, apply};
 use ringmain_base::text::counted;
 use ringmain_base::units::parse_seconds;
 use ringmain_command::output::{print_json, print_line, print_lines, print_result};
-use ringmain_command::progress::{bar, tell};
+use ringmain_command::progress::{bar, print_notice};
 
 /// Check and tune this machine for running a broker.
 #[derive(Debug, Args)]
@@ -193,7 +193,7 @@ fn profile(args: ProfileArgs) -> Result<(), Failure> {
 }
 
 fn warn(warning: &str) {
-    tell(&format!("warning: {warning}"));
+    print_notice(&format!("warning: {warning}"));
 }
 
 impl BrokerArgs {

@@ -13,7 +13,7 @@ use ringmain_client::transactions::{TransactionInfo, TransactionListing};
 use ringmain_client::{Cluster, hanging};
 use ringmain_command::output::{print_json, print_line, print_lines, print_result};
 use ringmain_command::when::{parse_time, show_time};
-use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, print_notice};
 
 /// List, describe and abort transactions.
 #[derive(Debug, Args)]
@@ -254,7 +254,7 @@ fn find_hanging(args: &HangingArgs) -> Result<(), Failure> {
     let mut unchecked = 0;
     let mut warn = |reason: String| {
         unchecked += 1;
-        tell(&reason);
+        print_notice(&reason);
     };
     let hanging =
         hanging::find(&mut cluster, &topics, args.before, &mut warn).map_err(Failure::run)?;

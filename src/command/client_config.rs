@@ -12,7 +12,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueHint};
 
 use super::profile::{self, ADMIN, BOOTSTRAP, REGISTRY};
 use super::profiles::{Profiles, parse_name};
-use super::{Failure, tell};
+use super::{Failure, print_notice};
 use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
 use ringmain_config::client::ClientProperties;
@@ -186,7 +186,7 @@ fn choose(
     if let Some(cause) = flag.or(variable) {
         chosen.overridden_by = variable.filter(|_| flag.is_none());
         if let (Some(name), None) = (named, flag) {
-            tell(&format!(
+            print_notice(&format!(
                 "{cause} overrides {PROFILE_VARIABLE}, so profile `{name}` is not used"
             ));
         } else {

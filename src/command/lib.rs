@@ -28,7 +28,7 @@ use clap::error::ErrorKind;
 pub use admin_client::{AdminClient, AdminError, AdminFault};
 pub use listing::{Column, Listing};
 pub use options::ConnectArgs;
-pub use progress::{is_watched, tell, watch};
+pub use progress::{is_watched, print_notice, watch};
 use ringmain_client::ClientError;
 use ringmain_cluster::identity::{IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use ringmain_config::ConfigError;

@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal, Stdout, Write};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
-use super::{Failure, Target, is_watched, tell};
+use super::{Failure, Target, is_watched, print_notice};
 use ringmain_base::text::{needs_escape, printable};
 
 /// Prints one line. Control characters in it are escaped, line breaks too.
@@ -184,7 +184,7 @@ impl Target {
     /// Names the target on standard error if a profile is in use, or a variable has overridden it.
     pub fn announce(&self) {
         if self.is_announced {
-            tell(&format!("changing {}", self.description));
+            print_notice(&format!("changing {}", self.description));
         }
     }
 }

@@ -15,7 +15,7 @@ pub fn is_watched() -> bool {
 }
 
 /// Prints a notice for the user that is neither a result nor a failure.
-pub fn tell(text: &str) {
+pub fn print_notice(text: &str) {
     let _ = writeln!(io::stderr(), "ringmain: {}", printable(text));
 }
 
@@ -39,7 +39,7 @@ pub fn watch<T>(
     let interrupted = bar.clone();
     interrupt::on_signal(move |signal| {
         interrupted.finish_and_clear();
-        tell(detached);
+        print_notice(detached);
         interrupt::die_of(signal)
     })?;
     let result = poll_until_done(|| poll(&bar))?;

@@ -12,7 +12,7 @@ use super::client_config::{CommandConfigArgs, SOLE_REGISTRY};
 use super::http_credentials::{host_of, is_ticket, may_travel_to, withheld_advice};
 use super::options::parse_timeout;
 use super::profile::REGISTRY;
-use super::{ConnectArgs, Failure, Target, tell};
+use super::{ConnectArgs, Failure, Target, print_notice};
 use ringmain_client::ConnectOptions;
 use ringmain_client::cluster::bootstrap_addresses;
 use ringmain_config::schema_registry::LISTEN;
@@ -125,7 +125,7 @@ fn choose(
         ))),
         (_, profile) => {
             if let Some(name) = profile.filter(|_| is_stray_variable) {
-                tell(&format!(
+                print_notice(&format!(
                     "using the schema registry in {VARIABLE}, which is not that of profile `{name}`"
                 ));
             }

@@ -98,7 +98,7 @@ pub(crate) fn usage() -> RingUsage {
 
 /// How often another thread has woken this executor.
 pub fn wakeups() -> u64 {
-    CURRENT.with_borrow(|ring| ring.as_ref().map_or(0, |ring| ring.bell.wakeups()))
+    CURRENT.with_borrow(|ring| ring.as_ref().map_or(0, |ring| ring.remote.wakeups()))
 }
 
 /// Returns the total time that this executor has waited in its ring.
@@ -143,7 +143,7 @@ pub struct Ring {
     /// The most operations that all [devices](Ring::add_device) together may have in flight.
     device_operations: Cell<u32>,
     flushes: Cell<u64>,
-    bell: Arc<CrossThreadWaker>,
+    remote: Arc<CrossThreadWaker>,
     /// How long the executor waited in the kernel for completions.
     waited: Cell<Duration>,
     /// Wakes the driver while it sleeps.
@@ -159,13 +159,13 @@ pub struct Ring {
 
 impl Ring {
     /// The caller must drive the ring.
-    fn new(reactor: Box<dyn Reactor>, bell: Arc<CrossThreadWaker>) -> Rc<Self> {
+    fn new(reactor: Box<dyn Reactor>, remote: Arc<CrossThreadWaker>) -> Rc<Self> {
         Rc::new(Self {
             state: RefCell::new(State::new(reactor)),
             permits: RefCell::new(Semaphore::new(OPERATIONS_MAX as usize)),
             device_operations: Cell::new(0),
             flushes: Cell::new(0),
-            bell,
+            remote,
             waited: Cell::new(Duration::ZERO),
             entered: Notify::new(),
             driver_sleeps: Cell::new(false),
@@ -207,7 +207,7 @@ impl Ring {
         let began = Instant::now();
         let due = due.map(|due| due.saturating_duration_since(began));
         let time_max = due.map_or(limit, |due| due.min(limit));
-        let is_woken = !self.bell.may_wait_in_ring()
+        let is_woken = !self.remote.may_wait_in_ring()
             || (self.state.borrow_mut()).wait(executor::polling_time(), time_max);
         self.waited.set(self.waited.get() + began.elapsed());
         is_woken || time_max < limit
@@ -229,7 +229,7 @@ impl Ring {
     /// Submits entries, and processes completions and cross-thread wakeups. Returns whether there were any.
     fn turn(&self) -> bool {
         let mut found = self.state.borrow_mut().turn();
-        self.bell.take_woken(&mut found.wakers);
+        self.remote.take_woken(&mut found.wakers);
         // Outside the borrow, because destructors and wakers may use the ring.
         drop(found.garbage);
         let has_waiters = self.turned.waiters() > 0;

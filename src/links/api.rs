@@ -353,20 +353,23 @@ impl LinkStatus {
 }
 
 /// Sends the request to one node.
-pub fn ask<T: DeserializeOwned>(client: &mut Client, request: &Request) -> Result<T, ClientError> {
+pub fn send_to_node<T: DeserializeOwned>(
+    client: &mut Client,
+    request: &Request,
+) -> Result<T, ClientError> {
     let refused = |what: &str, error: ResponseError, reason: String| ClientError::Refused {
         what: what.to_owned(),
         code: error.code(),
         reason,
     };
-    let (what, patience) = match request {
+    let (what, timeout) = match request {
         Request::Status { .. } => ("cannot read links", Duration::ZERO),
         Request::Create { .. } => ("cannot create the link", SOURCE_TIMEOUT),
         Request::Verify { .. } | Request::Unmirrored { .. } => ("cannot verify", SOURCE_TIMEOUT),
         _ => ("cannot change the link", SOURCE_TIMEOUT),
     };
     let body = serde_json::to_vec(request).expect("requests have string keys and go to memory");
-    let body = client.call_links(&body, patience).map_err(|error| match error {
+    let body = client.call_links(&body, timeout).map_err(|error| match error {
         ClientError::Lost { address, .. } => {
             let reason = format!(
                 "{address} closed the connection; it has stopped, or it is no Ringmain node that has links: --bootstrap names the cluster that is copied to"
@@ -398,7 +401,7 @@ pub fn change<T: DeserializeOwned>(
     cluster: &mut Cluster,
     request: &Request,
 ) -> Result<T, ClientError> {
-    cluster.with_failover(|cluster| ask(cluster.home(), request))
+    cluster.with_failover(|cluster| send_to_node(cluster.home(), request))
 }
 
 /// Returns the topics that lack a mirror, based on a new listing of the source.
@@ -406,7 +409,7 @@ pub fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, Client
     let request = Request::Unmirrored {
         name: name.to_owned(),
     };
-    ask(cluster.home(), &request)
+    send_to_node(cluster.home(), &request)
 }
 
 /// Queries all nodes, and merges their statuses. The flag is true if all nodes responded.
@@ -417,7 +420,7 @@ pub fn status(
     let request = Request::Status {
         name: name.map(str::to_owned),
     };
-    let mut links: Vec<LinkStatus> = ask(cluster.home(), &request)?;
+    let mut links: Vec<LinkStatus> = send_to_node(cluster.home(), &request)?;
     let mut is_complete = true;
     let info = cluster.metadata(Some(&[]))?;
     if info.brokers.len() > 1 && !links.is_empty() {
@@ -431,7 +434,7 @@ pub fn status(
         }
         for broker in info.brokers {
             let asked = cluster.broker(&broker.address);
-            match asked.and_then(|client| ask::<Vec<LinkStatus>>(client, &request)) {
+            match asked.and_then(|client| send_to_node::<Vec<LinkStatus>>(client, &request)) {
                 Ok(theirs) => {
                     for theirs in theirs {
                         if let Some(ours) = links.iter_mut().find(|it| it.name == theirs.name) {

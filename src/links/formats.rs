@@ -29,7 +29,7 @@ pub(super) fn check(source: &mut Source, starts: &LogStarts<'_>) -> Vec<Note> {
     for (address, partitions) in starts {
         for chunk in partitions.chunks(PARTITIONS_PER_FETCH) {
             findings.search(chunk.to_vec(), |wanted, limits| {
-                let fetched = source.ask(address, |client| {
+                let fetched = source.call(address, |client| {
                     if client.throttled_until().max(Some(Instant::now())) > Some(deadline) {
                         return Ok(Vec::new());
                     }

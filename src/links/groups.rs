@@ -97,9 +97,9 @@ pub(super) fn read(
 ) -> Result<(), String> {
     let (mut matcher, mut result) = (Matcher::new(&link.spec.groups)?, Ok(()));
     for broker in &survey.info.brokers {
-        let mut ask = || {
+        let mut query = || {
             // A broker lists the groups that it coordinates.
-            let listed = source.ask(&broker.address, |it| it.list_groups())?;
+            let listed = source.call(&broker.address, |it| it.list_groups())?;
             let mut groups = Vec::new();
             for group in listed.into_iter().filter(|it| matcher.matches(&it.name)) {
                 match &group.kind {
@@ -118,7 +118,7 @@ pub(super) fn read(
                 &mut |group, committed| take(SourceGroup::new(group, committed)),
             )
         };
-        result = result.and(ask());
+        result = result.and(query());
     }
     result
 }
@@ -136,7 +136,7 @@ fn fetch_offsets(
         let (asked, rest) = groups.split_at(count.min(groups.len()));
         let names: Vec<&str> = asked.iter().map(|it| it.name.as_str()).collect();
         let mut is_too_large = false;
-        let results = source.ask(address, |client| {
+        let results = source.call(address, |client| {
             let results = client.source_group_offsets(&names, must_be_stable);
             is_too_large = matches!(results, Err(ClientError::Frame { .. }));
             results
@@ -369,7 +369,7 @@ impl<'a> Pass<'a> {
         // must be kept. All brokers are queried, since so far only a group's coordinator may know of the deletion.
         let topics = Vec::from_iter(BTreeSet::from_iter(deleted.iter().map(|it| it.1)));
         for broker in &survey.info.brokers {
-            let info = source.ask(&broker.address, |it| it.metadata(Some(&topics)))?;
+            let info = source.call(&broker.address, |it| it.metadata(Some(&topics)))?;
             let is_unchanged = |topic: &&TopicInfo| {
                 let before = survey.info_of(&topic.name);
                 before.is_some_and(|it| check_topic(topic, it.id).is_ok())

@@ -103,7 +103,7 @@ fn add_topics<'a>(
     let mut ranges = starts.into_iter().zip(ends);
     let (mut sizes, mut unreadable) = (BTreeMap::new(), BTreeMap::new());
     for broker in &survey.info.brokers {
-        let dirs = source.ask(&broker.address, |it| it.log_dirs());
+        let dirs = source.call(&broker.address, |it| it.log_dirs());
         sizes.insert(broker.id, dirs.ok().flatten().unwrap_or_default().sizes);
         find_unreadable(source, &broker.address, &infos, &mut unreadable);
     }
@@ -194,7 +194,7 @@ fn find_unreadable<'a>(
         partition_bytes: 1,
     };
     let denied = kafka_protocol::ResponseError::TopicAuthorizationFailed.code();
-    let results = source.ask(address, |it| it.fetch_from_source(&wanted, limits));
+    let results = source.call(address, |it| it.fetch_from_source(&wanted, limits));
     for (at, asked) in wanted.iter().enumerate() {
         match &results {
             Ok(results)

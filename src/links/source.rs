@@ -204,13 +204,13 @@ impl Source {
     pub fn try_call<T>(
         &mut self,
         address: &str,
-        mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
+        mut request: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<Result<T, ClientError>, String> {
         loop {
             let kept = self.clients.remove(address);
             let is_new = kept.is_none();
             let mut client = kept.map_or_else(|| self.access.connect(address), Ok)?;
-            match ask(&mut client) {
+            match request(&mut client) {
                 answer @ (Ok(_)
                 | Err(ClientError::Refused { .. } | ClientError::Version { .. })) => {
                     if self.clients.len() < BROKERS_MAX {
@@ -224,18 +224,18 @@ impl Source {
         }
     }
 
-    pub fn ask<T>(
+    pub fn call<T>(
         &mut self,
         address: &str,
-        ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
+        request: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, String> {
-        self.try_call(address, ask)?.map_err(explain)
+        self.try_call(address, request)?.map_err(explain)
     }
 
     /// Tries the brokers in order until one responds.
     pub fn try_call_any<T>(
         &mut self,
-        mut ask: impl FnMut(&mut Client) -> Result<T, ClientError>,
+        mut request: impl FnMut(&mut Client) -> Result<T, ClientError>,
     ) -> Result<Result<T, ClientError>, String> {
         let mut addresses = self.known.clone();
         addresses.extend(
@@ -247,7 +247,7 @@ impl Source {
         );
         let mut failure = String::new();
         for address in addresses {
-            match self.try_call(&address, &mut ask) {
+            match self.try_call(&address, &mut request) {
                 Ok(answer) => {
                     let place = self.known.iter().position(|it| *it == address);
                     self.known.rotate_left(place.unwrap_or(0));
@@ -327,7 +327,7 @@ impl Source {
             }
         }
         for (leader, (places, wanted)) in by_leader {
-            let answer = self.ask(leader, |it| {
+            let answer = self.call(leader, |it| {
                 it.source_offsets(&wanted, time, read_committed)
             });
             for (index, place) in places.into_iter().enumerate() {

@@ -62,7 +62,7 @@ fn probe(
         .map(|(key, topic)| (&**topic, key.partition))
         .collect();
     let asked = Instant::now();
-    let ends = source.ask(address, |it| it.source_offsets(&wanted, LATEST, false));
+    let ends = source.call(address, |it| it.source_offsets(&wanted, LATEST, false));
     let (received, mut ends) = (Instant::now(), ends.unwrap_or_default().into_iter());
     let (mut shared, mut growth) = (runner.shared(), 0_u64);
     for (key, _) in partitions {

@@ -114,7 +114,7 @@ impl Sides<'_> {
         let wanted = [(self.fetch.topic, self.fetch.partition)];
         let offsets = self
             .source
-            .ask(self.address, |it| it.source_offsets(&wanted, time, false))?;
+            .call(self.address, |it| it.source_offsets(&wanted, time, false))?;
         offsets[0].map_err(refusal)
     }
 
@@ -151,7 +151,7 @@ impl Sides<'_> {
         };
         let mut attempts = 0;
         let theirs = loop {
-            let mut fetched = self.source.ask(self.address, |client| {
+            let mut fetched = self.source.call(self.address, |client| {
                 client.set_response_bytes_max(RESPONSE_BYTES_MAX);
                 client.fetch_from_source(&wanted, limits)
             })?;

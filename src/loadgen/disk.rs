@@ -18,7 +18,7 @@ use ringmain_base::units::{parse_bytes, parse_seconds, show_bytes};
 use ringmain_client::error::io_reason;
 use ringmain_cluster::directory_check::check_directory;
 use ringmain_cluster::quorum::is_single_node;
-use ringmain_command::{Failure, one_line, tell};
+use ringmain_command::{Failure, one_line, print_notice};
 use ringmain_config::{BrokerConfig, Overrides};
 use ringmain_io::bench_disk::sweep::{Sweep, SweepPlan};
 use ringmain_io::bench_disk::{
@@ -200,7 +200,7 @@ fn check_all(dirs: &[PathBuf], plan: &Plan, is_saved: bool) -> Result<(), Failur
             )));
         }
         if let Some((other, ..)) = seen.iter().find(|it| it.1 == device) {
-            tell(&format!(
+            print_notice(&format!(
                 "warning: {} are on one device, so they share one limit",
                 both(other)
             ));

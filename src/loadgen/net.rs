@@ -17,7 +17,7 @@ use super::{OutputArgs, save};
 use ringmain_base::compact::SortCompact;
 use ringmain_base::units::{parse_bytes, parse_seconds};
 use ringmain_command::options::parse_address;
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_io::network_interface::{self, Link};
 
 /// One connection rarely saturates a fast link, and cloud providers cap each connection.
@@ -348,7 +348,7 @@ fn serve_others(address: &str) -> Result<Report, String> {
     };
     let listener = TcpListener::bind(address).map_err(cannot)?;
     let address = listener.local_addr().map_err(cannot)?;
-    tell(&format!("serving `bench net --connect` at {address}"));
-    let on_lost = |error: &io::Error| tell(&format!("a client was lost: {}", error.kind()));
+    print_notice(&format!("serving `bench net --connect` at {address}"));
+    let on_lost = |error: &io::Error| print_notice(&format!("a client was lost: {}", error.kind()));
     Err(cannot(net_traffic::serve(&listener, on_lost)))
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use ringmain_command::{Failure, is_watched, tell};
+use ringmain_command::{Failure, is_watched, print_notice};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct PageArgs {
@@ -37,7 +37,7 @@ impl PageArgs {
         };
         fs::write(path, document()).map_err(|error| Failure::run(cannot_write(path, &error)))?;
         if is_watched() {
-            tell(&format!("wrote {}", path.display()));
+            print_notice(&format!("wrote {}", path.display()));
         }
         Ok(())
     }

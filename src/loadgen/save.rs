@@ -5,7 +5,7 @@ use std::path::Path;
 use super::limit::{DiskLimit, NetworkLimit, NetworkSource};
 use ringmain_base::TimestampMs;
 use ringmain_cluster::identity::read_identity;
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_status::stats::limits::{Limit, Resource, Source};
 
 /// Call it before measuring, so that a wrong directory fails at once.
@@ -28,7 +28,7 @@ pub fn disk(limit: &DiskLimit, dir: &Path) -> Result<(), Failure> {
 /// speed by itself.
 pub fn network(limit: &NetworkLimit, dir: &Path) -> Result<bool, Failure> {
     if limit.source != NetworkSource::SecondHost {
-        tell(&format!(
+        print_notice(&format!(
             "warning: no network limit is saved, because {} is not a measurement of the NIC; run `ringmain bench net --serve` on a second host, and here `{}`",
             limit.label(),
             Resource::Network.command(&dir.to_string_lossy())
@@ -57,6 +57,6 @@ fn save(resource: Resource, megabytes: f64, source: Source, dir: &Path) -> Resul
             path.display()
         ))
     })?;
-    tell(&format!("saved {megabytes:.0} MB/s in {}", path.display()));
+    print_notice(&format!("saved {megabytes:.0} MB/s in {}", path.display()));
     Ok(())
 }

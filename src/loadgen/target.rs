@@ -16,7 +16,7 @@ use ringmain_client::connector::Connector;
 use ringmain_client::retry::Retry;
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
-use ringmain_command::{Failure, is_watched, tell};
+use ringmain_command::{Failure, is_watched, print_notice};
 
 /// Shared by all workers of a run.
 #[derive(Debug)]
@@ -136,7 +136,7 @@ impl Target {
                 return Err(self.gave_up(&error));
             }
             if retry.take_notice(NOTICE_AFTER) && is_watched() {
-                tell(&format!("retrying: {error}"));
+                print_notice(&format!("retrying: {error}"));
             }
             retry.back_off();
         }

@@ -18,7 +18,7 @@ use ringmain_client::share_member::Delivery;
 use ringmain_command::interrupt::{die_of, on_signal};
 use ringmain_command::output::Output;
 use ringmain_command::progress::style;
-use ringmain_command::{Failure, is_watched, tell};
+use ringmain_command::{Failure, is_watched, print_notice};
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 /// How long to wait for records before checking for Ctrl-C and a closed pipe.
@@ -124,7 +124,7 @@ impl Printing {
             Next::Event(topic_index, Event::Passed { partition, next }) => {
                 self.positions.insert((topic_index, partition), next);
             }
-            Next::Event(_, Event::Notice(notice)) => self.bar.suspend(|| tell(&notice)),
+            Next::Event(_, Event::Notice(notice)) => self.bar.suspend(|| print_notice(&notice)),
             Next::Nothing => {
                 // Flush before waiting, so that the reader sees all records so far.
                 self.flush()?;
@@ -199,14 +199,14 @@ impl Printing {
         self.bar.finish_and_clear();
         self.output.flush()?;
         if self.printed == 0 && self.is_terminal && is_watched() {
-            tell(hint);
+            print_notice(hint);
         }
         Ok(())
     }
 
     fn print_batch(&mut self, topic_index: usize, batch: &FetchedBatch) -> Result<(), Failure> {
         if batch.is_transactional() && std::mem::take(&mut self.warns_of_transactions) {
-            self.bar.suspend(|| tell(UNCOMMITTED_WARNING));
+            self.bar.suspend(|| print_notice(UNCOMMITTED_WARNING));
         }
         for record in batch.records() {
             let record = record.map_err(|error| {
@@ -244,7 +244,7 @@ impl Printing {
         is_transactional: bool,
     ) -> Result<(), Failure> {
         let printer = &self.printers[topic_index];
-        let warn = |warning: &str| self.bar.suspend(|| tell(warning));
+        let warn = |warning: &str| self.bar.suspend(|| print_notice(warning));
         let decoded = match &mut self.decoding {
             Some(decoding) => Some(decoding.decode(printer.topic(), partition, record, warn)?),
             None => None,

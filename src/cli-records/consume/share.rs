@@ -15,7 +15,7 @@ use ringmain_client::groups::GroupOffsets;
 use ringmain_client::retry::Retry;
 use ringmain_client::share_member::ShareMember;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 
 /// The most records acquired at a time. A slow reader of the output must consume them within the lock duration.
 const RECORDS_PER_FETCH_MAX: u64 = 500;
@@ -144,7 +144,7 @@ fn work(
         printing.flush()?;
         match member.accept(&deliveries) {
             Err(error) if printing.has_enough() => return Err(error.into()),
-            Err(error) => tell(&format!("{error}; they may be delivered again")),
+            Err(error) => print_notice(&format!("{error}; they may be delivered again")),
             Ok(()) => {}
         }
     }

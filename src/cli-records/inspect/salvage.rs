@@ -8,7 +8,7 @@ use ringmain_base::{Offset, PartitionKey};
 use ringmain_cluster::identity::{Identity, is_one_of_several, lock_checked, read_identity};
 use ringmain_cluster::store::{RealFiles, read_image};
 use ringmain_cluster::{MetadataImage, TopicImage};
-use ringmain_command::{Failure, require_owner, tell};
+use ringmain_command::{Failure, print_notice, require_owner};
 use ringmain_engine::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringmain_placement::log_dirs::file;
 use ringmain_storage::log_manager::damaged::key_of_copy;
@@ -60,7 +60,7 @@ pub(crate) fn find_replicas(
         .map(|it| it.directories.len())
         .filter(|it| *it > given.len())
     {
-        tell(&format!(
+        print_notice(&format!(
             "this node has {all} data directories; only those that you give are examined"
         ));
     }

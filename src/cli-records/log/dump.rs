@@ -16,7 +16,7 @@ use ringmain_base::{Offset, ShardId, TimestampMs};
 use ringmain_client::record_json::PrintedRecord;
 use ringmain_command::output::{Output, append_json, print_json, print_line, print_lines};
 use ringmain_command::when::show_time;
-use ringmain_command::{Column, Failure, Listing, tell};
+use ringmain_command::{Column, Failure, Listing, print_notice};
 use ringmain_engine::partition::producers::read_snapshot;
 use ringmain_protocol::batch::{BatchHeader, Compression};
 use ringmain_protocol::contents::{BatchContents, RecordContents};
@@ -139,7 +139,7 @@ fn open_segment(path: &Path, backlog: &mut BacklogView) -> io::Result<SegmentVie
         let result;
         (*backlog, result) = BacklogView::read(data_dir);
         if let Err(error) = result {
-            tell(&error.to_string());
+            print_notice(&error.to_string());
         }
     }
     block_on(backlog.folder(folder)?.open(&path))
@@ -165,7 +165,7 @@ fn dump_segment(args: &DumpArgs, path: &Path, segment: &SegmentView) -> Result<u
     let Some(what) = segment.missing_backlog() else {
         return end;
     };
-    tell(&format!("{}: {what}", path.display()));
+    print_notice(&format!("{}: {what}", path.display()));
     Ok(end?.max(1))
 }
 
@@ -202,7 +202,7 @@ impl SegmentDump<'_> {
                 }
                 let data_dir = path.parent().and_then(Path::parent);
                 if data_dir.is_some_and(|dir| core_dir(dir, ShardId(0)).is_dir()) {
-                    tell(
+                    print_notice(
                         "newer records may be in the broker's commit log only, until it is stopped or started again",
                     );
                 }
@@ -221,7 +221,7 @@ impl SegmentDump<'_> {
                 (None, Some(next)) => format!("the bytes up to {next} are"),
                 (None, None) => "the rest of the file is".to_owned(),
             };
-            tell(&format!(
+            print_notice(&format!(
                 "{} has no sound batch at byte {position}: {fault}; {left_out} left out{}",
                 path.display(),
                 segment.origin(position)

@@ -12,7 +12,7 @@ use ringmain_base::placement::shard_of;
 use ringmain_base::text::{counted, listed, printable};
 use ringmain_cluster::MetadataImage;
 use ringmain_command::output::{Consent, confirm, print_json, print_line};
-use ringmain_command::{Failure, progress, tell};
+use ringmain_command::{Failure, print_notice, progress};
 use ringmain_engine::partition::producers::snapshot_transactions;
 use ringmain_engine::replica_manager::coordinators::consumed::ConsumedOffsets;
 use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
@@ -178,17 +178,19 @@ async fn salvage(
             print_line(&row.line())?;
         }
         report.is_salvaged = true;
-        tell(&format!(
+        print_notice(&format!(
             "salvaged; start the node. The replaced files are named {ASIDE_PREFIX}N.NAME, and can be removed"
         ));
     }
     if report.is_salvaged && !args.last_copy.is_empty() {
-        tell(
+        print_notice(
             "if a partition then has no leader although all nodes run, elect this copy with \
              `ringmain topic alter TOPIC -c unclean.leader.election.enable=true`, and set that back afterwards",
         );
     } else if !report.has_changes() && !args.from.is_empty() {
-        tell("nothing was taken from a copy; offsets that an earlier salvage gave up stay empty");
+        print_notice(
+            "nothing was taken from a copy; offsets that an earlier salvage gave up stay empty",
+        );
     }
     if args.json {
         print_json(&report)?;

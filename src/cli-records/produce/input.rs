@@ -9,7 +9,7 @@ use super::lines::{Decoding, Lines, ReadError};
 use ringmain_base::TimestampMs;
 use ringmain_client::producer::{OutgoingRecord, Producer, SendError};
 use ringmain_client::record_json::{NO_INTEGER, ReadRecord};
-use ringmain_command::{is_watched, tell};
+use ringmain_command::{is_watched, print_notice};
 
 /// The last millisecond of the year 9999. Beyond it, timestamp differences could overflow.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
@@ -72,7 +72,7 @@ pub(super) fn send_lines(
         let timestamp = send_line(&line, number, format, encoders.as_mut(), defaults, producer)?;
         if let Some(time) = timestamp.filter(|it| checks_seconds && LIKELY_SECONDS.contains(it)) {
             checks_seconds = false;
-            tell(&format!(
+            print_notice(&format!(
                 "warning: line {number}: timestamp {time} looks like seconds, but is stored as milliseconds, which is \
                  {} days after 1 January 1970; retention may delete such records at once, so multiply by 1000",
                 time / 86_400_000
@@ -80,7 +80,7 @@ pub(super) fn send_lines(
         }
         if checks_utf8 && str::from_utf8(&line).is_err() {
             checks_utf8 = false;
-            tell(&format!(
+            print_notice(&format!(
                 "line {number} is not UTF-8 and is sent unchanged; {ENCODING_ADVICE}"
             ));
         }

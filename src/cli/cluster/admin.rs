@@ -7,7 +7,7 @@ use super::placement::CoresPage;
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
 use ringmain_client::connection::host_of;
-use ringmain_command::{AdminClient, ConnectArgs, Failure, tell};
+use ringmain_command::{AdminClient, ConnectArgs, Failure, print_notice};
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_security::admin_token;
 use ringmain_status::Status;
@@ -45,14 +45,16 @@ pub(crate) fn locate(
     if let Some(address) = connect.config.admin() {
         let admin = AdminClient::new(address, connect)?;
         match get_status(&admin, "", connect.timeout.min(SAVED_ADDRESS_TIMEOUT)) {
-            Ok(status) if Some(&status.cluster_id) != info.cluster_id.as_ref() => tell(&format!(
-                "the saved admin address {address} belongs to another cluster, and is not used"
-            )),
-            Ok(status) if status.is_dedicated_controller => tell(&format!(
+            Ok(status) if Some(&status.cluster_id) != info.cluster_id.as_ref() => {
+                print_notice(&format!(
+                    "the saved admin address {address} belongs to another cluster, and is not used"
+                ))
+            }
+            Ok(status) if status.is_dedicated_controller => print_notice(&format!(
                 "the saved admin address {address} is a dedicated controller's, and is not used; save a broker's"
             )),
             Ok(status) => return Ok(Some((admin, status))),
-            Err(reason) => tell(&format!("the saved admin address is not used: {reason}")),
+            Err(reason) => print_notice(&format!("the saved admin address is not used: {reason}")),
         }
     }
     let home = cluster.home().address().to_owned();
@@ -99,7 +101,7 @@ pub(crate) fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> 
 
 pub(super) fn warn_of_hidden_text(status: &Status) {
     if status.has_hidden_text {
-        tell(&format!(
+        print_notice(&format!(
             "node {} hides some names and reasons from this caller; give --admin, and log in as a user who may describe \
              the cluster and all topics, or set {} on its host",
             status.node_id,

@@ -15,7 +15,7 @@ use files::NodeFile;
 use ringmain_command::interrupt::on_signal;
 use ringmain_command::options::parse_pair;
 use ringmain_command::output::print_line;
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 
 /// Run a cluster on this machine, for development and tests.
 ///
@@ -100,7 +100,7 @@ pub fn run(args: &DevArgs) -> Result<(), Failure> {
                         outcome = failure;
                         stop_all(&children);
                     }
-                    None => tell(&format!(
+                    None => print_notice(&format!(
                         "{ended}; restart it with `ringmain serve --config {}`",
                         files[index].path.display()
                     )),

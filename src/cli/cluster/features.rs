@@ -8,7 +8,7 @@ use crate::controllers::ControllerArgs;
 use ringmain_client::features::{Feature, LevelChange};
 use ringmain_command::options::parse_pair;
 use ringmain_command::output::{Consent, print_result};
-use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, print_notice};
 
 /// Show or change the cluster's feature levels.
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub fn run(args: &FeaturesArgs) -> Result<(), Failure> {
             feature.level = *wanted.get(&*feature.name).unwrap_or(&feature.level);
         }
         if args.dry_run {
-            tell("the cluster would accept these levels; nothing was changed");
+            print_notice("the cluster would accept these levels; nothing was changed");
         } else {
             let target = args.connect.target(&mut cluster);
             if lowered.is_empty() {

@@ -117,7 +117,7 @@ pub(crate) struct TopicCore {
 
 impl TopicCores {
     /// Failed lookups become warnings.
-    pub fn ask(
+    pub fn query(
         cluster: &mut Cluster,
         admin: Option<&str>,
         connect: &ConnectArgs,

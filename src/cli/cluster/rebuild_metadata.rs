@@ -8,7 +8,7 @@ use serde::Serialize;
 use ringmain_base::NodeId;
 use ringmain_cli_records::rebuild::{FoundTopic, Rebuild};
 use ringmain_command::output::{Consent, confirm, print_json, print_lines};
-use ringmain_command::{Column, Failure, Listing, require_owner, tell};
+use ringmain_command::{Column, Failure, Listing, print_notice, require_owner};
 
 const LOSSES: &str = "\
 These topics keep their records, and groups keep their offsets. All configs that were set at run time,
@@ -79,7 +79,7 @@ pub fn run(args: &RebuildMetadataArgs) -> Result<(), Failure> {
         confirm(consent, question, "nothing was changed")?;
         rebuild.apply(rand::random()).map_err(Failure::run)?;
         report.is_rebuilt = true;
-        tell(&format!(
+        print_notice(&format!(
             "the files are written; start node {}",
             report.node
         ));

@@ -15,7 +15,7 @@ use ringmain_cluster::identity::{Identity, is_one_of_several, lock_for_node, rea
 use ringmain_cluster::quorum::{Survivor, is_single_node};
 use ringmain_cluster::store::{RealFiles, has_records};
 use ringmain_command::output::{confirm, print_json, print_lines};
-use ringmain_command::{Column, Failure, Listing, require_owner, tell};
+use ringmain_command::{Column, Failure, Listing, print_notice, require_owner};
 
 /// The most partitions of each kind that the text names. The JSON has all.
 const ROWS_MAX: usize = 20;
@@ -109,7 +109,7 @@ pub fn run(args: &RecoverArgs) -> Result<(), Failure> {
                  or they form a new cluster"
             ),
         };
-        tell(&format!(
+        print_notice(&format!(
             "node {} is now the only voter; start it, then start {others}. Its former metadata is in {}",
             report.node,
             backup.display()

@@ -7,7 +7,7 @@ use ringmain_base::units::parse_seconds;
 use ringmain_client::configs::{ConfigChange, Resource};
 use ringmain_client::{Client, ClientError};
 use ringmain_command::output::{print_json, print_line, print_lines};
-use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, print_notice};
 use ringmain_config::client_metrics::{INTERVAL, MATCH, METRICS};
 
 /// Show or change the subscriptions by which clients push their metrics.
@@ -73,7 +73,7 @@ pub fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
             cluster
                 .await_brokers(|it| Ok(it.client_subscriptions()?.contains(name) != args.delete));
             if is_first {
-                tell("clients that are running already push only after a restart");
+                print_notice("clients that are running already push only after a restart");
             }
         }
         names = Vec::from_iter((!args.delete).then(|| name.clone()));

@@ -3,7 +3,7 @@
 
 use ringmain_client::configs::Resource;
 use ringmain_client::{ClientError, Cluster};
-use ringmain_command::tell;
+use ringmain_command::print_notice;
 use ringmain_config::table::{Setting, topic_setting};
 use ringmain_config::{families, flush};
 
@@ -35,7 +35,7 @@ pub(super) fn warn_of_group_settings(
     for topic in topics.map(|(_, it)| it.trim()).filter(|it| !it.is_empty()) {
         // The user may lack the rights to check.
         if let Ok(Some(advice)) = dead_letter_advice(cluster, topic, profile_option) {
-            tell(&format!(
+            print_notice(&format!(
                 "warning: dead letters are dropped until you {advice}"
             ));
         }
@@ -84,7 +84,7 @@ fn warn_of_inert(
         return;
     }
     for warning in warnings {
-        tell(&format!("warning: inert setting: {warning}"));
+        print_notice(&format!("warning: inert setting: {warning}"));
     }
 }
 
@@ -93,6 +93,6 @@ fn warn_of_flush(settings: &[(String, String)]) {
         .iter()
         .filter_map(|(key, value)| flush::warning(key, value))
     {
-        tell(&format!("warning: {warning}"));
+        print_notice(&format!("warning: {warning}"));
     }
 }

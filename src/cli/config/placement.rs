@@ -7,7 +7,7 @@ use crate::topic::joined;
 use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::DescribedConfig;
 use ringmain_client::{BrokerInfo, Cluster, TopicInfo};
-use ringmain_command::tell;
+use ringmain_command::print_notice;
 use ringmain_config::PinnedPartition;
 use ringmain_config::pools::{self, PINNED, PoolKey, PoolSettings, TOPIC_POOL};
 use ringmain_placement::pools::warnings::{self, WARNINGS_MAX};
@@ -83,7 +83,7 @@ fn warn(
         }
     }
     for (warning, ids) in brokers_of {
-        tell(&format!("warning: broker {}: {warning}", joined(&ids)));
+        print_notice(&format!("warning: broker {}: {warning}", joined(&ids)));
     }
 }
 

@@ -14,7 +14,7 @@ use crate::reassign::throttle::{self, Rate};
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
 use ringmain_command::output::{print_json, print_line};
-use ringmain_command::{ConnectArgs, Failure, tell, watch};
+use ringmain_command::{ConnectArgs, Failure, print_notice, watch};
 use ringmain_config::dir_moves::CORDONED_DIRS;
 
 const DETACHED: &str = "submitted moves go on, and the cordon and a throttle stay; run the command again to watch them, or with --cancel";
@@ -163,7 +163,8 @@ impl Drain<'_> {
         let watched = self
             .mover
             .submit(plan.iter().map(|(name, it)| (name, &*it.to)));
-        let left = (watched.and_then(|()| self.watch(plan))).inspect_err(|_| tell(DETACHED))?;
+        let left =
+            (watched.and_then(|()| self.watch(plan))).inspect_err(|_| print_notice(DETACHED))?;
         self.mover.end(former_rate)?;
         let failed = left.dir.details.iter().flat_map(|it| &it.failed_moves);
         match (left.replica_count(), failed.into_iter().next()) {

@@ -13,7 +13,7 @@ use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_command::output::{print_json, print_lines};
 use ringmain_command::progress::poll_until_done;
-use ringmain_command::{AdminClient, ConnectArgs, Failure, tell};
+use ringmain_command::{AdminClient, ConnectArgs, Failure, print_notice};
 use ringmain_config::secrets::HIDDEN;
 use ringmain_status::forget::{ForgetPlan, ForgetRequest};
 
@@ -201,7 +201,7 @@ fn wait_in_sync(admin: &AdminClient, plan: &ForgetPlan, timeout: Duration) -> Re
                 (None, 1..) => "; the rebuild goes on if this command is interrupted",
                 _ => "",
             };
-            tell(&format!("{done} of {all} replicas in sync{hint}"));
+            print_notice(&format!("{done} of {all} replicas in sync{hint}"));
             last_reported = Some((behind, Instant::now()));
         }
         Ok(match behind {

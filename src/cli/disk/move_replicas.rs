@@ -13,7 +13,7 @@ use ringmain_base::units::show_bytes;
 use ringmain_client::reassignments::TopicPartition;
 use ringmain_command::options::{PartitionList, parse_partitions, select_partitions};
 use ringmain_command::output::{print_json, print_line};
-use ringmain_command::{ConnectArgs, Failure, tell, watch};
+use ringmain_command::{ConnectArgs, Failure, print_notice, watch};
 
 const DETACHED: &str = "submitted moves go on, and a throttle stays; run the command again to watch them, or with the former disk to cancel them";
 
@@ -100,7 +100,7 @@ pub fn run(args: &MoveArgs) -> Result<(), Failure> {
         all.extend(cancelled.clone());
         let submitted = mover.submit(all.keys().map(|it| (it, path)));
         let disks = (submitted.and_then(|()| wait(&mut mover, &all, path)))
-            .inspect_err(|_| tell(DETACHED))?;
+            .inspect_err(|_| print_notice(DETACHED))?;
         mover.end(former_rate)?;
         verify(&disks, &all, path).map_err(Failure::run)?;
     }

@@ -15,7 +15,7 @@ use ringmain_client::configs::{ConfigSource, Resource};
 use ringmain_client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
 use ringmain_client::{ClientError, Cluster};
 use ringmain_command::output::print_lines;
-use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, print_notice};
 use ringmain_config::dir_moves::MOVE_RATE;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -93,7 +93,7 @@ impl Mover<'_> {
         let former_rate = self.set_throttle()?;
         if !json && !plan.is_empty() {
             let (count, bytes) = (counted(plan.len() as u64, "replica"), total_bytes(plan));
-            tell(&format!("moving {count}, {}", show_bytes(bytes)));
+            print_notice(&format!("moving {count}, {}", show_bytes(bytes)));
         }
         Ok(former_rate)
     }
@@ -190,7 +190,7 @@ impl Mover<'_> {
 /// A throttle left by an interrupted command cannot be distinguished from one that the operator set.
 fn mention(rate: Option<String>) {
     if let Some(rate) = rate.and_then(|it| it.parse().ok()) {
-        tell(&format!(
+        print_notice(&format!(
             "the node's moves between disks stay throttled to {}/s; add `--throttle off` to end that",
             show_bytes(rate)
         ));
@@ -228,7 +228,7 @@ impl Progress {
         if bar.is_hidden() && self.reported_at.elapsed() >= LINE_INTERVAL {
             self.reported_at = Instant::now();
             let (done, total) = (show_bytes(done), show_bytes(total_bytes));
-            tell(&format!("{done} of {total} copied, {left} left"));
+            print_notice(&format!("{done} of {total} copied, {left} left"));
         }
         bar.set_length(total_bytes);
         bar.set_position(done);

@@ -7,7 +7,7 @@ use ringmain_client::groups::KeyType;
 use ringmain_client::lag::{self, LagReader, PartitionLag};
 use ringmain_client::{ClientError, Cluster};
 use ringmain_command::output::{print_json, print_line, print_lines};
-use ringmain_command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_command::{Column, ConnectArgs, Failure, Listing, print_notice};
 
 /// List consumer groups and share groups with their lag.
 #[derive(Debug, Args)]
@@ -104,9 +104,9 @@ fn add_lags(cluster: &mut Cluster, groups: &mut [ListedGroup]) {
             }
             // Each further group could wait for the whole timeout.
             Err(error) if error.is_transient() => {
-                return tell(&format!("no lag from group `{}` on: {error}", group.name));
+                return print_notice(&format!("no lag from group `{}` on: {error}", group.name));
             }
-            Err(error) => tell(&format!("no lag for group `{}`: {error}", group.name)),
+            Err(error) => print_notice(&format!("no lag for group `{}`: {error}", group.name)),
         }
     }
 }

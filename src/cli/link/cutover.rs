@@ -14,7 +14,7 @@ use ringmain_client::Cluster;
 use ringmain_command::options::parse_timeout;
 use ringmain_command::output::{Consent, print_json, print_line, print_lines};
 use ringmain_command::progress::poll_until_done;
-use ringmain_command::{Column, Failure, Listing, tell};
+use ringmain_command::{Column, Failure, Listing, print_notice};
 use ringmain_links::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -81,10 +81,10 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         )
     };
     if args.yes && !before.groups_active_at_source.is_empty() {
-        tell(active(&before).trim_start());
+        print_notice(active(&before).trim_start());
     }
     for note in before.not_copied.iter().filter(|it| it.kind == "group") {
-        tell(&format!("group {}: {}", note.name, note.reason));
+        print_notice(&format!("group {}: {}", note.name, note.reason));
     }
     selection.connect.target(&mut cluster).confirm(
         Consent::required_unless(args.yes),
@@ -204,7 +204,7 @@ fn carry_out(
                 return Ok(ControlFlow::Continue(POLL_INTERVAL));
             }
             Err(failure) => {
-                tell(&format!(
+                print_notice(&format!(
                     "the promotion may still go on; see `ringmain link status {}`",
                     selection.name
                 ));
@@ -280,7 +280,7 @@ fn carry_out(
                     time_left(&link)
                 )
             });
-            tell(&format!("waiting: {reason}{}", lag.unwrap_or_default()));
+            print_notice(&format!("waiting: {reason}{}", lag.unwrap_or_default()));
             last_reported = (Instant::now(), reason);
         }
         cluster = is_complete.then_some(connected);

@@ -133,7 +133,7 @@ fn verify(
             name: name.to_owned(),
             partitions: open.iter().take(PARTITIONS_PER_REQUEST).cloned().collect(),
         };
-        let progress: Vec<Verified> = api::ask(&mut client, &request)?;
+        let progress: Vec<Verified> = api::send_to_node(&mut client, &request)?;
         let count = progress.len().min(open.len());
         let (finished, rest): (Vec<_>, Vec<_>) = progress.into_iter().partition(Verified::is_done);
         open.splice(..count, rest);

@@ -10,7 +10,7 @@ use ringmain_command::client_config::PROFILE_VARIABLE;
 use ringmain_command::output::print_result;
 use ringmain_command::profile::{ADMIN, BOOTSTRAP, REGISTRY, load};
 use ringmain_command::profiles::{Profiles, parse_name};
-use ringmain_command::{Column, Failure, Listing, tell};
+use ringmain_command::{Column, Failure, Listing, print_notice};
 use ringmain_config::Entries;
 use ringmain_config::secrets::{HIDDEN, logged_value};
 
@@ -86,7 +86,11 @@ struct Shown<'a> {
 }
 
 pub(super) fn list(profiles: &Profiles, args: &ListArgs) -> Result<(), Failure> {
-    let current = profiles.current().inspect_err(|it| tell(it)).ok().flatten();
+    let current = profiles
+        .current()
+        .inspect_err(|it| print_notice(it))
+        .ok()
+        .flatten();
     let row = |name: String| {
         let loaded = load(profiles, &name).map(|it| it.0);
         let get = |key| Some(loaded.as_ref().ok()?.get(key)?.to_owned());
@@ -106,7 +110,7 @@ pub(super) fn list(profiles: &Profiles, args: &ListArgs) -> Result<(), Failure> 
     if !args.json {
         rows.iter()
             .flat_map(|it| &it.problem)
-            .for_each(|it| tell(it));
+            .for_each(|it| print_notice(it));
         warn_if_overridden(current.as_deref());
     }
     Ok(())
@@ -168,7 +172,7 @@ pub(super) fn show(profiles: &Profiles, args: &ShowArgs) -> Result<(), Failure> 
     };
     print_result(args.json, &shown, || text(&shown))?;
     if !ignored.is_empty() {
-        tell(&describe_ignored(&ignored));
+        print_notice(&describe_ignored(&ignored));
     }
     if shown.is_current || args.name.is_none() {
         warn_if_overridden(Some(name));

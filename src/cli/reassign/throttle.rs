@@ -7,7 +7,7 @@ use serde::Serialize;
 use ringmain_base::units::{parse_bytes, show_bytes};
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 
 const SETTING: &str = "ringmain.reassignment.throttled.rate";
 
@@ -63,7 +63,7 @@ pub fn set(cluster: &mut Cluster, rate: Rate) -> Result<(), Failure> {
 /// A throttle that outlasts the moves may have been left by a command that was killed.
 pub(crate) fn mention(rate: Rate) {
     if rate.0.is_some() {
-        tell(&format!(
+        print_notice(&format!(
             "the throttle of {rate} stays; `ringmain cluster reassignments --throttle off` removes it"
         ));
     }

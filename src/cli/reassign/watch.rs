@@ -9,7 +9,7 @@ use ringmain_base::text::counted;
 use ringmain_client::reassignment_progress::progress;
 use ringmain_client::reassignments::{Reassignments, TopicPartition};
 use ringmain_client::{Client, ClientError, Cluster};
-use ringmain_command::{Failure, tell, watch};
+use ringmain_command::{Failure, print_notice, watch};
 
 pub(crate) const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 
@@ -44,7 +44,7 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
         {
             if !live.contains(node) && reported_down.insert(*node) {
                 bar.suspend(|| {
-                    tell(&format!(
+                    print_notice(&format!(
                         "node {node} is down; any move that needs it waits for it"
                     ))
                 });
@@ -56,7 +56,7 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
             let copied_bytes = moves.iter().filter_map(|it| it.copied_bytes).sum();
             if stall.is_due((running.len(), copied_bytes), measured_at) {
                 let notice = explain_stall(cluster, &running)?;
-                bar.suspend(|| tell(&notice));
+                bar.suspend(|| print_notice(&notice));
             }
             let is_first = bar.length() == Some(0);
             bar.set_length(moves.iter().map(|it| it.copy_bytes).sum());

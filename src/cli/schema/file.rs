@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use ringmain_command::options::parse_pair;
 use ringmain_command::registry::{SubjectVersion, parse_subject_version};
-use ringmain_command::{Failure, is_watched, tell};
+use ringmain_command::{Failure, is_watched, print_notice};
 use ringmain_config::encoding::decode;
 use ringmain_registry::client::RegistryClient;
 use ringmain_schema::Format;
@@ -88,7 +88,7 @@ impl SchemaFile {
         let name = self.name();
         let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));
         if self.is_stdin() && io::stdin().is_terminal() && is_watched() {
-            tell("type the schema; Ctrl-D ends");
+            print_notice("type the schema; Ctrl-D ends");
         }
         let input: Box<dyn Read> = match self.is_stdin() {
             true => Box::new(io::stdin()),
@@ -110,7 +110,7 @@ impl SchemaFile {
         }
         let decoded = decode(&bytes).map_err(|it| wrong(&it))?;
         if decoded.is_latin_1 {
-            tell(&format!(
+            print_notice(&format!(
                 "warning: {name} is not UTF-8 and is read as windows-1252; if that is wrong, save it as UTF-8"
             ));
         }

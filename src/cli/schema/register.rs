@@ -11,7 +11,7 @@ use super::{CommonArgs, failure, if_found, subject_path};
 use ringmain_base::text::printable;
 use ringmain_command::output::{print_json, print_line, print_result};
 use ringmain_command::registry::parse_version;
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_registry::client::Registered;
 
 /// Register a schema as the next version of a subject.
@@ -155,7 +155,7 @@ fn refuse(subject: &str, messages: &[String], json: bool) -> Failure {
         // No compatibility level would accept an invalid schema.
         [only] if only.starts_with("Invalid schema") => return Failure::run(only),
         _ if json => {}
-        _ => refusal.lines().iter().for_each(|it| tell(it)),
+        _ => refusal.lines().iter().for_each(|it| print_notice(it)),
     }
     Failure::run(refusal.summary(subject))
 }

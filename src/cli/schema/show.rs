@@ -8,7 +8,7 @@ use super::compatibility::level_of;
 use super::{CommonArgs, failure, if_found};
 use ringmain_command::output::{print_document, print_json, print_result};
 use ringmain_command::registry::parse_version;
-use ringmain_command::{Column, Failure, Listing, is_watched, tell};
+use ringmain_command::{Column, Failure, Listing, is_watched, print_notice};
 use ringmain_registry::client::{Reference, Registered};
 use ringmain_schema::Format;
 use ringmain_schema::json::{Json, Quoted};
@@ -138,9 +138,9 @@ pub(super) fn show(args: &ShowArgs) -> Result<(), Failure> {
     if !args.common.json && is_watched() {
         let version = shown.version.map(|it| format!(", version {it}"));
         let (format, version) = (shown.format.name(), version.unwrap_or_default());
-        tell(&format!("{format} schema with id {}{version}", shown.id));
+        print_notice(&format!("{format} schema with id {}{version}", shown.id));
         for it in shown.references {
-            tell(&format!(
+            print_notice(&format!(
                 "--reference {}={}:{}",
                 it.name, it.subject, it.version
             ));

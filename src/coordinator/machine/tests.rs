@@ -141,7 +141,7 @@ impl Scene {
         self.handle(Event::Loaded)
     }
 
-    fn ask(&mut self, request: Request) -> (Caller, Decision) {
+    fn send(&mut self, request: Request) -> (Caller, Decision) {
         self.next_caller += 1;
         let from = caller(self.next_caller);
         (from, self.handle(Event::Request { from, request }))
@@ -149,7 +149,7 @@ impl Scene {
 
     /// Sends a request, and returns its immediate reply.
     fn answer(&mut self, request: Request) -> Reply {
-        let (from, decision) = self.ask(request);
+        let (from, decision) = self.send(request);
         let own = decision.replies.into_iter().find(|(to, _)| *to == from);
         own.expect("an answer").1
     }
@@ -165,7 +165,7 @@ impl Scene {
     /// Joins these members, with request versions that need no known ids, until the group is stable. Returns their ids.
     fn stable(&mut self, clients: &[&str]) -> Vec<Text> {
         for client in clients {
-            self.ask(join(client, "", &["range"]));
+            self.send(join(client, "", &["range"]));
         }
         let joined = self.first_generation();
         assert_eq!(joined.len(), clients.len());
@@ -196,7 +196,7 @@ impl Scene {
             } else {
                 Vec::new()
             };
-            let (_, decision) = self.ask(sync(one.generation, &one.member, own));
+            let (_, decision) = self.send(sync(one.generation, &one.member, own));
             answers.extend(decision.replies);
         }
         for (_, reply) in &answers {

@@ -170,7 +170,7 @@ impl Fixture {
         decision
     }
 
-    fn ask(&mut self, request: Request) -> Reply {
+    fn send(&mut self, request: Request) -> Reply {
         let from = Caller {
             shard: ShardId(0),
             id: 0,
@@ -266,7 +266,7 @@ fn only_the_last_load_writes_until_a_reset() {
         (StateResponse::Fenced, Some(5))
     );
     assert_eq!(
-        it.ask(Request::DeleteGroup { group: "g".into() }),
+        it.send(Request::DeleteGroup { group: "g".into() }),
         Reply::DeleteGroup(Ok(()))
     );
     it.fail_over();
@@ -382,7 +382,7 @@ fn a_group_id_has_one_type() {
         ..CommitRequest::plain(membership, Vec::new())
     };
     assert_eq!(
-        it.ask(Request::CommitOffsets(commit)),
+        it.send(Request::CommitOffsets(commit)),
         Reply::CommitOffsets(Err(GroupError::UnknownGroup))
     );
     it.handle(TimestampMs(i64::MAX), Event::ExpireOffsets);

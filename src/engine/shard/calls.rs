@@ -325,16 +325,16 @@ pub(crate) fn merge<T>(
 pub(crate) async fn retry_after_moves<Item, Answer, E>(
     shard: &Shard,
     items: impl Fn() -> Vec<Item>,
-    ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, E>>,
+    run: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, E>>,
 ) -> Vec<Result<Answer, E>> {
     let routes = shard.router().routes();
     let mut holds = routes.holds();
-    let mut answers = ask(items()).await;
+    let mut answers = run(items()).await;
     while routes.holds() != holds && answers.iter().any(Result::is_err) {
         holds = routes.holds();
         let asked = items().into_iter().zip(&answers);
         let failed = asked.filter(|(_, answer)| answer.is_err());
-        let again = ask(failed.map(|(item, _)| item).collect()).await;
+        let again = run(failed.map(|(item, _)| item).collect()).await;
         let places = answers.iter_mut().filter(|answer| answer.is_err());
         for (place, answer) in places.zip(again) {
             *place = answer;

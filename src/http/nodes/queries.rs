@@ -42,7 +42,10 @@ impl Nodes {
         let round = Arc::new((query, permit));
         let start = |node| {
             let (this, round) = (Arc::clone(self), Arc::clone(&round));
-            (node, spawn_blocking(move || this.ask(node, &round.0)))
+            (
+                node,
+                spawn_blocking(move || this.query_node(node, &round.0)),
+            )
         };
         let asking: Vec<_> = nodes.into_iter().map(start).collect();
         let mut answers = Vec::new();
@@ -52,7 +55,7 @@ impl Nodes {
         answers
     }
 
-    fn ask(&self, node: NodeId, query: &Query) -> Result<QueryResponse, String> {
+    fn query_node(&self, node: NodeId, query: &Query) -> Result<QueryResponse, String> {
         if node == self.own_id {
             return Ok(stats::answer(&self.state, query));
         }

@@ -152,19 +152,19 @@ impl SchemaRegistry {
     /// Works on any runtime. The caller's ACLs apply.
     pub async fn call(&self, request: Request, caller: Caller) -> Response {
         let asked = Arc::new((request, caller));
-        let ask = |permits, call: fn(&Registry, &Request, &Caller) -> Option<Response>| {
+        let run = |permits, call: fn(&Registry, &Request, &Caller) -> Option<Response>| {
             let asked = Arc::clone(&asked);
             self.work(permits, move |it| call(it, &asked.0, &asked.1))
         };
         let mut response = None;
         if asked.0.is_read_by_id() {
-            response = ask(&KNOWN_IDS, Registry::read_known).await?;
+            response = run(&KNOWN_IDS, Registry::read_known).await?;
             if response.is_none() {
                 self.await_link().await;
             }
         }
         if response.is_none() {
-            response = ask(&READS, Registry::read).await?;
+            response = run(&READS, Registry::read).await?;
         }
         match response {
             Some(response) => response,

@@ -105,14 +105,14 @@ fn blocking_work_runs_beside_the_executor() {
 
 #[test]
 fn a_panic_shows_at_join_with_its_message() {
-    let error = spawn(settings("doomed", cores()[0]), true, || async {
+    let error = spawn(settings("failing", cores()[0]), true, || async {
         panic!("the invariant broke");
     })
     .and_then(ExecutorHandle::<()>::join)
     .expect_err("it panicked");
     assert_eq!(
         error.to_string(),
-        "executor `doomed` panicked: the invariant broke"
+        "executor `failing` panicked: the invariant broke"
     );
 }
 

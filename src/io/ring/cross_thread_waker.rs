@@ -108,7 +108,7 @@ impl CrossThreadWaker {
         is_empty
     }
 
-    pub(crate) fn ring(&self, task: &Waker) {
+    pub(crate) fn wake_task(&self, task: &Waker) {
         let mut shared = self.lock();
         let driver = shared.driver.take();
         if let Some(driver) = &driver {
@@ -136,14 +136,14 @@ impl CrossThreadWaker {
 /// Wakes only the driver.
 impl Wake for CrossThreadWaker {
     fn wake(self: Arc<Self>) {
-        self.ring(Waker::noop());
+        self.wake_task(Waker::noop());
     }
 }
 
 /// Wakes a task from any thread.
 struct TaskWaker {
     task: Mutex<Waker>,
-    bell: Arc<CrossThreadWaker>,
+    remote: Arc<CrossThreadWaker>,
 }
 
 impl Wake for TaskWaker {
@@ -153,10 +153,10 @@ impl Wake for TaskWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let task = lock(&self.task);
-        if thread::current().id() == self.bell.owner {
+        if thread::current().id() == self.remote.owner {
             task.wake_by_ref();
         } else {
-            self.bell.ring(&task);
+            self.remote.wake_task(&task);
         }
     }
 }
@@ -175,14 +175,14 @@ pub async fn across_threads<F: Future>(future: F) -> F::Output {
             return future.as_mut().poll(context);
         };
         let waker = match &cached {
-            Some((caller, waker)) if Arc::ptr_eq(&caller.bell, &ring.bell) => {
+            Some((caller, waker)) if Arc::ptr_eq(&caller.remote, &ring.remote) => {
                 lock(&caller.task).clone_from(context.waker());
                 waker
             }
             _ => {
                 let caller = Arc::new(TaskWaker {
                     task: Mutex::new(context.waker().clone()),
-                    bell: Arc::clone(&ring.bell),
+                    remote: Arc::clone(&ring.remote),
                 });
                 // `will_wake` compares vtable addresses, and only clones are certain to share theirs.
                 let original = Waker::from(Arc::clone(&caller));
@@ -219,69 +219,69 @@ mod tests {
         (waker, move || wakes.0.load(Ordering::Relaxed))
     }
 
-    fn signals(bell: &CrossThreadWaker) -> u64 {
+    fn signals(remote: &CrossThreadWaker) -> u64 {
         let mut count = [0; 8];
-        let read = rustix::io::read(&bell.eventfd, &mut count);
+        let read = rustix::io::read(&remote.eventfd, &mut count);
         read.map_or(0, |_| u64::from_ne_bytes(count))
     }
 
-    fn take(bell: &CrossThreadWaker) -> usize {
+    fn take(remote: &CrossThreadWaker) -> usize {
         let mut wakers = Vec::new();
-        bell.take_woken(&mut wakers);
+        remote.take_woken(&mut wakers);
         wakers.len()
     }
 
     #[test]
     fn only_a_driver_that_waits_in_the_ring_is_signalled_and_once() {
-        let (bell, (task, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
-        bell.ring(&task);
-        assert!(!bell.may_wait_in_ring());
-        assert_eq!((take(&bell), signals(&bell)), (1, 0));
+        let (remote, (task, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
+        remote.wake_task(&task);
+        assert!(!remote.may_wait_in_ring());
+        assert_eq!((take(&remote), signals(&remote)), (1, 0));
 
-        assert!(bell.may_wait_in_ring());
-        bell.ring(&task);
-        bell.ring(&task);
-        assert_eq!((take(&bell), signals(&bell)), (2, 1));
+        assert!(remote.may_wait_in_ring());
+        remote.wake_task(&task);
+        remote.wake_task(&task);
+        assert_eq!((take(&remote), signals(&remote)), (2, 1));
 
-        assert!(bell.may_wait_in_ring());
-        assert_eq!(take(&bell), 0);
-        bell.ring(&task);
-        assert_eq!((take(&bell), signals(&bell)), (1, 0));
+        assert!(remote.may_wait_in_ring());
+        assert_eq!(take(&remote), 0);
+        remote.wake_task(&task);
+        assert_eq!((take(&remote), signals(&remote)), (1, 0));
         assert_eq!(wakes(), 0, "only the driver wakes tasks");
     }
 
     #[test]
     fn a_driver_that_sleeps_in_the_runtime_is_woken_once() {
-        let (bell, (driver, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
+        let (remote, (driver, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
         let mut context = Context::from_waker(&driver);
-        let mut notified = pin!(bell.notified());
+        let mut notified = pin!(remote.notified());
         assert!(notified.as_mut().poll(&mut context).is_pending());
-        bell.ring(Waker::noop());
-        bell.ring(Waker::noop());
+        remote.wake_task(Waker::noop());
+        remote.wake_task(Waker::noop());
         assert!(notified.poll(&mut context).is_ready());
-        assert_eq!((wakes(), take(&bell), signals(&bell)), (1, 2, 0));
+        assert_eq!((wakes(), take(&remote), signals(&remote)), (1, 2, 0));
     }
 
     #[test]
     fn tasks_are_woken_directly_once_the_driver_has_ended() {
-        let (bell, (task, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
-        bell.ring(&task);
-        bell.close();
+        let (remote, (task, wakes)) = (CrossThreadWaker::new().unwrap(), counted());
+        remote.wake_task(&task);
+        remote.close();
         assert_eq!(wakes(), 1);
-        bell.ring(&task);
-        assert_eq!((wakes(), bell.lock().woken.len()), (2, 0));
+        remote.wake_task(&task);
+        assert_eq!((wakes(), remote.lock().woken.len()), (2, 0));
     }
 
     #[test]
     fn a_wake_from_the_same_thread_is_not_queued() {
-        let bell = Arc::new(CrossThreadWaker::new().unwrap());
+        let remote = Arc::new(CrossThreadWaker::new().unwrap());
         let (task, wakes) = counted();
         let caller = TaskWaker {
             task: Mutex::new(task),
-            bell: Arc::clone(&bell),
+            remote: Arc::clone(&remote),
         };
         Waker::from(Arc::new(caller)).wake();
-        assert_eq!((wakes(), take(&bell)), (1, 0));
+        assert_eq!((wakes(), take(&remote)), (1, 0));
     }
 
     #[test]

@@ -32,20 +32,20 @@ pub(crate) struct EpollDriver {
 
 impl EpollDriver {
     pub fn new() -> io::Result<Self> {
-        let bell = Arc::new(CrossThreadWaker::new()?);
-        let ring = Ring::new(Box::new(Epoll::new(Arc::clone(&bell))?), bell);
-        let bell = Watch::new(Rc::clone(&ring), Rc::new(ring.bell.descriptor()?));
+        let remote = Arc::new(CrossThreadWaker::new()?);
+        let ring = Ring::new(Box::new(Epoll::new(Arc::clone(&remote))?), remote);
+        let remote = Watch::new(Rc::clone(&ring), Rc::new(ring.remote.descriptor()?));
         CURRENT.set(Some(Rc::clone(&ring)));
         Ok(Self {
             ring,
             timers: Timers::take_over(),
-            _wakeup_watch: bell,
+            _wakeup_watch: remote,
         })
     }
 
     /// Ends the sleep of the current or the next turn, from any thread.
     pub fn waker(&self) -> Waker {
-        Arc::clone(&self.ring.bell).into()
+        Arc::clone(&self.ring.remote).into()
     }
 
     /// Wakes the tasks whose events have arrived. An idle executor first sleeps until there is an event. Returns the
@@ -63,7 +63,7 @@ impl EpollDriver {
 
 impl Drop for EpollDriver {
     fn drop(&mut self) {
-        self.ring.bell.close();
+        self.ring.remote.close();
     }
 }
 
@@ -75,18 +75,18 @@ pub(super) fn start_on_glommio() -> io::Result<Rc<Ring>> {
         Box::new(Uring::new(&eventfd)?),
         Arc::new(CrossThreadWaker::new()?),
     );
-    let (reader, bell) = (eventfd.try_clone()?, ring.bell.descriptor()?);
-    executor::spawn_local(drive(Rc::clone(&ring), eventfd, reader, bell)).detach();
+    let (reader, remote) = (eventfd.try_clone()?, ring.remote.descriptor()?);
+    executor::spawn_local(drive(Rc::clone(&ring), eventfd, reader, remote)).detach();
     Ok(ring)
 }
 
 /// Polls the ring until the executor stops. `reader` is a duplicate of `eventfd`.
-async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd) {
+async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, remote: OwnedFd) {
     struct EndNotice(Rc<Ring>);
     impl Drop for EndNotice {
         fn drop(&mut self) {
             self.0.is_driven.set(false);
-            self.0.bell.close();
+            self.0.remote.close();
             self.0.driver_ended.notify_all();
         }
     }
@@ -94,7 +94,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
     let ring = &ring.0;
     // SAFETY: the descriptor is owned and given up here.
     let file = Rc::new(unsafe { BufferedFile::from_raw_fd(reader.into_raw_fd()) });
-    let bell = Watch::new(Rc::clone(ring), Rc::new(bell));
+    let remote = Watch::new(Rc::clone(ring), Rc::new(remote));
     let mut signal = executor::poll_when_woken(read_signal(Rc::clone(&file)));
     let mut polled_at = Instant::now();
     let mut is_idle = false;
@@ -128,7 +128,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         }
         let signalled = async { Some((&mut signal).await) };
         let woken = or(signalled, async {
-            or(or(entered, ring.bell.notified()), timers.fire_when_due()).await;
+            or(or(entered, ring.remote.notified()), timers.fire_when_due()).await;
             None
         });
         match woken.await {
@@ -142,7 +142,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         ring.driver_sleeps.set(false);
         ring.state.borrow_mut().reactor.set_signal(false);
     }
-    drop((bell, timers));
+    drop((remote, timers));
     // The runtime holds the eventfd until its read completes.
     let one = 1_u64.to_ne_bytes();
     if rustix::io::write(&eventfd, &one).is_ok() && signal.await.is_ok() {

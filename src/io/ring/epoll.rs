@@ -79,12 +79,12 @@ struct CallQueue {
 struct Returned {
     /// Completions with the index of their queue.
     calls: Mutex<Vec<(usize, Completion)>>,
-    bell: Arc<CrossThreadWaker>,
+    remote: Arc<CrossThreadWaker>,
 }
 
 impl Epoll {
-    /// The caller must watch the descriptor of `bell`.
-    pub fn new(bell: Arc<CrossThreadWaker>) -> io::Result<Self> {
+    /// The caller must watch the descriptor of `remote`.
+    pub fn new(remote: Arc<CrossThreadWaker>) -> io::Result<Self> {
         let threads = DISK_THREADS_PER_PROCESS / memlock::planned_executors();
         let mut this = Self {
             descriptor: epoll::create(CreateFlags::CLOEXEC)?,
@@ -94,7 +94,7 @@ impl Epoll {
                 .clamp(DISK_THREADS_PER_EXECUTOR_MIN, DISK_THREADS_PER_EXECUTOR_MAX),
             returned: Arc::new(Returned {
                 calls: Mutex::default(),
-                bell,
+                remote,
             }),
             immediate: Vec::new(),
             submit_stats: SubmitStats::default(),
@@ -115,7 +115,7 @@ impl Epoll {
                     // SAFETY: guaranteed by the caller of `start`.
                     let result = unsafe { call.execute() };
                     lock(&returned.calls).push((index, Completion::last(key, result)));
-                    returned.bell.ring(Waker::noop());
+                    returned.remote.wake_task(Waker::noop());
                 };
                 queue.running += 1;
                 queue.threads.submit(queue.running, Box::new(job));

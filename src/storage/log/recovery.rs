@@ -108,7 +108,7 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     references: VecDeque<Reference>,
     reference_checksum: Option<HeadersChecksum>,
     /// The WAL-only batches that follow the last segment file.
-    carried: Option<Patch>,
+    wal_only: Option<Patch>,
     /// The derived state reflects all batches below this offset.
     derived_from: Offset,
     report: RecoveryReport,
@@ -169,7 +169,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
             .map_or(Offset::ZERO, |checkpoint| checkpoint.durable_offset),
         references: VecDeque::new(),
         reference_checksum: None,
-        carried: None,
+        wal_only: None,
         derived_from: Offset(i64::MIN),
         report: RecoveryReport::default(),
         entries_are_durable: false,
@@ -191,7 +191,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         log_start,
         written_end,
         log_end,
-        carried,
+        wal_only,
     } = recovered;
     let active = segments.back().expect("recovery leaves a segment");
     let mark = Mark {
@@ -229,7 +229,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     log.inner.state.borrow_mut().recovered_snapshot = checkpoint
         .and_then(|it| it.snapshot)
         .filter(|(offset, _)| *offset < log_end);
-    log.append_wal_only(&carried);
+    log.append_wal_only(&wal_only);
     log.inner.state.borrow().assert_offsets();
     Ok(log)
 }
@@ -241,7 +241,7 @@ struct Recovered<F: DiskFile> {
     written_end: Offset,
     /// The end offset including the WAL-only batches.
     log_end: Offset,
-    carried: Vec<AppendBatch>,
+    wal_only: Vec<AppendBatch>,
 }
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
@@ -380,11 +380,11 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
         }
         let written_end = log_end;
-        let carried = match self.carried.take() {
+        let wal_only = match self.wal_only.take() {
             Some(patch) => self.replay_wal_only(patch, written_end)?,
             None => Vec::new(),
         };
-        if let Some(last) = carried.last() {
+        if let Some(last) = wal_only.last() {
             log_end = last.last_offset.next();
         }
         if log_end < self.durable_offset {
@@ -416,7 +416,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             log_start: log_start.min(log_end),
             written_end,
             log_end,
-            carried,
+            wal_only,
         })
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish};
 
-use ringmain_command::progress::{is_watched, style, tell};
+use ringmain_command::progress::{is_watched, print_notice, style};
 
 pub(super) struct Progress {
     begun: usize,
@@ -26,7 +26,7 @@ impl Progress {
     pub fn begin(&mut self, part: &str) -> ProgressBar {
         self.begun += 1;
         if self.is_shown {
-            tell(&format!("[{}/{}] {part}", self.begun, self.parts));
+            print_notice(&format!("[{}/{}] {part}", self.begun, self.parts));
         }
         let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
         bar.set_style(style("  {spinner} {elapsed} {wide_msg}"));

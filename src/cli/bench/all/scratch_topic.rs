@@ -14,7 +14,7 @@ use ringmain_base::sync::lock;
 use ringmain_client::topics::LATEST;
 use ringmain_client::{ClientError, NewTopic, TopicInfo};
 use ringmain_command::interrupt::{die_of, on_signal};
-use ringmain_command::{Failure, tell};
+use ringmain_command::{Failure, print_notice};
 use ringmain_loadgen::TargetArgs;
 use ringmain_loadgen::target::Target;
 
@@ -74,7 +74,7 @@ impl ScratchTopic {
             thread::spawn(move || {
                 let mut exists = lock(&exists);
                 if *exists {
-                    tell(&format!("deleting topic `{}`", args.topic));
+                    print_notice(&format!("deleting topic `{}`", args.topic));
                 }
                 delete_or_warn(&args, &mut exists);
                 die_of(signal)
@@ -267,7 +267,7 @@ fn delete(args: &TargetArgs, exists: &mut bool) -> Result<(), ClientError> {
 fn delete_or_warn(args: &TargetArgs, exists: &mut bool) {
     if let Err(error) = delete(args, exists) {
         let topic = &args.topic;
-        tell(&format!(
+        print_notice(&format!(
             "topic `{topic}` is left behind: {error}; remove it with `ringmain topic delete {topic}`"
         ));
     }

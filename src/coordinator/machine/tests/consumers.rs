@@ -408,7 +408,7 @@ fn members_that_miss_heartbeats_or_do_not_revoke_are_removed() {
     let mut scene = scene(&[("t", 2)]);
     scene.told(joining_one("a", &["t"]));
     scene.told(joining_one("b", &["t"]));
-    let (_, decision) = scene.ask(Request::ConsumerHeartbeat(Box::new(beat("a", 1))));
+    let (_, decision) = scene.send(Request::ConsumerHeartbeat(Box::new(beat("a", 1))));
     let revocation = |member: &str| Timer::Step {
         group: GROUP.into(),
         member: member.into(),
@@ -576,12 +576,12 @@ fn a_group_without_members_changes_its_kind_and_keeps_its_offsets() {
 
 /// Two classic members with a partition each; their ids and generation.
 fn classic_pair(scene: &mut Scene) -> Vec<Joined> {
-    scene.ask(join("a", "", &["range"]));
+    scene.send(join("a", "", &["range"]));
     let b = JoinRequest {
         new_id: Uuid::from_u128(2),
         ..join_request("b", "", &["range"])
     };
-    scene.ask(Request::Join(b));
+    scene.send(Request::Join(b));
     let joined = scene.first_generation();
     let assign = |(one, partition): (&Joined, i32)| {
         let assigned = vec![(Text::from("read"), vec![partition])];
@@ -594,7 +594,7 @@ fn classic_pair(scene: &mut Scene) -> Vec<Joined> {
             true => assignments.clone(),
             false => Vec::new(),
         };
-        scene.ask(sync(one.generation, &one.member, own));
+        scene.send(sync(one.generation, &one.member, own));
     }
     assert_eq!((joined.len(), scene.state()), (2, Some("Stable")));
     joined
@@ -651,8 +651,8 @@ fn a_group_moves_to_the_newer_protocol_and_back_while_its_members_work() {
     scene.told(beat("new", LEAVES));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
     assert_eq!(scene.answer(heartbeat(epoch, &a)), rebalancing);
-    let (_, first) = scene.ask(join("a", &a, &["range"]));
-    let (_, second) = scene.ask(join("b", &b, &["range"]));
+    let (_, first) = scene.send(join("a", &a, &["range"]));
+    let (_, second) = scene.send(join("b", &b, &["range"]));
     assert_eq!(
         joined_members(first).len() + joined_members(second).len(),
         2
@@ -807,11 +807,11 @@ fn a_static_member_changes_its_protocol_and_keeps_its_partitions() {
             ..join_request("a", "", &["range"])
         })
     };
-    scene.ask(join(1, false));
+    scene.send(join(1, false));
     let joined = scene.first_generation().swap_remove(0);
     let all = vec![(Text::from("read"), vec![0])];
     let assignments = vec![(joined.member.clone(), encode_assignment(0, &all))];
-    scene.ask(sync(joined.generation, &joined.member, assignments));
+    scene.send(sync(joined.generation, &joined.member, assignments));
     // Another member keeps the group in the consumer protocol, so that the static member can also switch back.
     scene.told(joining_one("other", &["read"]));
     let newer = with_instance(joining_one("newer", &["read"]), "one");
@@ -839,7 +839,7 @@ fn a_group_is_upgraded_at_any_moment_of_a_rebalance() {
         needs_known_id: true,
         ..join_request("a", "", &["range"])
     };
-    scene.ask(Request::Join(asking));
+    scene.send(Request::Join(asking));
     scene.told(joining_one("newer", &["read"]));
     scene.told(beat("newer", LEAVES));
 
@@ -847,18 +847,18 @@ fn a_group_is_upgraded_at_any_moment_of_a_rebalance() {
     let members = classic.iter().map(|one| &one.member);
     let (leader, others): (Vec<_>, Vec<_>) = members.partition(|id| **id == classic[0].leader);
     for id in leader.into_iter().chain(others) {
-        scene.ask(join("x", id, &["range"]));
+        scene.send(join("x", id, &["range"]));
     }
     assert_eq!(scene.state(), Some("CompletingRebalance"));
     let third = JoinRequest {
         new_id: Uuid::from_u128(3),
         ..join_request("c", "", &["range"])
     };
-    scene.ask(Request::Join(third));
+    scene.send(Request::Join(third));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
     // This member id sorts before the others.
     let request = Request::ConsumerHeartbeat(Box::new(joining_one("0newer", &["read"])));
-    let (_, decision) = scene.ask(request);
+    let (_, decision) = scene.send(request);
     let told = decision.replies.iter().find_map(|(_, reply)| match reply {
         Reply::ConsumerHeartbeat(Ok(beat)) => beat.assignment.clone(),
         _ => None,

@@ -4,7 +4,7 @@ use super::*;
 fn a_first_member_waits_for_others_then_leads_and_assigns() {
     let mut scene = Scene::new();
     let id = "client-00000000-0000-0000-0000-000000000001";
-    let (joiner, decision) = scene.ask(join("client", "", &["range", "roundrobin"]));
+    let (joiner, decision) = scene.send(join("client", "", &["range", "roundrobin"]));
     let expected = Decision {
         records: vec![empty_group(&GROUP.into(), scene.now)],
         timers: vec![session(id, Some(300_000)), group_timer(joining, Some(3000))],
@@ -44,7 +44,7 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
     scene.now = TimestampMs(2000);
     let assignment = Bytes::from_static(b"all");
     let request = sync(1, id, vec![(id.into(), assignment.clone())]);
-    let (syncer, decision) = scene.ask(request);
+    let (syncer, decision) = scene.send(request);
     let expected = Decision {
         records: vec![Record::Group {
             group: GROUP.into(),
@@ -79,7 +79,7 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
     };
     assert_eq!(decision, expected);
 
-    let (beating, decision) = scene.ask(heartbeat(1, id));
+    let (beating, decision) = scene.send(heartbeat(1, id));
     let expected = Decision {
         records: Vec::new(),
         replies: vec![(beating, Reply::Heartbeat(Ok(())))],
@@ -92,9 +92,9 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
 #[test]
 fn newcomers_prolong_the_first_rebalance_as_far_as_their_time_allows() {
     let mut scene = Scene::new();
-    scene.ask(join("a", "", &["range"]));
+    scene.send(join("a", "", &["range"]));
     for (client, after_ms) in [("b", 3000), ("c", 3000), ("d", 3000)] {
-        scene.ask(join(client, "", &["range"]));
+        scene.send(join(client, "", &["range"]));
         let decision = scene.timeout(joining(GROUP.into()));
         assert_eq!(
             decision.timers,
@@ -120,7 +120,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
         })
     };
     let id: Text = "client-00000000-0000-0000-0000-000000000007".into();
-    let (first, decision) = scene.ask(known_ids("", 7));
+    let (first, decision) = scene.send(known_ids("", 7));
     let refusal = JoinRefusal {
         error: GroupError::MemberIdRequired,
         member: id.clone(),
@@ -132,15 +132,15 @@ fn a_client_without_id_gets_one_and_comes_again() {
         ..Decision::default()
     };
     assert_eq!(decision, expected);
-    scene.ask(known_ids(&id, 8));
+    scene.send(known_ids(&id, 8));
     let joined = joined_members(scene.timeout(joining(GROUP.into())));
     assert_eq!((joined.len(), &joined[0].member), (1, &id));
 
     // A pending member id that is never used expires, and the group continues without it.
     scene.sync_all(&joined);
-    scene.ask(known_ids("", 9));
+    scene.send(known_ids("", 9));
     let lapsed: Text = "client-00000000-0000-0000-0000-000000000009".into();
-    scene.ask(Request::Join(JoinRequest {
+    scene.send(Request::Join(JoinRequest {
         protocols: vec![Protocol {
             name: "range".into(),
             metadata: Bytes::new(),
@@ -164,7 +164,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
 #[test]
 fn a_group_that_never_had_members_expires() {
     let mut scene = Scene::new();
-    scene.ask(Request::Join(JoinRequest {
+    scene.send(Request::Join(JoinRequest {
         needs_known_id: true,
         ..join_request("client", "", &["range"])
     }));
@@ -180,7 +180,7 @@ fn a_group_that_never_had_members_expires() {
 fn joining_a_stable_group_triggers_a_rebalance() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
-    scene.ask(join("c", "", &["range"]));
+    scene.send(join("c", "", &["range"]));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
     for id in &ids {
         assert_eq!(
@@ -188,9 +188,9 @@ fn joining_a_stable_group_triggers_a_rebalance() {
             Reply::Heartbeat(Err(GroupError::Rebalancing))
         );
     }
-    let (_, decision) = scene.ask(join("a", &ids[0], &["range"]));
+    let (_, decision) = scene.send(join("a", &ids[0], &["range"]));
     assert_eq!(decision.replies, []);
-    let (_, decision) = scene.ask(join("b", &ids[1], &["range"]));
+    let (_, decision) = scene.send(join("b", &ids[1], &["range"]));
     let joined = joined_members(decision);
     assert_eq!(joined.len(), 3);
     assert!(joined.iter().all(|one| one.generation == 2));
@@ -210,7 +210,7 @@ fn joining_a_stable_group_triggers_a_rebalance() {
 fn a_member_that_does_not_rejoin_in_time_is_removed() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
-    let (_, decision) = scene.ask(join("a", &ids[0], &["range"]));
+    let (_, decision) = scene.send(join("a", &ids[0], &["range"]));
     // The leader has triggered a rebalance; the other member has the rebalance timeout to rejoin.
     assert_eq!(
         decision.timers.last(),
@@ -225,15 +225,15 @@ fn a_member_that_does_not_rejoin_in_time_is_removed() {
 #[test]
 fn a_member_that_does_not_sync_in_time_is_removed() {
     let mut scene = Scene::new();
-    scene.ask(join("a", "", &["range"]));
-    scene.ask(join("b", "", &["range"]));
+    scene.send(join("a", "", &["range"]));
+    scene.send(join("b", "", &["range"]));
     let joined = scene.first_generation();
     let leader = joined.iter().find(|one| one.leader == one.member).unwrap();
-    scene.ask(sync(1, &leader.member, Vec::new()));
+    scene.send(sync(1, &leader.member, Vec::new()));
     assert_eq!(scene.state(), Some("Stable"));
     scene.timeout(syncing(GROUP.into()));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
-    let (_, decision) = scene.ask(join("a", &leader.member, &["range"]));
+    let (_, decision) = scene.send(join("a", &leader.member, &["range"]));
     assert_eq!(joined_members(decision).len(), 1);
 }
 
@@ -241,7 +241,7 @@ fn a_member_that_does_not_sync_in_time_is_removed() {
 fn session_timeout_spares_members_that_await_a_response() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
-    scene.ask(join("a", &ids[0], &["range"]));
+    scene.send(join("a", &ids[0], &["range"]));
     // The member cannot send heartbeats while its request is pending.
     assert_eq!(scene.timeout(session_timer(&ids[0])), Decision::default());
     let joined = joined_members(scene.timeout(session_timer(&ids[1])));
@@ -286,7 +286,7 @@ fn the_protocol_that_all_support_and_most_prefer_is_chosen() {
     for (members, expected) in rows {
         let mut scene = Scene::new();
         for (place, protocols) in members.iter().enumerate() {
-            scene.ask(join(&place.to_string(), "", protocols));
+            scene.send(join(&place.to_string(), "", protocols));
         }
         let joined = scene.first_generation();
         assert_eq!(joined.len(), members.len());
@@ -300,16 +300,16 @@ fn the_protocol_that_all_support_and_most_prefer_is_chosen() {
 fn changed_member_metadata_triggers_a_rebalance() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
-    let (_, decision) = scene.ask(join("b", &ids[1], &["range"]));
+    let (_, decision) = scene.send(join("b", &ids[1], &["range"]));
     assert_eq!(
         joined_members(decision).len(),
         1,
         "the same words: it missed the answer"
     );
     assert_eq!(scene.state(), Some("Stable"));
-    scene.ask(join("b", &ids[1], &["range", "range"]));
+    scene.send(join("b", &ids[1], &["range", "range"]));
     assert_eq!(scene.state(), Some("Stable"), "the same words, one twice");
-    scene.ask(join("b", &ids[1], &["range", "roundrobin"]));
+    scene.send(join("b", &ids[1], &["range", "roundrobin"]));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
 }
 
@@ -437,13 +437,13 @@ fn a_group_has_group_max_size_members() {
         }))
     };
     assert_eq!(scene.answer(join("e", "", &["range"])), full(""));
-    scene.ask(join("a", &ids[0], &["range"]));
+    scene.send(join("a", &ids[0], &["range"]));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
     // During a rebalance, the first four members to join are accepted.
-    scene.ask(join("e", "", &["range"]));
-    scene.ask(join("b", &ids[1], &["range"]));
-    scene.ask(join("c", &ids[2], &["range"]));
-    let (last, decision) = scene.ask(join("d", &ids[3], &["range"]));
+    scene.send(join("e", "", &["range"]));
+    scene.send(join("b", &ids[1], &["range"]));
+    scene.send(join("c", &ids[2], &["range"]));
+    let (last, decision) = scene.send(join("d", &ids[3], &["range"]));
     assert_eq!(decision.replies[0], (last, full("")));
     assert_eq!(joined_members(decision).len(), 4);
 }
@@ -461,8 +461,8 @@ fn static_join(instance: &str, new_id: u128, protocols: &[&str]) -> Request {
 #[test]
 fn a_returning_static_member_replaces_its_former_id() {
     let mut scene = Scene::new();
-    scene.ask(static_join("one", 1, &["range"]));
-    scene.ask(static_join("two", 2, &["range"]));
+    scene.send(static_join("one", 1, &["range"]));
+    scene.send(static_join("two", 2, &["range"]));
     let joined = scene.first_generation();
     scene.sync_all(&joined);
     let former = joined
@@ -473,7 +473,7 @@ fn a_returning_static_member_replaces_its_former_id() {
         .clone();
     assert!(former.starts_with("one-"), "{former}");
 
-    let (_, decision) = scene.ask(static_join("one", 3, &["range"]));
+    let (_, decision) = scene.send(static_join("one", 3, &["range"]));
     assert_eq!(decision.records.len(), 1, "the log knows the new id");
     let again = joined_members(decision).remove(0);
     assert_eq!((again.generation, again.skip_assignment), (1, true));
@@ -499,7 +499,7 @@ fn a_returning_static_member_replaces_its_former_id() {
         can_skip_assignment: false,
         ..request
     };
-    let (_, decision) = scene.ask(Request::Join(older));
+    let (_, decision) = scene.send(Request::Join(older));
     let older = joined_members(decision).remove(0);
     assert_eq!(
         (older.skip_assignment, &older.leader),
@@ -508,7 +508,7 @@ fn a_returning_static_member_replaces_its_former_id() {
     assert_ne!(older.leader, older.member);
 
     // An absent static member stays in the group until its session expires.
-    scene.ask(join("x", "", &["range"]));
+    scene.send(join("x", "", &["range"]));
     let joined = joined_members(scene.timeout(joining(GROUP.into())));
     assert_eq!(joined.len(), 1);
     assert_eq!(joined[0].members.len(), 3);
@@ -517,11 +517,11 @@ fn a_returning_static_member_replaces_its_former_id() {
 #[test]
 fn a_static_member_cannot_grow_the_group_record_past_its_limit() {
     let mut scene = Scene::with_budget(4 * GROUP_RECORD_BYTES_MAX);
-    scene.ask(static_join("one", 2, &["range"]));
+    scene.send(static_join("one", 2, &["range"]));
     let joined = scene.first_generation();
     scene.sync_all(&joined);
 
-    let (_, decision) = scene.ask(oversized_join());
+    let (_, decision) = scene.send(oversized_join());
     assert_eq!(decision.records.len(), 0);
     let again = joined_members(decision).remove(0);
     assert_eq!(
@@ -529,14 +529,14 @@ fn a_static_member_cannot_grow_the_group_record_past_its_limit() {
         Reply::Sync(Err(GroupError::GroupTooLarge))
     );
 
-    let (_, decision) = scene.ask(static_join("one", 3, &["range"]));
+    let (_, decision) = scene.send(static_join("one", 3, &["range"]));
     scene.sync_all(&joined_members(decision));
 }
 
 #[test]
 fn an_operator_removes_static_members_by_their_instance_ids() {
     let mut scene = Scene::new();
-    scene.ask(static_join("one", 1, &["range"]));
+    scene.send(static_join("one", 1, &["range"]));
     let joined = joined_members(scene.timeout(joining(GROUP.into())));
     scene.sync_all(&joined);
     let leave = |instance: &str| LeavingMember {
@@ -589,9 +589,9 @@ fn members_go_on_after_a_restart_of_the_broker() {
 fn a_retry_completes_the_former_pending_request() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a", "b"]);
-    let (first, decision) = scene.ask(join("a", &ids[0], &["range"]));
+    let (first, decision) = scene.send(join("a", &ids[0], &["range"]));
     assert_eq!(decision.replies, []);
-    let (_, decision) = scene.ask(join("a", &ids[0], &["range"]));
+    let (_, decision) = scene.send(join("a", &ids[0], &["range"]));
     let refusal = JoinRefusal {
         error: GroupError::Rebalancing,
         member: ids[0].clone(),
@@ -605,7 +605,7 @@ fn a_group_goes_on_when_others_took_all_memory() {
     let ids = scene.stable(&["a"]);
     let mut rest = Charge::new(&scene.budget);
     rest.set((1 << 20) - scene.budget.used_bytes());
-    let (_, decision) = scene.ask(join("a", &ids[0], &["range"]));
+    let (_, decision) = scene.send(join("a", &ids[0], &["range"]));
     let joined = joined_members(decision);
     assert_eq!(joined.len(), 1);
     scene.sync_all(&joined);
@@ -639,7 +639,7 @@ fn pending_member_ids_count_until_they_expire() {
 fn groups_of_refused_joins_stay_within_the_budget() {
     let mut scene = Scene::with_budget(10_000);
     for number in 0..100 {
-        scene.ask(Request::Join(JoinRequest {
+        scene.send(Request::Join(JoinRequest {
             group: format!("group-{number}").into(),
             ..join_request("a", "", &[])
         }));

@@ -60,7 +60,7 @@ fn an_offset_is_returned_with_all_its_committed_fields() {
         to_commit("t", 1, 10, "metadata"),
         to_commit("t", 2, 11, "too long!"),
     ];
-    let (from, decision) = scene.ask(commit(-1, "", offsets));
+    let (from, decision) = scene.send(commit(-1, "", offsets));
     let value = CommittedOffset {
         offset: Offset(10),
         leader_epoch: LeaderEpoch(4),
@@ -127,9 +127,9 @@ fn only_members_of_the_generation_commit_to_a_group_with_members() {
         assert_eq!(scene.answer(request.clone()), expected, "{request:?}");
     }
     // A member may commit while the group prepares a rebalance, but not while it awaits the next assignment.
-    scene.ask(join("a", &ids[0], &["range"]));
+    scene.send(join("a", &ids[0], &["range"]));
     assert_eq!(scene.answer(commit(1, &ids[1], one())), ok());
-    scene.ask(join("b", &ids[1], &["range"]));
+    scene.send(join("b", &ids[1], &["range"]));
     assert_eq!(scene.state(), Some("CompletingRebalance"));
     let early = Reply::CommitOffsets(Err(GroupError::Rebalancing));
     assert_eq!(scene.answer(commit(2, &ids[1], one())), early);
@@ -139,7 +139,7 @@ fn only_members_of_the_generation_commit_to_a_group_with_members() {
 fn a_commit_shows_that_its_member_is_alive() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a"]);
-    let (_, decision) = scene.ask(commit(1, &ids[0], vec![to_commit("read", 0, 1, "")]));
+    let (_, decision) = scene.send(commit(1, &ids[0], vec![to_commit("read", 0, 1, "")]));
     assert_eq!(decision.timers, [session(&ids[0], Some(10_000))]);
 }
 
@@ -159,9 +159,9 @@ fn offsets_are_deleted_but_for_topics_that_members_read() {
     let unknown = Reply::DeleteOffsets(Err(GroupError::UnknownGroup));
     assert_eq!(scene.answer(delete("t", &[0])), unknown);
     let offsets = vec![to_commit("other", 0, 1, ""), to_commit("read", 0, 1, "")];
-    scene.ask(commit(-1, "", offsets));
+    scene.send(commit(-1, "", offsets));
     scene.stable(&["a"]);
-    let (_, decision) = scene.ask(delete("other", &[0, 7]));
+    let (_, decision) = scene.send(delete("other", &[0, 7]));
     assert_eq!(decision.records.len(), 1);
     assert_eq!(
         decision.replies[0].1,
@@ -176,12 +176,12 @@ fn offsets_are_deleted_but_for_topics_that_members_read() {
 fn a_deleted_group_does_not_come_back() {
     let mut scene = Scene::new();
     let ids = scene.stable(&["a"]);
-    scene.ask(commit(1, &ids[0], vec![to_commit("read", 0, 1, "")]));
+    scene.send(commit(1, &ids[0], vec![to_commit("read", 0, 1, "")]));
     let members = vec![LeavingMember {
         member: ids[0].clone(),
         instance: None,
     }];
-    scene.ask(leave_group(members));
+    scene.send(leave_group(members));
     assert_eq!(
         scene.answer(Request::DeleteGroup {
             group: GROUP.into()
@@ -201,7 +201,7 @@ fn a_deleted_group_does_not_come_back() {
 #[test]
 fn offsets_of_a_deleted_topic_are_gone() {
     let mut scene = Scene::new();
-    scene.ask(commit(
+    scene.send(commit(
         -1,
         "",
         vec![to_commit("t", 0, 1, ""), to_commit("u", 0, 1, "")],
@@ -216,9 +216,9 @@ fn offsets_expire_when_unused_for_the_retention_time() {
     const RETENTION_MS: i64 = 1_000_000;
     // A group that never had members: the last commit counts.
     let mut scene = Scene::new();
-    scene.ask(commit(-1, "", vec![to_commit("t", 0, 1, "")]));
+    scene.send(commit(-1, "", vec![to_commit("t", 0, 1, "")]));
     scene.now = TimestampMs(1000 + RETENTION_MS - 1);
-    scene.ask(commit(-1, "", vec![to_commit("t", 1, 1, "")]));
+    scene.send(commit(-1, "", vec![to_commit("t", 1, 1, "")]));
     assert_eq!(scene.handle(Event::ExpireOffsets), Decision::default());
     scene.now.0 += 1;
     scene.handle(Event::ExpireOffsets);
@@ -226,7 +226,7 @@ fn offsets_expire_when_unused_for_the_retention_time() {
 
     // With members: offsets of subscribed topics stay, and the others expire by their last commit.
     let mut scene = Scene::new();
-    scene.ask(commit(
+    scene.send(commit(
         -1,
         "",
         vec![to_commit("read", 0, 1, ""), to_commit("left", 0, 1, "")],
@@ -240,7 +240,7 @@ fn offsets_expire_when_unused_for_the_retention_time() {
         member: ids[0].clone(),
         instance: None,
     }];
-    scene.ask(leave_group(members));
+    scene.send(leave_group(members));
     scene.now.0 += RETENTION_MS - 1;
     scene.restart();
     assert_eq!(scene.handle(Event::ExpireOffsets), Decision::default());
@@ -252,7 +252,7 @@ fn offsets_expire_when_unused_for_the_retention_time() {
 #[test]
 fn a_client_may_say_how_long_to_keep_its_offsets() {
     let mut scene = Scene::new();
-    scene.ask(Request::CommitOffsets(CommitRequest {
+    scene.send(Request::CommitOffsets(CommitRequest {
         retention_ms: Some(50),
         ..CommitRequest::plain(membership(-1, ""), vec![to_commit("t", 0, 1, "")])
     }));

@@ -188,7 +188,7 @@ proptest! {
             scene.now.0 += 1;
             let decision = match request(&run, step, place as u128) {
                 Some(request) => {
-                    let (from, decision) = scene.ask(request);
+                    let (from, decision) = scene.send(request);
                     run.asked.insert(from);
                     decision
                 }

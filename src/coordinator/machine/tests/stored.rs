@@ -73,7 +73,7 @@ impl Host {
         decision.replies.pop().map(|(_, reply)| reply)
     }
 
-    fn ask(&mut self, request: Request) -> Option<Reply> {
+    fn send(&mut self, request: Request) -> Option<Reply> {
         let from = caller(1);
         self.handle(Event::Request { from, request })
     }
@@ -83,15 +83,15 @@ impl Host {
             retention_ms,
             ..commit_request(partition, offset)
         });
-        assert_eq!(self.ask(request), Some(ok()));
+        assert_eq!(self.send(request), Some(ok()));
     }
 
     fn commit_in(&mut self, id: i64, partition: i32, offset: i64) {
         let request =
             |shown| transactions::commit(id, shown, to_commit("t", partition, offset, ""));
-        let mut reply = self.ask(request(None));
+        let mut reply = self.send(request(None));
         if let Some(Reply::VerifyTransaction(verification)) = reply {
-            reply = self.ask(request(Some(verification)));
+            reply = self.send(request(Some(verification)));
         }
         assert_eq!(reply, Some(ok()));
     }
@@ -140,7 +140,7 @@ impl Host {
     }
 
     fn offsets(&mut self) -> Vec<i64> {
-        let Some(Reply::FetchOffsets(Ok(topics))) = self.ask(fetch(None)) else {
+        let Some(Reply::FetchOffsets(Ok(topics))) = self.send(fetch(None)) else {
             panic!("no offsets");
         };
         let partitions = topics.into_iter().flat_map(|it| it.partitions);
@@ -249,7 +249,7 @@ fn a_commit_that_was_meant_for_the_former_topic_is_refused() {
             ..commit_request(0, 100)
         });
         assert_eq!(
-            host.ask(request),
+            host.send(request),
             Some(Reply::CommitOffsets(Ok(vec![outcome])))
         );
     }
@@ -282,15 +282,15 @@ fn an_empty_group_is_kept_for_the_retention_time_whatever_the_clocks_say() {
     for is_failover in [true, false] {
         let mut host = Host::new();
         host.commit(0, 100, None);
-        host.ask(join("a", "", &["range"]));
+        host.send(join("a", "", &["range"]));
         host.wait(2 * RETENTION_MS);
         let member = host.machine.groups[GROUP].classic.describe().members[0]
             .member
             .clone();
         host.handle(Event::Timeout(joining(GROUP.into())));
-        host.ask(sync(1, &member, Vec::new()));
+        host.send(sync(1, &member, Vec::new()));
         let instance = None;
-        host.ask(leave_group(vec![LeavingMember { member, instance }]));
+        host.send(leave_group(vec![LeavingMember { member, instance }]));
         host.now.0 -= DAY_MS;
         if is_failover {
             host.fail_over(1);

@@ -79,7 +79,7 @@ const ABORT: TransactionResult = TransactionResult::Abort;
 #[test]
 fn offsets_of_a_transaction_count_when_it_is_committed() {
     let mut scene = Scene::new();
-    scene.ask(offsets::commit(-1, "", vec![at(1)]));
+    scene.send(offsets::commit(-1, "", vec![at(1)]));
     scene.commit_in(7, at(2));
     // A fetch that does not require stable offsets gets the previous one.
     let Reply::FetchOffsets(Ok(topics)) = scene.answer(fetch(Some(&[("t", &[0])]))) else {
@@ -119,7 +119,7 @@ fn what_was_written_last_counts_not_what_was_committed_last() {
     let mut scene = Scene::new();
     scene.commit_in(1, at(1));
     scene.commit_in(2, at(2));
-    scene.ask(offsets::commit(-1, "", vec![at(3)]));
+    scene.send(offsets::commit(-1, "", vec![at(3)]));
     scene.commit_in(1, at(4));
     scene.end(producer(2), COMMIT);
     assert_eq!(committed(&mut scene), [("t".to_owned(), 0, 3)]);
@@ -131,7 +131,7 @@ fn what_was_written_last_counts_not_what_was_committed_last() {
 #[test]
 fn a_rewritten_older_offset_does_not_replace_a_pending_one() {
     let mut scene = Scene::new();
-    scene.ask(offsets::commit(-1, "", vec![at(1)]));
+    scene.send(offsets::commit(-1, "", vec![at(1)]));
     scene.now.0 += 1;
     scene.commit_in(1, at(2));
     let again = all_records(&scene.machine).into_iter();
@@ -185,12 +185,12 @@ fn only_members_of_the_generation_commit_in_transactions_but_during_a_rebalance_
         (as_member(-1, ""), ok()),
     ];
     for (request, expected) in rows {
-        let (_, decision) = scene.ask(request.clone());
+        let (_, decision) = scene.send(request.clone());
         assert_eq!(decision.replies[0].1, expected, "{request:?}");
         assert_eq!(decision.timers, [], "a producer is no member");
     }
-    scene.ask(join("a", &ids[0], &["range"]));
-    scene.ask(join("b", &ids[1], &["range"]));
+    scene.send(join("a", &ids[0], &["range"]));
+    scene.send(join("b", &ids[1], &["range"]));
     assert_eq!(scene.state(), Some("CompletingRebalance"));
     assert_eq!(scene.answer(as_member(2, &ids[1])), ok());
 }
@@ -198,7 +198,7 @@ fn only_members_of_the_generation_commit_in_transactions_but_during_a_rebalance_
 #[test]
 fn a_pending_offset_keeps_its_group_and_goes_with_it() {
     let mut scene = Scene::new();
-    scene.ask(offsets::commit(-1, "", vec![at(1)]));
+    scene.send(offsets::commit(-1, "", vec![at(1)]));
     scene.commit_in(7, at(2));
     scene.now.0 += 10_000_000;
     assert_eq!(scene.handle(Event::ExpireOffsets), Decision::default());
@@ -206,7 +206,7 @@ fn a_pending_offset_keeps_its_group_and_goes_with_it() {
     let deleted = scene.handle(Event::TopicsDeleted(vec!["u".into()]));
     assert_eq!(deleted.records.len(), 1);
     // The second record keeps the group.
-    assert_eq!(scene.ask(delete("t", &[0])).1.records.len(), 2);
+    assert_eq!(scene.send(delete("t", &[0])).1.records.len(), 2);
     assert_eq!(scene.state(), Some("Empty"));
     scene.commit_in(7, at(3));
     let group = GROUP.into();
@@ -278,11 +278,11 @@ proptest! {
             let to_commit = |partition: &i32| to_commit("t", *partition, place, "");
             match step {
                 Step::Commit(partition) => {
-                    scene.ask(offsets::commit(-1, "", vec![to_commit(partition)]));
+                    scene.send(offsets::commit(-1, "", vec![to_commit(partition)]));
                 }
                 Step::CommitIn(id, partition) => scene.commit_in(*id, to_commit(partition)),
                 Step::End(id, result) => scene.end(producer(*id), *result),
-                Step::Delete(partition) => drop(scene.ask(delete("t", &[*partition]))),
+                Step::Delete(partition) => drop(scene.send(delete("t", &[*partition]))),
                 Step::Restart => drop(scene.restart()),
             }
             model.apply(place, step);

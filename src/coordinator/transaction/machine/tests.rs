@@ -156,7 +156,7 @@ impl Scene {
     }
 
     /// Sends a request, and returns its immediate reply, if any.
-    fn ask(&mut self, request: Request) -> Option<Reply> {
+    fn send(&mut self, request: Request) -> Option<Reply> {
         self.next_caller += 1;
         let from = self.next_caller;
         self.handle(Event::Request { from, request });
@@ -167,14 +167,14 @@ impl Scene {
     /// Makes a producer in epoch 0 of id 1 that has a transaction in partitions 0 and 1.
     fn begun(&mut self) -> ProducerSession {
         let producer = session(1, 0);
-        assert_eq!(self.ask(init(None, 1)), initialized(producer));
+        assert_eq!(self.send(init(None, 1)), initialized(producer));
         self.begin(producer);
         producer
     }
 
     fn begin(&mut self, producer: ProducerSession) {
         let added = Reply::AddPartitions(Ok(vec![Ok(()); 2]));
-        assert_eq!(self.ask(add(producer, &[0, 1])), Some(added));
+        assert_eq!(self.send(add(producer, &[0, 1])), Some(added));
     }
 
     /// Writes the transaction markers of all partitions. Returns each transaction's producer and result.
@@ -211,7 +211,7 @@ fn known(machine: &TransactionCoordinator) -> Vec<Record> {
 fn a_transaction_is_complete_when_all_partitions_have_their_marker() {
     let mut scene = Scene::new();
     let producer = scene.begun();
-    assert_eq!(scene.ask(end_1(producer, Commit)), ended(producer));
+    assert_eq!(scene.send(end_1(producer, Commit)), ended(producer));
     assert_eq!(scene.state(), "PrepareCommit");
     let ending = scene.endings.pop().unwrap();
     assert_eq!((ending.producer, ending.result), (producer, Commit));
@@ -229,9 +229,9 @@ fn a_transaction_is_complete_when_all_partitions_have_their_marker() {
     assert_eq!(mark(&[0]), "CompleteCommit");
     assert_eq!(scene.machine.open_transactions(), (0, None));
     // A client that missed the response retries; the next transaction may begin.
-    assert_eq!(scene.ask(end_1(producer, Commit)), ended(producer));
+    assert_eq!(scene.send(end_1(producer, Commit)), ended(producer));
     assert_eq!(
-        scene.ask(end_1(producer, Abort)),
+        scene.send(end_1(producer, Abort)),
         not_ended(Error::InvalidState)
     );
     scene.begin(producer);
@@ -243,7 +243,7 @@ fn a_transaction_prepared_before_a_crash_gets_all_its_markers() {
     let producer = scene.begun();
     scene.restart();
     assert_eq!((scene.state(), scene.endings.len()), ("Ongoing", 0));
-    scene.ask(end_1(producer, Abort));
+    scene.send(end_1(producer, Abort));
     scene.restart();
     assert_eq!(scene.mark_all(), [(producer, Abort)]);
     assert_eq!(scene.state(), "CompleteAbort");
@@ -253,10 +253,10 @@ fn a_transaction_prepared_before_a_crash_gets_all_its_markers() {
 fn requests_wait_for_the_end_of_the_transaction_before() {
     let mut scene = Scene::new();
     let producer = scene.begun();
-    scene.ask(end_1(producer, Commit));
-    assert_eq!(scene.ask(add(producer, &[5])), None);
+    scene.send(end_1(producer, Commit));
+    assert_eq!(scene.send(add(producer, &[5])), None);
     assert_eq!(
-        scene.ask(verify(producer, &[1])),
+        scene.send(verify(producer, &[1])),
         Some(Reply::AddPartitions(Err(Error::Concurrent)))
     );
     scene.mark_all();
@@ -264,8 +264,8 @@ fn requests_wait_for_the_end_of_the_transaction_before() {
     assert_eq!(scene.late.pop().unwrap().1, added);
     assert_eq!(scene.state(), "Ongoing");
     // The wait has a timeout.
-    scene.ask(end_1(producer, Commit));
-    assert_eq!(scene.ask(add(producer, &[5])), None);
+    scene.send(end_1(producer, Commit));
+    assert_eq!(scene.send(add(producer, &[5])), None);
     scene.handle(Event::Timeout(ID.into()));
     let refused = Reply::AddPartitions(Err(Error::Concurrent));
     assert_eq!(scene.late.pop().unwrap().1, refused);
@@ -275,7 +275,7 @@ fn requests_wait_for_the_end_of_the_transaction_before() {
 fn a_new_producer_ends_the_transaction_of_the_one_before_and_fences_it() {
     let mut scene = Scene::new();
     let producer = scene.begun();
-    assert_eq!(scene.ask(init(None, 2)), None);
+    assert_eq!(scene.send(init(None, 2)), None);
     assert_eq!(scene.mark_all(), [(session(1, 1), Abort)]);
     let newer = session(1, 2);
     assert_eq!(Some(scene.late.pop().unwrap().1), initialized(newer));
@@ -285,14 +285,14 @@ fn a_new_producer_ends_the_transaction_of_the_one_before_and_fences_it() {
         end_2(producer, Abort),
     ] {
         let refusal = request.refuse(Error::Fenced);
-        assert_eq!(scene.ask(request), Some(refusal));
+        assert_eq!(scene.send(request), Some(refusal));
     }
     let fenced = Reply::InitProducer(Err(Error::Fenced));
-    assert_eq!(scene.ask(init(Some(producer), 3)), Some(fenced));
+    assert_eq!(scene.send(init(Some(producer), 3)), Some(fenced));
     // The fenced producer did no harm.
     scene.begin(newer);
     assert_eq!(
-        scene.ask(init(Some(producer), 3)).unwrap(),
+        scene.send(init(Some(producer), 3)).unwrap(),
         Reply::InitProducer(Err(Error::Fenced))
     );
     assert_eq!(scene.state(), "Ongoing");
@@ -301,21 +301,30 @@ fn a_new_producer_ends_the_transaction_of_the_one_before_and_fences_it() {
 #[test]
 fn a_producer_goes_on_after_an_error_in_the_next_epoch() {
     let mut scene = Scene::new();
-    scene.ask(init(None, 1));
+    scene.send(init(None, 1));
     let before = session(1, 0);
-    assert_eq!(scene.ask(init(Some(before), 2)), initialized(session(1, 1)));
+    assert_eq!(
+        scene.send(init(Some(before), 2)),
+        initialized(session(1, 1))
+    );
     // The producer missed the response, and retries.
-    assert_eq!(scene.ask(init(Some(before), 2)), initialized(session(1, 1)));
+    assert_eq!(
+        scene.send(init(Some(before), 2)),
+        initialized(session(1, 1))
+    );
     // Another producer has taken over the id.
-    assert_eq!(scene.ask(init(None, 2)), initialized(session(1, 2)));
+    assert_eq!(scene.send(init(None, 2)), initialized(session(1, 2)));
     let fenced = Some(Reply::InitProducer(Err(Error::Fenced)));
-    assert_eq!(scene.ask(init(Some(before), 2)), fenced);
-    assert_eq!(scene.ask(init(Some(session(8, 2)), 2)), fenced);
+    assert_eq!(scene.send(init(Some(before), 2)), fenced);
+    assert_eq!(scene.send(init(Some(session(8, 2)), 2)), fenced);
     // An id that has expired meanwhile.
     scene.now.0 += EXPIRATION_MS;
     scene.handle(Event::Tick);
     assert_eq!(scene.state(), "none");
-    assert_eq!(scene.ask(init(Some(before), 4)), initialized(session(4, 0)));
+    assert_eq!(
+        scene.send(init(Some(before), 4)),
+        initialized(session(4, 0))
+    );
 }
 
 /// The table of KIP-890: the result of EndTxn in each state of the last transaction, for a retry (with the previous
@@ -362,19 +371,19 @@ fn end_txn_with_epoch_bumps_distinguishes_retries_from_new_requests() {
             } else {
                 Abort
             };
-            assert_eq!(scene.ask(end_2(session(1, 0), first)), ended(current));
+            assert_eq!(scene.send(end_2(session(1, 0), first)), ended(current));
             if !state.starts_with("Prepare") {
                 scene.mark_all();
             }
             if state == "Empty" {
                 current = session(1, 2);
-                assert_eq!(scene.ask(init(None, 2)), initialized(current));
+                assert_eq!(scene.send(init(None, 2)), initialized(current));
             }
             assert_eq!(scene.state(), state);
             let asking = session(1, current.epoch.0 - age);
             let expected = expected.map(|bump| session(1, current.epoch.0 + bump));
             let row = format!("{state}, {result:?}, {age} epochs ago");
-            let answer = scene.ask(end_2(asking, result));
+            let answer = scene.send(end_2(asking, result));
             let expected = match expected {
                 Err(Error::Concurrent) => None, // it waits
                 expected => Some(Reply::End(expected)),
@@ -388,22 +397,22 @@ fn end_txn_with_epoch_bumps_distinguishes_retries_from_new_requests() {
 fn a_fenced_producer_does_not_get_the_session_of_an_older_client() {
     let mut scene = Scene::new();
     let fenced = session(1, 0);
-    assert_eq!(scene.ask(init(None, 1)), initialized(fenced));
+    assert_eq!(scene.send(init(None, 1)), initialized(fenced));
     let older = session(1, 1);
-    assert_eq!(scene.ask(init(None, 2)), initialized(older));
+    assert_eq!(scene.send(init(None, 2)), initialized(older));
     scene.begin(older);
-    assert_eq!(scene.ask(end_1(older, Abort)), ended(older));
+    assert_eq!(scene.send(end_1(older, Abort)), ended(older));
     scene.mark_all();
-    assert_eq!(scene.ask(end_2(fenced, Abort)), not_ended(Error::Fenced));
+    assert_eq!(scene.send(end_2(fenced, Abort)), not_ended(Error::Fenced));
 }
 
 #[test]
 fn the_first_new_producer_after_lost_records_gets_another_id() {
     let mut scene = Scene::new();
-    scene.ask(init(None, 1));
+    scene.send(init(None, 1));
     scene.machine.replay_loss();
-    assert_eq!(scene.ask(init(None, 7)), initialized(session(7, 0)));
-    assert_eq!(scene.ask(init(None, 8)), initialized(session(7, 1)));
+    assert_eq!(scene.send(init(None, 7)), initialized(session(7, 0)));
+    assert_eq!(scene.send(init(None, 8)), initialized(session(7, 1)));
 }
 
 #[test]
@@ -423,9 +432,9 @@ fn a_producer_whose_epochs_ran_out_gets_another_id() {
     scene.log.push(exhausted.clone());
     scene.restart();
     let old = session(1, LAST);
-    assert_eq!(scene.ask(end(old, Commit, Some(7))), ended(session(7, 0)));
+    assert_eq!(scene.send(end(old, Commit, Some(7))), ended(session(7, 0)));
     assert_eq!(scene.mark_all(), [(session(1, i16::MAX), Commit)]);
-    assert_eq!(scene.ask(end(old, Commit, Some(8))), ended(session(7, 0)));
+    assert_eq!(scene.send(end(old, Commit, Some(8))), ended(session(7, 0)));
     scene.begin(session(7, 0));
 
     // A transaction that timed out is aborted in the last epoch, which no producer gets.
@@ -434,8 +443,8 @@ fn a_producer_whose_epochs_ran_out_gets_another_id() {
     scene.now.0 += 10_001;
     scene.handle(Event::Tick);
     assert_eq!(scene.mark_all(), [(session(1, i16::MAX), Abort)]);
-    assert_eq!(scene.ask(end(old, Abort, Some(9))), ended(session(9, 0)));
-    assert_eq!(scene.ask(end(old, Abort, Some(10))), ended(session(9, 0)));
+    assert_eq!(scene.send(end(old, Abort, Some(9))), ended(session(9, 0)));
+    assert_eq!(scene.send(end(old, Abort, Some(10))), ended(session(9, 0)));
     scene.begin(session(9, 0));
 }
 
@@ -444,9 +453,9 @@ fn the_next_transaction_may_begin_and_end_before_the_last_one_is_over() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     let next = session(1, 1);
-    assert_eq!(scene.ask(end_2(producer, Commit)), ended(next));
+    assert_eq!(scene.send(end_2(producer, Commit)), ended(next));
     // This transaction has no partitions.
-    assert_eq!(scene.ask(end_2(next, Abort)), None);
+    assert_eq!(scene.send(end_2(next, Abort)), None);
     scene.mark_all();
     assert_eq!(Some(scene.late.pop().unwrap().1), ended(session(1, 2)));
 
@@ -467,8 +476,8 @@ fn the_next_transaction_may_begin_and_end_before_the_last_one_is_over() {
     ] {
         scene.restart();
         scene.begin(last);
-        assert_eq!(scene.ask(end(last, Commit, Some(7))), ended(session(7, 0)));
-        assert_eq!(scene.ask(request.clone()), None, "{request:?}");
+        assert_eq!(scene.send(end(last, Commit, Some(7))), ended(session(7, 0)));
+        assert_eq!(scene.send(request.clone()), None, "{request:?}");
         scene.mark_all();
         let answer = scene.late.pop().unwrap().1;
         let is_fine = matches!(
@@ -495,10 +504,10 @@ fn a_producer_id_is_requested_only_when_needed() {
         other => other,
     };
     let needed = Reply::InitProducer(Err(Error::NeedsProducerId));
-    assert_eq!(scene.ask(without(init(None, 0))), Some(needed));
-    assert_eq!(scene.ask(init(None, 1)), initialized(session(1, 0)));
+    assert_eq!(scene.send(without(init(None, 0))), Some(needed));
+    assert_eq!(scene.send(init(None, 1)), initialized(session(1, 0)));
     assert_eq!(
-        scene.ask(without(init(None, 0))),
+        scene.send(without(init(None, 0))),
         initialized(session(1, 1))
     );
 }
@@ -515,9 +524,15 @@ fn a_transaction_that_takes_too_long_is_aborted() {
     assert_eq!(scene.state(), "PrepareAbort");
     scene.handle(Event::Tick);
     assert_eq!(scene.mark_all(), [(session(1, 1), Abort)]);
-    assert_eq!(scene.ask(end_1(producer, Commit)), not_ended(Error::Fenced));
-    assert_eq!(scene.ask(end_2(producer, Commit)), not_ended(Error::Fenced));
-    assert_eq!(scene.ask(end_2(producer, Abort)), ended(session(1, 1)));
+    assert_eq!(
+        scene.send(end_1(producer, Commit)),
+        not_ended(Error::Fenced)
+    );
+    assert_eq!(
+        scene.send(end_2(producer, Commit)),
+        not_ended(Error::Fenced)
+    );
+    assert_eq!(scene.send(end_2(producer, Abort)), ended(session(1, 1)));
 }
 
 #[test]
@@ -525,7 +540,7 @@ fn unused_transactional_ids_expire() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     scene.now.0 += 1;
-    scene.ask(end_1(producer, Commit));
+    scene.send(end_1(producer, Commit));
     scene.now.0 += EXPIRATION_MS;
     scene.handle(Event::Tick);
     assert_eq!(scene.state(), "PrepareCommit");
@@ -538,7 +553,7 @@ fn unused_transactional_ids_expire() {
     assert_eq!(scene.state(), "none");
     assert_eq!(scene.budget.used_bytes(), 0);
     let unknown = Reply::AddPartitions(Err(Error::InvalidMapping));
-    assert_eq!(scene.ask(add(producer, &[0])), Some(unknown));
+    assert_eq!(scene.send(add(producer, &[0])), Some(unknown));
 }
 
 #[test]
@@ -547,16 +562,16 @@ fn partitions_are_in_the_transaction_that_they_were_added_to() {
     let producer = scene.begun();
     let not_in = Err(Error::NotInTransaction);
     let verified = Reply::AddPartitions(Ok(vec![Ok(()), not_in]));
-    assert_eq!(scene.ask(verify(producer, &[1, 2])), Some(verified));
+    assert_eq!(scene.send(verify(producer, &[1, 2])), Some(verified));
     let record_count = scene.log.len();
     scene.begin(producer);
     assert_eq!(scene.log.len(), record_count, "nothing is new");
-    scene.ask(end_1(producer, Commit));
+    scene.send(end_1(producer, Commit));
     scene.mark_all();
     let none = Reply::AddPartitions(Ok(vec![not_in]));
-    assert_eq!(scene.ask(verify(producer, &[1])), Some(none));
+    assert_eq!(scene.send(verify(producer, &[1])), Some(none));
     let other = Reply::AddPartitions(Err(Error::InvalidMapping));
-    assert_eq!(scene.ask(verify(session(2, 0), &[1])), Some(other));
+    assert_eq!(scene.send(verify(session(2, 0), &[1])), Some(other));
 }
 
 #[test]
@@ -566,8 +581,8 @@ fn only_requests_beyond_the_memory_budget_are_rejected() {
     let mut charge = Charge::new(&scene.budget);
     charge.set(1 << 20);
     let refused = Reply::AddPartitions(Err(Error::NotAvailable));
-    assert_eq!(scene.ask(add(producer, &[9])), Some(refused));
-    assert_eq!(scene.ask(end_1(producer, Commit)), ended(producer));
+    assert_eq!(scene.send(add(producer, &[9])), Some(refused));
+    assert_eq!(scene.send(end_1(producer, Commit)), ended(producer));
 }
 
 #[test]
@@ -581,30 +596,30 @@ fn impossible_requests_are_refused() {
             new_id: None,
         });
         let refusal = request.refuse(Error::InvalidTimeout);
-        assert_eq!(scene.ask(request), Some(refusal));
+        assert_eq!(scene.send(request), Some(refusal));
     }
     let nameless = Request::Describe {
         transactional_id: "".into(),
     };
     let refusal = nameless.refuse(Error::EmptyId);
-    assert_eq!(scene.ask(nameless), Some(refusal));
+    assert_eq!(scene.send(nameless), Some(refusal));
 }
 
 #[test]
 fn a_new_coordinator_tells_a_repeated_epoch_bump_from_a_replaced_producer() {
     let mut host = Scene::new();
-    assert_eq!(host.ask(init(None, 1)), initialized(session(1, 0)));
+    assert_eq!(host.send(init(None, 1)), initialized(session(1, 0)));
     for _ in 0..2 {
         assert_eq!(
-            host.ask(init(Some(session(1, 0)), 2)),
+            host.send(init(Some(session(1, 0)), 2)),
             initialized(session(1, 1))
         );
         host.restart();
     }
-    assert_eq!(host.ask(init(None, 2)), initialized(session(1, 2)));
+    assert_eq!(host.send(init(None, 2)), initialized(session(1, 2)));
     host.restart();
     assert_eq!(
-        host.ask(init(Some(session(1, 1)), 2)),
+        host.send(init(Some(session(1, 1)), 2)),
         Some(Reply::InitProducer(Err(Error::Fenced)))
     );
 }

@@ -48,7 +48,7 @@ fn start() -> Served {
 }
 
 /// Returns the whole response, head and body.
-async fn ask(served: &Served, path: &str) -> String {
+async fn get_body(served: &Served, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
     send(served, request).await
 }
@@ -68,30 +68,38 @@ async fn send(served: &Served, request: String) -> String {
 #[tokio::test]
 async fn health_is_always_there_and_readiness_says_what_is_missing() {
     let served = start();
-    assert!(ask(&served, "/healthz").await.starts_with("HTTP/1.1 200"));
-    let answer = ask(&served, "/readyz").await;
+    assert!(
+        get_body(&served, "/healthz")
+            .await
+            .starts_with("HTTP/1.1 200")
+    );
+    let answer = get_body(&served, "/readyz").await;
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     assert!(
         answer.ends_with("broker: the broker is starting\n"),
         "{answer}"
     );
     served.state.set_ready();
-    let answer = ask(&served, "/readyz").await;
+    let answer = get_body(&served, "/readyz").await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     served.state.set_stopping();
-    let answer = ask(&served, "/readyz").await;
+    let answer = get_body(&served, "/readyz").await;
     assert!(
         answer.ends_with("broker: the broker is stopping\n"),
         "{answer}"
     );
-    assert!(ask(&served, "/nothing").await.starts_with("HTTP/1.1 404"));
+    assert!(
+        get_body(&served, "/nothing")
+            .await
+            .starts_with("HTTP/1.1 404")
+    );
 }
 
 #[tokio::test]
 async fn metrics_are_prometheus_text() {
     let served = start();
     served.state.metrics().shards()[1].count_append(4, 40);
-    let answer = ask(&served, "/metrics").await;
+    let answer = get_body(&served, "/metrics").await;
     assert!(
         answer.contains("content-type: text/plain; version=0.0.4"),
         "{answer}"
@@ -108,7 +116,7 @@ async fn the_status_counts_topics_and_names_offline_partitions_that_exist() {
     for gone in ["orders-eu-3", "gone-0", "orders-eu-x", "noise"] {
         metrics.shards()[0].partition_offline(gone, "of no concern");
     }
-    let answer = ask(&served, "/v1/status").await;
+    let answer = get_body(&served, "/v1/status").await;
     let body = answer.split_once("\r\n\r\n").unwrap().1;
     let mut status: serde_json::Value = serde_json::from_str(body).unwrap();
     let shards = status.as_object_mut().unwrap().remove("shards").unwrap();
@@ -148,7 +156,11 @@ async fn an_idle_connection_does_not_hold_up_the_end() {
     let mut idle = TcpStream::connect(served.address).unwrap();
     // Half a request: the server waits for the rest.
     idle.write_all(b"GET /healthz HTTP/1.1\r\n").unwrap();
-    assert!(ask(&served, "/healthz").await.starts_with("HTTP/1.1 200"));
+    assert!(
+        get_body(&served, "/healthz")
+            .await
+            .starts_with("HTTP/1.1 200")
+    );
     served.stop.send(()).unwrap();
     let ended = tokio::time::timeout(Duration::from_secs(20), served.server).await;
     ended.expect("must end").unwrap().unwrap();

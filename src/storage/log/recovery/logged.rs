@@ -154,7 +154,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
         }
         match patch {
-            Some(patch) if self.may_stay_wal_only(&patch, from) => self.carried = Some(patch),
+            Some(patch) if self.may_stay_wal_only(&patch, from) => self.wal_only = Some(patch),
             patch => self.put(patch).await?,
         }
         self.durable_offset = self.durable_offset.max(durable_end);

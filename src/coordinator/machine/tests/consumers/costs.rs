@@ -75,7 +75,7 @@ impl Large {
         }
     }
 
-    fn ask(&mut self, request: Request, origin: Origin) {
+    fn send(&mut self, request: Request, origin: Origin) {
         let event = Event::Request {
             from: caller(1),
             request,
@@ -110,7 +110,7 @@ impl Large {
                 may_describe: Rc::new(|_| true),
             }),
         };
-        self.ask(
+        self.send(
             Request::ConsumerHeartbeat(Box::new(request)),
             Origin::Member(sender),
         );
@@ -142,7 +142,7 @@ impl Large {
     }
 
     fn join_as_classic(&mut self, id: &str) {
-        self.ask(join("client", id, &["range"]), Origin::Client);
+        self.send(join("client", id, &["range"]), Origin::Client);
     }
 
     /// Assignments and lookups since the last call.

@@ -48,7 +48,7 @@ fn the_timer_of_a_loaded_transaction_ends_with_it() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     scene.fail_over();
-    scene.ask(end_1(producer, Commit));
+    scene.send(end_1(producer, Commit));
     let marked = scene.handle(Event::Marked {
         transactional_id: ID.into(),
         producer,
@@ -66,7 +66,7 @@ fn setting_the_clock_back_does_not_prolong_a_transaction() {
         let producer = scene.begun();
         scene.wait(6000);
         scene.now.0 -= step_ms;
-        scene.ask(add(producer, &[2]));
+        scene.send(add(producer, &[2]));
         scene.wait(4000);
         assert_eq!(scene.state(), "Ongoing", "{step_ms}");
         scene.wait(1);
@@ -80,7 +80,7 @@ fn a_clock_that_was_ahead_does_not_keep_an_unused_id() {
         let mut scene = Scene::new();
         scene.now.0 += DAY_MS;
         scene.wait(50_000);
-        scene.ask(init(None, 1));
+        scene.send(init(None, 1));
         scene.now.0 -= DAY_MS;
         if is_failover {
             scene.fail_over();
