@@ -348,7 +348,7 @@ impl<D: Disk> CoreStorage<D> {
 pub struct LogConfig {
     /// `segment.bytes`: a segment is rolled before it would exceed this size.
     pub segment_bytes: u64,
-    /// A per-log number by which `segment.jitter.ms` spreads out segment rolls.
+    /// A per-log number that spreads out the periodic work of evenly loaded logs, such as segment rolls.
     pub jitter: u64,
     /// `segment.ms`: a segment is rolled when its first batch is older, by record time.
     pub segment_ms: i64,

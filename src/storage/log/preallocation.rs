@@ -56,7 +56,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let step_bytes = {
             let config = &self.state.borrow().config;
-            let step = (end.min(config.preallocate_bytes_max)).max(config.preallocate_bytes_min);
+            let step = end.min(config.preallocate_bytes_max);
+            // A write across the end of an extent takes two operations, which evenly loaded logs would need together.
+            let step = (step - step / 128 * (config.jitter % 64)).max(config.preallocate_bytes_min);
             let limit = config.segment_bytes.next_multiple_of(BLOCK);
             step.next_multiple_of(BLOCK).min(limit.saturating_sub(end))
         };

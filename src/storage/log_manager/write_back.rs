@@ -43,8 +43,9 @@ const RECOVERY_FILES: u64 = FILES_PER_VOLUME_INDEX + 2;
 /// commits.
 const LOGS_AT_A_TIME: usize = 8;
 
-/// The index saves of one tick are spread over this time.
+/// The index saves of one tick are spread over this time, in at least this many steps if there are enough of them.
 const INDEX_SAVES_TIME: Duration = Duration::from_millis(800);
+const INDEX_SAVE_STEPS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct WriteBack {
@@ -141,9 +142,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let logs = self.online().into_iter();
         let saves = logs.filter_map(|it| it.1.log().due_index_save(deferred_bytes, period_bytes));
         let mut saves = saves.collect::<Vec<_>>().into_iter();
-        let steps = saves.len().div_ceil(LOGS_AT_A_TIME) as u32;
+        let step_len = (saves.len().div_ceil(INDEX_SAVE_STEPS)).clamp(1, LOGS_AT_A_TIME);
+        let steps = saves.len().div_ceil(step_len) as u32;
         for _ in 0..steps {
-            join_all(saves.by_ref().take(LOGS_AT_A_TIME)).await;
+            join_all(saves.by_ref().take(step_len)).await;
             self.storage
                 .disk
                 .scheduler()

@@ -36,6 +36,7 @@ export const monitoring: Steps = {
       await node.getByRole("button", { name: /^Core 0, load \d+%/ }).waitFor();
       await tab.see(/^orders-\d$/, node);
       await tab.see("ringmain bench disk", node);
+      await tab.see("Empty", node.getByRole("table", { name: "Volumes" }));
     }
     const colours = await tab.page
       .locator(".strip canvas")
@@ -60,6 +61,14 @@ export const monitoring: Steps = {
     for (const node of nodes) {
       for (const disk of node.disks) {
         disk.background = [{ class: "write_back", bytes_per_second: 2e7, busy: 0.125, waiting: 0.8 }];
+        disk.volume = {
+          bytes_per_second: 1.2e8,
+          operations_per_second: 900,
+          limit_bytes_per_second: 1.25e8,
+          limit_operations_per_second: 3000,
+          bottleneck: "bytes",
+          backlog: { bytes: 2 ** 30, state: "draining", drained_in_seconds: 90 },
+        };
       }
       const real = node.cores;
       node.cores = Array.from({ length: 64 }, (_, core) => ({
@@ -81,6 +90,10 @@ export const monitoring: Steps = {
     await tab.page.keyboard.press("ArrowUp");
     assert.match(tab.page.url(), /node=1&core=62/);
     await tab.page.getByText("Backlog write-back").first().waitFor();
+    const volumes = tab.page.getByRole("table", { name: "Volumes" }).first();
+    await tab.see("120 MB/s of 125 MB/s", volumes);
+    await tab.see("Bytes per second", volumes);
+    await tab.see(/^1(\.0+)? GiB, drained in about /, volumes);
     await tab.screenshot("cores-64");
     await tab.go("/groups");
     await tab.page.unroute("**/v1/cores");
