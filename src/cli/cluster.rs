@@ -201,7 +201,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         return report.print(args);
     }
     let mut cluster = args.connect.connect()?;
-    let info = cluster.info()?;
+    let mut info = cluster.info()?;
     let home = cluster.home().address().to_owned();
     // If this request fails, the rest of the report is needed all the more, so continue.
     let running = match args.json {
@@ -236,6 +236,8 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             }
             let of_all_nodes = of_all_nodes.unwrap_or_default();
             reported = of_all_nodes.all;
+            // The partitions that are listed must not be older than the problems that they explain.
+            info = cluster.info().unwrap_or(info);
             remote_problems = Some(of_all_nodes.remote)
                 .filter(|it| !it.is_empty())
                 .unwrap_or_else(|| second.remote_problems.clone());
