@@ -13,7 +13,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
 ];
 
 /// Folders, and the parts of their crate's dependencies that they must not name.
-const FORBIDDEN: [(&str, &[&str]); 2] = [
+const FORBIDDEN: [(&str, &[&str]); 1] = [
     (
         "engine/net",
         &[
@@ -22,14 +22,6 @@ const FORBIDDEN: [(&str, &[&str]); 2] = [
             "ringmain_coordinator",
             "ringmain_placement",
             "ringmain_tier",
-        ],
-    ),
-    (
-        "simulation",
-        &[
-            "ringmain_engine::{",
-            "ringmain_engine::shard",
-            "ringmain_engine::broker",
         ],
     ),
 ];

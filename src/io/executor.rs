@@ -29,6 +29,8 @@ use watchdog::{OnStall, WatchdogHandle};
 
 use super::backend;
 use super::runtime::{RealRuntime, Runtime};
+#[cfg(feature = "testing")]
+use super::sim;
 use ringmain_config::io::IoBackend;
 use ringmain_observability::ExecutorUsage;
 
@@ -105,7 +107,8 @@ pub enum ExecutorError {
 /// A running executor.
 pub struct ExecutorHandle<T: Send + 'static> {
     name: String,
-    thread: ExecutorThread,
+    /// `None` for a simulated executor.
+    thread: Option<ExecutorThread>,
     output: flume::Receiver<T>,
 }
 
@@ -116,7 +119,7 @@ impl<T: Send + 'static> ExecutorHandle<T> {
     /// The executor could not start (too little lockable memory shows only here), or one of its
     /// tasks panicked.
     pub fn join(self) -> Result<T, ExecutorError> {
-        self.thread.join(&self.name)?;
+        self.thread.map_or(Ok(()), |it| it.join(&self.name))?;
         let output = self.output.try_recv();
         Ok(output.expect("an executor that did not fail ran its future to the end"))
     }
@@ -138,6 +141,14 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
+    #[cfg(feature = "testing")]
+    if let Some(process) = sim::Process::current() {
+        let (sender, output) = flume::bounded(1);
+        let main = Box::pin(async move { drop(sender.send(make().await)) });
+        process.add_executor().start(main);
+        let (name, thread) = (settings.name, None);
+        return Ok(ExecutorHandle { name, thread, output });
+    }
     spawn_with(
         settings,
         backend::current(),
@@ -216,7 +227,7 @@ fn spawn_boxed<T: Send + 'static>(
     ) {
         Ok(thread) => Ok(ExecutorHandle {
             name,
-            thread,
+            thread: Some(thread),
             output,
         }),
         Err(reason) => Err(ExecutorError::Spawn { name, core, reason }),
@@ -356,7 +367,7 @@ pub struct Task<T>(RuntimeTask<T>);
 
 enum RuntimeTask<T> {
     Glommio(glommio::Task<T>),
-    Epoll(async_task::Task<T>),
+    AsyncTask(async_task::Task<T>),
 }
 
 impl<T: 'static> Task<T> {
@@ -364,7 +375,7 @@ impl<T: 'static> Task<T> {
     pub fn detach(self) {
         match self.0 {
             RuntimeTask::Glommio(task) => drop(task.detach()),
-            RuntimeTask::Epoll(task) => task.detach(),
+            RuntimeTask::AsyncTask(task) => task.detach(),
         }
     }
 
@@ -372,7 +383,7 @@ impl<T: 'static> Task<T> {
     pub async fn cancel(self) -> Option<T> {
         match self.0 {
             RuntimeTask::Glommio(task) => task.cancel().await,
-            RuntimeTask::Epoll(task) => task.cancel().await,
+            RuntimeTask::AsyncTask(task) => task.cancel().await,
         }
     }
 }
@@ -383,7 +394,7 @@ impl<T> Future for Task<T> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         match &mut self.0 {
             RuntimeTask::Glommio(task) => Pin::new(task).poll(context),
-            RuntimeTask::Epoll(task) => Pin::new(task).poll(context),
+            RuntimeTask::AsyncTask(task) => Pin::new(task).poll(context),
         }
     }
 }
@@ -397,8 +408,12 @@ pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Tas
 
 fn spawn_task<T: 'static>(future: LocalFuture<T>) -> Task<T> {
     STARTED_TASKS.set(started_tasks() + 1);
+    #[cfg(feature = "testing")]
+    if let Some(executor) = sim::current() {
+        return Task(RuntimeTask::AsyncTask(executor.spawn(future)));
+    }
     Task(match epoll::current() {
-        Some(scheduler) => RuntimeTask::Epoll(scheduler.spawn(future)),
+        Some(scheduler) => RuntimeTask::AsyncTask(scheduler.spawn(future)),
         None => RuntimeTask::Glommio(glommio::spawn_local(future)),
     })
 }
@@ -427,6 +442,10 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 }
 
 async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
+    #[cfg(feature = "testing")]
+    if let Some(executor) = sim::current() {
+        return executor.run_job(work).await;
+    }
     if is_glommio() {
         return by_runtime(poll_when_woken(glommio::executor().spawn_blocking(work))).await;
     }
@@ -438,8 +457,21 @@ async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box
         .expect("the helper thread panicked")
 }
 
-/// False on an executor of the epoll backend.
+/// Creates the calling executor's ring, which otherwise its first operation does.
+pub fn prepare_io() -> std::io::Result<()> {
+    #[cfg(feature = "testing")]
+    if sim::is_active() {
+        return Ok(());
+    }
+    super::ring::current().map(drop)
+}
+
+/// False on an executor of another backend.
 pub(super) fn is_glommio() -> bool {
+    #[cfg(feature = "testing")]
+    if sim::is_active() {
+        return false;
+    }
     epoll::current().is_none()
 }
 
@@ -488,6 +520,8 @@ pub(super) fn poll_when_woken<T: 'static>(operation: impl Future<Output = T> + '
 /// whose I/O is always ready never yields otherwise.
 pub async fn yield_if_needed() {
     let is_preempted = epoll::current().map(|it| it.take_preemption());
+    #[cfg(feature = "testing")]
+    let is_preempted = is_preempted.or_else(|| Some(sim::current()?.take_preemption()));
     match is_preempted {
         Some(true) => yield_now().await,
         Some(false) => {}
@@ -498,6 +532,10 @@ pub async fn yield_if_needed() {
 /// Yields to all runnable tasks and polls the ring, regardless of the time slice. Tasks that wait for I/O then resume
 /// long before [`PREEMPT_PERIOD`] ends.
 pub async fn yield_to_ring() {
+    #[cfg(feature = "testing")]
+    if let Some(executor) = sim::current() {
+        return Box::pin(executor.poll_ring()).await;
+    }
     match super::ring::current() {
         Ok(ring) => ring.next_turn().await,
         Err(_) => yield_to_runtime().await,
@@ -548,5 +586,9 @@ pub fn process_cpu_time() -> Duration {
 }
 
 fn cpu_time(clock: ClockId) -> Duration {
+    #[cfg(feature = "testing")]
+    if sim::is_active() {
+        return Duration::ZERO;
+    }
     clock_gettime(clock).try_into().unwrap_or_default()
 }

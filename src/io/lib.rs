@@ -32,6 +32,8 @@ pub mod ring;
 pub mod runtime;
 pub mod scheduler;
 pub mod shortage;
+#[cfg(feature = "testing")]
+pub mod sim;
 pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;

@@ -11,10 +11,15 @@ use futures_lite::future::or;
 use super::device::Device;
 use super::disk::{Disk, Spawn};
 use super::executor::{self, TimedOut};
-use super::real_disk::RealDisk;
 use ringmain_base::TimestampMs;
 use ringmain_base::time::monotonic_now;
 use ringmain_observability::logging;
+
+/// The disk that shards use.
+#[cfg(not(feature = "testing"))]
+pub type ShardDisk = super::real_disk::RealDisk;
+#[cfg(feature = "testing")]
+pub type ShardDisk = super::sim::AnyDisk;
 
 /// The functions without a comment are those of [`executor`].
 pub trait Runtime: 'static {
@@ -70,7 +75,7 @@ pub trait Task<T>: Future<Output = T> + Unpin + 'static {
 pub struct RealRuntime;
 
 impl Runtime for RealRuntime {
-    type Disk = RealDisk;
+    type Disk = ShardDisk;
     type Task<T: 'static> = executor::Task<T>;
 
     fn now() -> Duration {
@@ -113,18 +118,33 @@ impl Runtime for RealRuntime {
         executor::run_blocking(work).await
     }
 
-    fn disk(_: &Path, device: Option<Arc<Device>>) -> RealDisk {
-        RealDisk::on(device)
+    #[cfg(not(feature = "testing"))]
+    fn disk(_: &Path, device: Option<Arc<Device>>) -> ShardDisk {
+        ShardDisk::on(device)
+    }
+
+    #[cfg(feature = "testing")]
+    fn disk(path: &Path, device: Option<Arc<Device>>) -> ShardDisk {
+        ShardDisk::at(path, device)
     }
 
     async fn resize_ballast<T: Default + Send + 'static>(
-        disk: &RealDisk,
+        disk: &ShardDisk,
         resize: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {
+        #[cfg(feature = "testing")]
+        let Some(disk) = disk.real() else {
+            return Ok(T::default());
+        };
         disk.run_blocking(resize).await
     }
 
     fn exit(message: &str) -> ! {
+        #[cfg(feature = "testing")]
+        if let Some(process) = super::sim::Process::current() {
+            process.machine().check_exit(message);
+            super::sim::end_process();
+        }
         logging::exit(1, message)
     }
 }

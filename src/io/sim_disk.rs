@@ -217,11 +217,6 @@ impl SimDisk {
             .unwrap_or_default()
     }
 
-    #[cfg(any(test, feature = "testing"))]
-    pub fn forget_fetches(&self) {
-        self.lock().fetched_bytes.clear();
-    }
-
     /// Makes flushes report success without making anything durable. Used to test the tests.
     pub fn lie_about_flushes(&self) {
         self.lock().flushes_lie = true;
@@ -641,6 +636,15 @@ pub struct SimFile {
 }
 
 impl SimFile {
+    /// Bytes that are read `for_consumer` must never change afterwards.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn for_reader(&self, for_consumer: bool) -> Self {
+        Self {
+            is_shared: for_consumer,
+            ..self.clone()
+        }
+    }
+
     /// Reads extents as a follower does. A follower checks their CRCs, so unlike a consumer's they may be truncated
     /// later.
     #[cfg(any(test, feature = "testing"))]
@@ -655,10 +659,7 @@ impl SimFile {
                     position,
                     len,
                 } => {
-                    let file = Self {
-                        is_shared: false,
-                        ..file
-                    };
+                    let file = file.for_reader(false);
                     all.extend(file.read_at(position, len as usize).await?);
                 }
             }

@@ -1,27 +1,52 @@
 //! TCP on an executor: listeners that share a port, and streams that read into uninitialised
 //! memory and write gathered pieces.
-#![allow(unsafe_code)]
+
+mod kernel;
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::rc::Rc;
+use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, BytesMut};
-use rustix::io::Errno;
-use rustix::net::{
-    self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType,
-    ipproto,
-};
+use bytes::BytesMut;
+use rustix::net;
 use rustix::pipe::{SpliceFlags, splice};
 
 use super::pipe::PipeReader;
-use super::ring::{self, Watch};
-use ringmain_base::limits::CALL_PIECES_MAX;
+#[cfg(feature = "testing")]
+use super::sim::{Process, SimListener, SimStream};
+use kernel::{KernelListener, KernelStream};
 use ringmain_config::network::NetworkLimits;
+
+/// Defines a type for an object of the kernel, which in builds for tests may be a [simulated](super::sim) one.
+macro_rules! backend {
+    ($(#[$attribute:meta])* $name:ident: $kernel:ty, $simulated:ty) => {
+        $(#[$attribute])*
+        enum $name {
+            Kernel($kernel),
+            #[cfg(feature = "testing")]
+            Simulated($simulated),
+        }
+    };
+}
+
+backend!(#[derive(Debug)] Bound: OwnedFd, SimListener);
+backend!(Listening: KernelListener, SimListener);
+backend!(#[derive(Debug)] Detached: OwnedFd, SimStream);
+backend!(Stream: KernelStream, SimStream);
+
+/// Calls a method that both kinds of stream have.
+macro_rules! stream {
+    ($socket:ident.$($call:tt)*) => {
+        match &$socket.stream {
+            Stream::Kernel(it) => it.$($call)*,
+            #[cfg(feature = "testing")]
+            Stream::Simulated(it) => it.$($call)*,
+        }
+    };
+}
 
 /// Connections that the kernel may hold between two calls of `accept`.
 pub const LISTEN_BACKLOG: i32 = 4096;
@@ -46,41 +71,43 @@ pub fn probe_address(address: SocketAddr) -> io::Result<SocketAddr> {
 /// A listening socket of one shard, not yet on its executor. All shards bind the same address;
 /// the kernel spreads new connections over them.
 #[derive(Debug)]
-pub struct BoundListener(OwnedFd);
+pub struct BoundListener(Bound);
 
 impl BoundListener {
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        let socket = tcp_socket(address)?;
-        // Accepted connections inherit it. Otherwise their lingering sockets would keep a restarted broker from binding
-        // its port.
-        net::sockopt::set_socket_reuseaddr(&socket, true)?;
-        net::sockopt::set_socket_reuseport(&socket, true)?;
-        net::bind(&socket, &address)?;
-        net::listen(&socket, LISTEN_BACKLOG)?;
-        Ok(Self(socket))
+        #[cfg(feature = "testing")]
+        if super::sim::is_active() {
+            return Ok(Self(Bound::Simulated(SimListener::bind(address))));
+        }
+        kernel::listen(address).map(|it| Self(Bound::Kernel(it)))
     }
 
     /// Closes the connections that wait to be accepted.
     pub fn close_pending(&self) {
-        for _ in 0..LISTEN_BACKLOG {
-            if net::accept(&self.0).is_err() {
-                return;
-            }
+        match &self.0 {
+            Bound::Kernel(socket) => _ = (0..LISTEN_BACKLOG).all(|_| net::accept(socket).is_ok()),
+            #[cfg(feature = "testing")]
+            Bound::Simulated(listener) => listener.close_pending(),
         }
     }
 
     /// Sets the buffer sizes that connections inherit, and this listener's share of the backlog.
     pub fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
+        let socket = match &self.0 {
+            Bound::Kernel(socket) => socket,
+            #[cfg(feature = "testing")]
+            Bound::Simulated(_) => return Ok(self),
+        };
         if let Some(bytes) = limits.send_buffer_bytes {
-            net::sockopt::set_socket_send_buffer_size(&self.0, bytes)?;
+            net::sockopt::set_socket_send_buffer_size(socket, bytes)?;
         }
         if let Some(bytes) = limits.receive_buffer_bytes {
-            net::sockopt::set_socket_recv_buffer_size(&self.0, bytes)?;
+            net::sockopt::set_socket_recv_buffer_size(socket, bytes)?;
         }
         if let Some(backlog) = limits.listen_backlog {
             // The kernel picks the listener by hash, so with many cores a small share would overflow at once.
             let share = backlog.div_ceil(listeners).max(backlog.min(25));
-            net::listen(&self.0, share.try_into().unwrap_or(i32::MAX))?;
+            net::listen(socket, share.try_into().unwrap_or(i32::MAX))?;
         }
         Ok(self)
     }
@@ -90,62 +117,50 @@ impl BoundListener {
     /// # Errors
     /// The executor has no ring for it.
     pub fn into_listener(self) -> io::Result<Listener> {
-        let descriptor = Rc::new(self.0);
-        Ok(Listener {
-            watch: Watch::new(ring::current()?, Rc::clone(&descriptor)),
-            descriptor,
-        })
+        Ok(Listener(match self.0 {
+            Bound::Kernel(socket) => Listening::Kernel(KernelListener::new(socket)?),
+            #[cfg(feature = "testing")]
+            Bound::Simulated(listener) => Listening::Simulated(listener),
+        }))
     }
 }
 
-fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
-    let family = if address.is_ipv6() {
-        AddressFamily::INET6
-    } else {
-        AddressFamily::INET
-    };
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    Ok(net::socket_with(
-        family,
-        SocketType::STREAM,
-        flags,
-        Some(ipproto::TCP),
-    )?)
-}
-
 /// A listening socket on its executor.
-pub struct Listener {
-    descriptor: Rc<OwnedFd>,
-    watch: Watch,
-}
+pub struct Listener(Listening);
 
 impl Listener {
     /// The next connection. Fails with EMFILE and the like when the process is out of descriptors;
     /// the listener stays usable.
     pub async fn accept(&self) -> io::Result<Socket> {
-        loop {
-            poll_fn(|context| self.watch.poll_readable(context)).await?;
-            let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-            match net::accept_with(&self.descriptor, flags) {
-                Ok(accepted) => return Socket::new(accepted),
-                Err(Errno::WOULDBLOCK) => self.watch.note_empty(),
-                Err(error) => return Err(error.into()),
+        match &self.0 {
+            Listening::Kernel(listener) => {
+                let (stream, peer) = listener.accept().await?;
+                Ok(Socket::new(Stream::Kernel(stream), peer))
+            }
+            #[cfg(feature = "testing")]
+            Listening::Simulated(listener) => {
+                let stream = listener.accept().await;
+                let peer = stream.peer();
+                Ok(Socket::new(Stream::Simulated(stream), peer))
             }
         }
     }
 }
 
-impl Drop for Listener {
-    fn drop(&mut self) {
-        // The ring releases the socket a little later, and no client must connect until then.
-        let _ = net::shutdown(&self.descriptor, net::Shutdown::Both);
+/// A connection that belongs to no executor, and can be sent to any. It stays open while a handle or a [`Socket`] exists.
+#[derive(Debug)]
+pub struct SocketHandle(Detached);
+
+/// Takes any connected, non-blocking stream socket, such as one end of a socket pair.
+impl From<OwnedFd> for SocketHandle {
+    fn from(descriptor: OwnedFd) -> Self {
+        Self(Detached::Kernel(descriptor))
     }
 }
 
 /// A connected socket. Reading and writing may be awaited at the same time by two tasks, one each.
 pub struct Socket {
-    descriptor: Rc<OwnedFd>,
-    watch: Watch,
+    stream: Stream,
     peer: SocketAddr,
     moved_at: Cell<Instant>,
     low_water: Cell<usize>,
@@ -157,68 +172,62 @@ pub struct Socket {
     send_queue_bytes: Cell<usize>,
     /// While a write is blocked: the bytes in the kernel's send queue at the last check, and when that value was first
     /// seen.
-    blocked: Cell<Option<(Option<libc::c_int>, Instant)>>,
+    blocked: Cell<Option<(Option<usize>, Instant)>>,
 }
 
 impl Socket {
     /// Connects to another node. The caller must apply a timeout.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
-        let descriptor = tcp_socket(address)?;
-        match net::connect(&descriptor, &address) {
-            Ok(()) | Err(Errno::INPROGRESS) => {}
-            Err(error) => return Err(error.into()),
+        #[cfg(feature = "testing")]
+        if let Some(process) = Process::current() {
+            let stream = Box::pin(SimStream::connect(&process, address)).await?;
+            return Ok(Self::new(Stream::Simulated(stream), address));
         }
-        let socket = Self::with_peer(descriptor, address)?;
-        socket.wait_until_writable().await?;
-        net::sockopt::socket_error(&socket)??;
-        Ok(socket)
+        let stream = KernelStream::connect(address).await?;
+        Ok(Self::new(Stream::Kernel(stream), address))
     }
 
     /// Makes the kernel close the connection if the peer's host acknowledges nothing for `timeout`, even while idle.
     pub fn detect_dead_peer(&self, timeout: Duration) -> io::Result<()> {
-        const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-        net::sockopt::set_socket_keepalive(self, true)?;
-        net::sockopt::set_tcp_keepidle(self, PROBE_INTERVAL)?;
-        net::sockopt::set_tcp_keepintvl(self, PROBE_INTERVAL)?;
-        let timeout_ms = timeout.as_millis().min(i32::MAX as u128) as u32;
-        Ok(net::sockopt::set_tcp_user_timeout(self, timeout_ms)?)
+        stream!(self.detect_dead_peer(timeout))
     }
 
     /// Returns the next byte without consuming it, or `None` at EOF.
     pub async fn peek(&self) -> io::Result<Option<u8>> {
         loop {
-            poll_fn(|context| self.watch.poll_readable(context)).await?;
-            let mut byte = [0];
-            match net::recv(self, &mut byte, RecvFlags::DONTWAIT | RecvFlags::PEEK) {
-                Ok((count, _)) => return Ok((count > 0).then_some(byte[0])),
-                Err(Errno::WOULDBLOCK) => self.watch.note_empty(),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
+            self.readable().await?;
+            if let Some(byte) = stream!(self.try_peek())? {
+                return Ok(byte);
             }
         }
     }
 
-    /// Registers a connected, non-blocking socket with the calling executor.
-    pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
-        let peer = net::getpeername(&descriptor)?;
-        let mut peer: SocketAddr = peer.ok_or(io::ErrorKind::NotConnected)?.try_into()?;
-        // An IPv6 listener also accepts IPv4 clients.
-        peer.set_ip(peer.ip().to_canonical());
-        Self::with_peer(descriptor, peer)
+    fn readable(&self) -> impl Future<Output = io::Result<()>> {
+        poll_fn(|context| stream!(self.poll_readable(context)))
     }
 
-    fn with_peer(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
-        net::sockopt::set_tcp_nodelay(&descriptor, true)?;
-        Self::of_pair(descriptor, peer)
+    /// Registers a connection from `peer` with the calling executor.
+    pub fn attach(handle: SocketHandle, peer: SocketAddr) -> io::Result<Self> {
+        let stream = match handle.0 {
+            Detached::Kernel(descriptor) => Stream::Kernel(KernelStream::new(descriptor)?),
+            #[cfg(feature = "testing")]
+            Detached::Simulated(stream) => Stream::Simulated(stream),
+        };
+        Ok(Self::new(stream, peer))
     }
 
-    /// Like [`Self::new`], for any stream socket, such as one end of a socket pair that represents a connection from
-    /// `peer`.
-    pub fn of_pair(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
-        let descriptor = Rc::new(descriptor);
-        Ok(Self {
-            watch: Watch::new(ring::current()?, Rc::clone(&descriptor)),
-            descriptor,
+    /// Fails without a free descriptor.
+    pub fn duplicate(&self) -> io::Result<SocketHandle> {
+        Ok(SocketHandle(match &self.stream {
+            Stream::Kernel(stream) => Detached::Kernel(stream.duplicate()?),
+            #[cfg(feature = "testing")]
+            Stream::Simulated(stream) => Detached::Simulated(stream.clone()),
+        }))
+    }
+
+    fn new(stream: Stream, peer: SocketAddr) -> Self {
+        Self {
+            stream,
             peer,
             moved_at: Cell::new(Instant::now()),
             low_water: Cell::new(1),
@@ -227,7 +236,7 @@ impl Socket {
             unread: Cell::new(0),
             send_queue_bytes: Cell::new(usize::MAX),
             blocked: Cell::new(None),
-        })
+        }
     }
 
     pub fn peer(&self) -> SocketAddr {
@@ -248,7 +257,7 @@ impl Socket {
     pub async fn read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
         buffer.reserve(limit);
         loop {
-            poll_fn(|context| self.watch.poll_readable(context)).await?;
+            self.readable().await?;
             if let Some(count) = self.try_read_into(buffer, limit)? {
                 return Ok(count);
             }
@@ -258,7 +267,7 @@ impl Socket {
     /// Reads up to `limit` bytes, without holding a buffer while it waits. The result is empty at EOF.
     pub async fn read_chunk(&self, limit: usize) -> io::Result<BytesMut> {
         loop {
-            poll_fn(|context| self.watch.poll_readable(context)).await?;
+            self.readable().await?;
             let mut buffer = BytesMut::with_capacity(limit);
             if self.try_read_into(&mut buffer, limit)?.is_some() {
                 return Ok(buffer);
@@ -267,23 +276,11 @@ impl Socket {
     }
 
     fn try_read_into(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<Option<usize>> {
-        let spare = buffer.spare_capacity_mut();
-        let spare_len = spare.len().min(limit);
-        match net::recv(self, &mut spare[..spare_len], RecvFlags::DONTWAIT) {
-            Ok((_, count)) => {
-                if count < spare_len {
-                    self.watch.note_drained();
-                }
-                self.moved_at.set(Instant::now());
-                // SAFETY: recv(2) wrote `count` bytes, at most `spare_len`.
-                unsafe { buffer.advance_mut(count) };
-                return Ok(Some(count));
-            }
-            Err(Errno::WOULDBLOCK) => self.watch.note_empty(),
-            Err(Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
+        let count = stream!(self.try_read(buffer, limit))?;
+        if count.is_some() {
+            self.moved_at.set(Instant::now());
         }
-        Ok(None)
+        Ok(count)
     }
 
     /// Sets how many bytes must be available before a waiting reader is woken; initially one. EOF always wakes it.
@@ -296,7 +293,7 @@ impl Socket {
         self.expects_more.set(bytes > 1);
         let bytes = bytes.saturating_sub(buffered).max(1);
         if self.low_water.replace(bytes) != bytes {
-            self.advise(libc::SOL_SOCKET, libc::SO_RCVLOWAT, bytes);
+            stream!(self.set_low_water(bytes));
         }
     }
 
@@ -304,7 +301,7 @@ impl Socket {
     /// keeps its throughput.
     pub fn limit_send_queue(&self, bytes: usize) {
         if self.send_queue_bytes.replace(bytes) != bytes {
-            self.advise(libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes);
+            stream!(self.limit_send_queue(bytes));
         }
     }
 
@@ -325,26 +322,8 @@ impl Socket {
     }
 
     /// Returns the bytes that were written but not yet acknowledged by the peer.
-    pub fn queued_bytes(&self) -> libc::c_int {
-        let mut queued: libc::c_int = 0;
-        // SAFETY: the kernel writes one integer (SIOCOUTQ in tcp(7)).
-        unsafe { libc::ioctl(self.descriptor.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
-        queued
-    }
-
-    /// Sets an option without which the socket still works.
-    fn advise(&self, level: libc::c_int, option: libc::c_int, bytes: usize) {
-        let value = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        // SAFETY: the kernel reads `value` and no more.
-        unsafe {
-            libc::setsockopt(
-                self.descriptor.as_raw_fd(),
-                level,
-                option,
-                (&raw const value).cast(),
-                size_of_val(&value) as libc::socklen_t,
-            )
-        };
+    pub fn queued_bytes(&self) -> usize {
+        stream!(self.queued_bytes())
     }
 
     /// Whether the reader is in the middle of a large frame, and too few bytes have arrived to continue.
@@ -353,28 +332,27 @@ impl Socket {
     }
 
     fn unread_bytes(&self) -> u64 {
-        rustix::io::ioctl_fionread(&self.descriptor).unwrap_or(0)
+        stream!(self.unread_bytes())
     }
 
     /// Resolves when the peer has closed its side, or the connection is broken. Only for the reading task, while it is
     /// not reading. Data received before that can still be read.
     pub async fn ended(&self) {
-        poll_fn(|context| self.watch.poll_ended(context)).await;
+        poll_fn(|context| stream!(self.poll_ended(context))).await;
     }
 
     /// Resolves when sending is no longer possible; a half-closed peer may still read. Only for the reading task, while
     /// it is not reading.
     pub async fn broken(&self) {
         if !self.is_shut_down() {
-            poll_fn(|context| self.watch.poll_broken(context)).await;
+            poll_fn(|context| stream!(self.poll_broken(context))).await;
         }
     }
 
     /// Resolves when the socket is writable again, after a write that would have blocked.
     pub async fn wait_until_writable(&self) -> io::Result<()> {
-        self.watch.note_full();
         self.blocked.set(Some((None, self.moved_at.get())));
-        let result = poll_fn(|context| self.watch.poll_writable(context)).await;
+        let result = stream!(self.writable().await);
         self.blocked.set(None);
         result
     }
@@ -412,10 +390,7 @@ impl Socket {
 
     /// Fails with `WouldBlock` if the send queue is full.
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        let mut control = SendAncillaryBuffer::default();
-        let slices = &slices[..slices.len().min(CALL_PIECES_MAX)];
-        let sent = net::sendmsg(self.as_fd(), slices, &mut control, flags)?;
+        let sent = stream!(self.try_write(slices))?;
         self.moved_at.set(Instant::now());
         Ok(sent)
     }
@@ -432,7 +407,11 @@ impl Socket {
     ) -> io::Result<usize> {
         let mut flags = SpliceFlags::NONBLOCK | SpliceFlags::MOVE;
         flags.set(SpliceFlags::MORE, more);
-        let moved = splice(pipe, None, self, None, len, flags)?;
+        let moved = match &self.stream {
+            Stream::Kernel(stream) => splice(pipe, None, stream, None, len, flags)?,
+            #[cfg(feature = "testing")]
+            Stream::Simulated(_) => unreachable!("a simulated file is no source of splices"),
+        };
         self.moved_at.set(Instant::now());
         Ok(moved)
     }
@@ -440,18 +419,28 @@ impl Socket {
     /// Ends both directions: a pending read or write on another task returns.
     pub fn shutdown(&self) {
         self.is_shut_down.set(true);
-        let _ = net::shutdown(self.as_fd(), net::Shutdown::Both);
+        stream!(self.shutdown());
+    }
+
+    /// Whether [`Self::ended`] would resolve at once. No task may be reading.
+    #[cfg(feature = "testing")]
+    pub fn has_ended(&self) -> bool {
+        let context = std::task::Context::from_waker(std::task::Waker::noop());
+        stream!(self.poll_ended(&context)).is_ready()
+    }
+
+    /// Ends only the direction to the peer, as a simulated client may.
+    #[cfg(feature = "testing")]
+    pub fn half_close(&self) {
+        match &self.stream {
+            Stream::Kernel(stream) => _ = net::shutdown(stream, net::Shutdown::Write),
+            Stream::Simulated(stream) => stream.finish_writing(),
+        }
     }
 
     /// Whether this side has shut the socket down.
     pub fn is_shut_down(&self) -> bool {
         self.is_shut_down.get()
-    }
-}
-
-impl AsFd for Socket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.descriptor.as_fd()
     }
 }
 
@@ -483,6 +472,14 @@ impl GatherCursor<'_> {
 mod tests {
     use super::*;
 
+    fn descriptor_of(listener: BoundListener) -> OwnedFd {
+        match listener.0 {
+            Bound::Kernel(descriptor) => descriptor,
+            #[cfg(feature = "testing")]
+            Bound::Simulated(_) => unreachable!(),
+        }
+    }
+
     #[test]
     fn a_gather_cursor_counts_off_partial_writes_and_empty_pieces() {
         let pieces: [&[u8]; 4] = [b"", b"abc", b"", b"de"];
@@ -506,7 +503,7 @@ mod tests {
             ..NetworkLimits::from_settings(&Default::default())
         };
         let bound = BoundListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let listener = std::net::TcpListener::from(bound.limited(&limits, 1).unwrap().0);
+        let listener = std::net::TcpListener::from(descriptor_of(bound.limited(&limits, 1).unwrap()));
         listener.set_nonblocking(false).unwrap();
         let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
@@ -518,7 +515,8 @@ mod tests {
     #[test]
     fn a_taken_port_is_noticed_although_listeners_may_share_it() {
         let first = BoundListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let address: SocketAddr = net::getsockname(&first.0).unwrap().try_into().unwrap();
+        let first = descriptor_of(first);
+        let address: SocketAddr = net::getsockname(&first).unwrap().try_into().unwrap();
         assert!(BoundListener::bind(address).is_ok());
         assert_eq!(
             probe_address(address).unwrap_err().kind(),

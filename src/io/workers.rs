@@ -68,6 +68,10 @@ pub async fn run<T: Send + 'static>(lane: Lane, work: impl FnOnce() -> T + Send 
 type Output = Box<dyn Any + Send>;
 
 async fn run_boxed(lane: Lane, work: Box<dyn FnOnce() -> Output + Send>) -> Output {
+    #[cfg(feature = "testing")]
+    if let Some(executor) = super::sim::current() {
+        return executor.run_job(work).await;
+    }
     let permit = LANES
         .with(|lanes| lanes[lane as usize].permits.acquire(1))
         .await;

@@ -34,6 +34,7 @@ use ringmain_engine::broker::admin::links::LinkCall;
 use ringmain_engine::broker::spawn_shards;
 use ringmain_engine::net::connection_quotas::ConnectionQuotas;
 use ringmain_engine::partition::cut_off::Contacts;
+use ringmain_engine::replica_manager::hooks::default_hooks;
 use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_engine::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
 use ringmain_http::registry::SchemaRegistry;
@@ -138,9 +139,7 @@ impl Lifecycle {
         );
         // A signal stays pending until the shards have started, because a shard that is stopped earlier would never
         // respond.
-        let (is_open, shards) = spawn_blocking(move || (shards.wait_ready(), shards))
-            .await
-            .map_err(NodeError::run)?;
+        let is_open = shards.wait_ready().await;
         let moving = Arc::clone(&log_dirs.moves.turn);
         let mut epoch = None;
         // A failed startup leaves the `clean-stop` file in place.
@@ -235,6 +234,7 @@ impl Lifecycle {
             listeners: std::mem::take(&mut self.listeners.sockets),
             open_files,
             metrics: self.metrics.clone(),
+            hooks: default_hooks,
         };
         let link = ClusterLink {
             incarnation: self.incarnation,
@@ -252,6 +252,7 @@ impl Lifecycle {
             log_dirs: Arc::clone(log_dirs),
             tier: self.state.tier_link(),
             share_sessions: Arc::default(),
+            replication_quotas: Default::default(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         spawn_shards(setup, link, control, link_calls, names).map_err(NodeError::run)

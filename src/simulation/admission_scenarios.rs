@@ -3,17 +3,16 @@
 use std::rc::Rc;
 
 use futures_lite::future::{block_on, poll_once};
+use kafka_protocol::error::ResponseError::{KafkaStorageError, NotLeaderOrFollower};
 
 use super::plan::Cleanup::Never;
 use super::plan::Plan;
 use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::script::{Script, assert_caught, plan};
-use super::world::{Cluster, World};
+use super::world::{CLIENTS, Cluster, World};
 use ringmain_base::{NodeId, Offset, ProducerId, ProducerSession};
 use ringmain_engine::partition::flaws::Flaw;
-use ringmain_engine::partition::replica::commit::CommitError;
-use ringmain_engine::partition::{Busy, PartitionError};
 
 const REORDERED: &str = "an idempotent write is repeated, lost or out of order";
 
@@ -27,26 +26,30 @@ fn batch(sequence: i32) -> Batch {
 
 /// Sends the node the first two batches, `gap_ms` apart.
 fn pipeline(world: &Rc<World>, node: i32, gap_ms: u64) -> Response {
-    let (broker, key) = (world.broker(NodeId(node)).unwrap(), world.keys()[0]);
+    let (caller, key) = (Rc::clone(world), world.keys()[0]);
     let request = Request::Pipeline(vec![batch(0), batch(1)], gap_ms);
-    world.block_on(
-        NodeId(node),
-        async move { broker.serve(key, request).await },
-    )
+    world.block_on(CLIENTS, async move { caller.call(NodeId(node), key, request).await })
+}
+
+/// Leaves the partition's core without memory for another producer, until its next tick in 200 ms.
+fn fill_producer_state(script: &Script) {
+    let owner = script.broker(NodeId(1)).unwrap().owner(script.key);
+    let fill = || owner.replicas().admission().update(0, 0, script.clock.timestamp());
+    fill();
+    while owner.replicas().admission().is_full() {
+        script.run_for(1);
+    }
+    fill();
 }
 
 fn refuse_the_first_batch_for_lack_of_memory() {
     let script = Script::start(plan(3, 2, Never));
-    let broker = script.broker(NodeId(1)).unwrap();
-    broker
-        .admission(script.key)
-        .borrow_mut()
-        .update(0, 0, script.clock.timestamp());
+    fill_producer_state(&script);
     // A tick between the batches frees memory.
     let response = pipeline(&script, 1, 500);
     assert_eq!(
         response,
-        Err(CommitError::Partition(Busy::ProducerStateFull.into())),
+        Err(KafkaStorageError),
         "the second batch gets the error of the first"
     );
     assert_eq!(script.trace.count_of("sequence gap"), 1);
@@ -84,10 +87,7 @@ fn a_partition_stays_on_the_core_that_awaits_a_refused_batch() {
             async move { broker.move_replica(key).await.is_some() },
         )
     };
-    broker
-        .admission(key)
-        .borrow_mut()
-        .update(0, 0, script.clock.timestamp());
+    fill_producer_state(&script);
     pipeline(&script, 1, 0).unwrap_err();
     script.run_for(500);
     assert!(!moves());
@@ -122,7 +122,7 @@ fn lose_the_first_batch_with_the_leader() {
     script.power_off(1);
     script.wait_for(2, &[2, 3]);
     let response = script.send_and_wait(Request::Produce(batch(1), Acks::All));
-    assert_eq!(response, Err(PartitionError::NotLeader.into()));
+    assert_eq!(response, Err(NotLeaderOrFollower));
     assert_eq!(pipeline(&script, 2, 0), Ok(Offset(3)));
     script.finish();
 }
@@ -182,7 +182,7 @@ fn a_batch_that_an_unclean_election_has_taken_delays_the_next_for_a_second() {
     script.power_off(2);
     script.wait_for(1, &[1, 3]);
     for _ in 0..2 {
-        assert_eq!(produce(1), Err(PartitionError::NotLeader.into()));
+        assert_eq!(produce(1), Err(NotLeaderOrFollower));
     }
     script.run_for(1_000);
     produce(1).unwrap();
@@ -193,7 +193,8 @@ fn a_batch_that_an_unclean_election_has_taken_delays_the_next_for_a_second() {
 fn back_pressure_ends_when_the_disk_has_caught_up() {
     let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));
     let broker = script.broker(node).unwrap();
-    let store = broker.owner(script.key).replicas.store_with(script.key);
+    let owner = broker.owner(script.key);
+    let store = owner.replicas().store_with(script.key);
     let storage = &store.unwrap().storage;
     script.stall_disk(node, true);
     // Several segments, since a few batches would stay in the commit log.

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::broker::Replica;
-use super::network::CALL_TIMEOUT_MS;
 use super::plan::Cleanup;
-use super::records::{Batch, Content, Record, decode};
+use super::records::{Batch, Content, Record, read};
 use super::requests::{Acks, Request};
+use super::wire::{CALL_TIMEOUT_MS, Client};
 use super::world::{CLIENTS, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
-use ringmain_io::sim_disk::SimFile;
 use ringmain_protocol::marker::TransactionResult;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -25,11 +24,7 @@ impl World {
                 .read_for_copy(next, 1 << 20)
                 .await
                 .expect("a log is readable");
-            let (read, end) = decode(
-                SimFile::read_as_follower(extents)
-                    .await
-                    .expect("a log is readable"),
-            );
+            let (read, end) = read(extents).await;
             assert!(
                 end > next,
                 "node {node} has nothing at {next}, below its log end"
@@ -67,7 +62,7 @@ impl World {
     /// Checks that, without faults and load, the ISRs fill, each partition accepts a write, and its replicas agree.
     pub fn check_convergence(self: &Rc<Self>) {
         self.run_until("late requests have arrived", || {
-            self.clock.now_ms() > self.network.borrow().last_request_ms
+            !self.has_requests_in_flight()
         });
         self.scrub_damaged();
         let has_converged =
@@ -100,22 +95,23 @@ impl World {
             let leader = self.broker(self.partition(key).leader);
             let hosted = leader.and_then(|it| {
                 it.replica(key)
-                    .and_then(|_| it.owner(key).coordinators.transactions.hosted(key))
+                    .and_then(|_| it.owner(key).transaction_coordinators().hosted(key))
             });
             hosted
                 .is_some_and(|it| it.is_active() && it.machine.borrow().open_transactions().0 == 0)
         });
         let world = Rc::clone(self);
         self.block_on(CLIENTS, async move {
+            let mut client = Client::new(&world);
             let count = world.ledger.transactions.borrow().len() as u64;
             for number in 0..count {
-                while !world.check_transactional_offset(number).await {
+                while !client.check_transactional_offset(number).await {
                     world.clients.sleep(100).await;
                 }
             }
             let offsets = world.ledger.offsets.borrow().clone();
             for partition in offsets.keys() {
-                while world.check_offset(partition).await.is_none() {
+                while client.check_offset(partition).await.is_none() {
                     world.clients.sleep(100).await;
                 }
             }

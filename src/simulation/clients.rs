@@ -4,44 +4,19 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use futures_lite::future::zip;
+use kafka_protocol::messages::FetchRequest;
 
-use super::coordinators::{Call, Reply};
+use super::consumer::Consumer;
 use super::plan::Cleanup;
+use super::producer::{Library, Producer};
 use super::records::Batch;
-use super::requests::{Acks, Request, Response};
-use super::world::{CLIENTS, World, partition_in};
-use ringmain_base::{NodeId, Offset, ProducerSession};
-use ringmain_engine::partition::PartitionError;
-use ringmain_storage::log_manager::PartitionKey;
-
-/// Attempts per request. After that the producer starts over, with a new epoch or a new id.
-pub const ATTEMPTS_MAX: usize = 12;
+use super::requests::{Acks, FETCH_VERSION, Request, fetch_request};
+use super::topics::CHANGING;
+use super::wire::{Client, Connection, Outcome};
+use super::world::{CLIENTS, World};
+use ringmain_base::{Offset, PartitionKey};
 
 impl World {
-    pub async fn call_leader(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
-        let leader = self.find_leader(key).ok_or(PartitionError::NotLeader)?;
-        self.call(CLIENTS, leader, key, request).await
-    }
-
-    pub async fn request_coordinator(
-        self: &Rc<Self>,
-        topic: &str,
-        call: Call,
-        may_be_late: bool,
-    ) -> Option<Reply> {
-        let leader = self.find_leader(self.key_of(topic))?;
-        self.call_coordinator((CLIENTS, leader), call, may_be_late)
-            .await
-    }
-
-    /// Returns the leader according to some node, which may be stale.
-    fn find_leader(&self, key: PartitionKey) -> Option<NodeId> {
-        let asked = self.broker(NodeId(1 + self.below(self.plan.node_count as u64) as i32));
-        let image = asked.map_or_else(|| self.image(), |broker| broker.image());
-        Some(self.broker(partition_in(&image, key)?.leader)?.node)
-    }
-
     /// Keys fall out of use as time passes, so that no later record hides a wrong last value.
     pub fn random_batch(&self) -> Batch {
         let entry = |_| {
@@ -88,6 +63,7 @@ impl Load {
                     clients.spawn(Rc::clone(&self).produce_idempotently(key));
                     clients.spawn(Rc::clone(&self).produce_without_retries(key));
                     clients.spawn(Rc::clone(&self).consume(key));
+                    clients.spawn(Rc::clone(&self).misbehave(key));
                     clients.spawn(Rc::clone(&self).consume_from_any_replica(key));
                 }
             }
@@ -112,104 +88,92 @@ impl Load {
     }
 
     async fn produce_without_retries(self: Rc<Self>, key: PartitionKey) {
+        let mut client = Client::new(&self.world);
         while self.pause(2_000).await && self.world.exists(key) {
-            let _ = self
-                .world
-                .call_leader(
-                    key,
-                    Request::Produce(self.world.random_batch(), Acks::Leader),
-                )
-                .await;
+            let request = Request::Produce(self.world.random_batch(), Acks::Leader);
+            let _ = client.request_leader(key, request).await;
         }
     }
 
     async fn produce_idempotently(self: Rc<Self>, key: PartitionKey) {
-        let world = &self.world;
-        let (mut producer, mut sequence) = (world.ledger.new_producer(), 0);
-        while self.pause(1_500).await && self.world.exists(key) {
-            let is_new = sequence == 0;
-            let mut next = || self.next_batch(producer, &mut sequence, None);
-            let is_delivered = if is_new {
-                // Only a connection keeps the order of batches whose producer is unknown.
-                let batches: Vec<_> = (0..=world.below(3)).map(|_| next()).collect();
-                if let Some(second) = batches.get(1).filter(|_| world.percent(30)) {
-                    world.overtake_after_failover(key, second.clone());
-                }
-                let gap_ms = world.pick(&[0, 20, 250]);
-                self.retry(key, Request::Pipeline(batches, gap_ms)).await
-            } else if world.percent(40) {
-                zip(self.deliver(key, next()), self.deliver(key, next())).await == (true, true)
-            } else {
-                self.deliver(key, next()).await
-            };
-            if !is_delivered || world.history(key).has_expired(producer.id) || world.percent(15) {
-                (producer, sequence) = (world.ledger.new_producer(), 0);
+        let (world, mut running) = (&self.world, None);
+        while self.pause(1_500).await && world.exists(key) {
+            if running.is_none() {
+                let library = world.pick(&[Library::Java, Library::Librdkafka]);
+                running = Producer::start(world, key, library).await.ok();
+            }
+            let Some(producer) = &mut running else { continue };
+            (0..=world.below(3)).for_each(|_| producer.push(world.random_batch()));
+            producer.flush(world.pick(&[0, 1_000, 5_000])).await;
+            if world.history(key).has_expired(producer.id()) || world.percent(15) {
+                running = None;
             }
         }
-    }
-
-    pub fn next_batch(
-        &self,
-        producer: ProducerSession,
-        sequence: &mut i32,
-        transaction: Option<u64>,
-    ) -> Batch {
-        let batch = Batch {
-            producer,
-            sequence: *sequence,
-            transaction,
-            ..self.world.random_batch()
-        };
-        *sequence += batch.entries.len() as i32;
-        batch
-    }
-
-    pub async fn deliver(&self, key: PartitionKey, batch: Batch) -> bool {
-        self.retry(key, Request::Produce(batch, Acks::All)).await
-    }
-
-    async fn retry(&self, key: PartitionKey, request: Request) -> bool {
-        for _ in 0..ATTEMPTS_MAX {
-            if self.world.call_leader(key, request.clone()).await.is_ok() {
-                return true;
-            }
-            self.pause(600).await;
-        }
-        false
     }
 
     /// A consumer may come to a follower in any state, since it keeps its preferred replica for minutes.
     async fn consume_from_any_replica(self: Rc<Self>, key: PartitionKey) {
         let (world, mut position) = (&self.world, Offset::ZERO);
-        while self.pause(600).await && self.world.exists(key) {
+        let mut client = Client::new(world);
+        while self.pause(600).await && world.exists(key) {
             let node = world.pick(&world.partition(key).replicas);
             let from = position.plus(-world.pick(&[0, 0, 5, 50]));
-            position = world
-                .call(CLIENTS, node, key, Request::ConsumeNearby(from))
-                .await
-                .unwrap_or(position);
+            position = client.request(node, key, Request::Consume(from)).await.unwrap_or(position);
         }
     }
 
     /// Consumes, rewinds occasionally, and deletes some of the records that it has read.
     async fn consume(self: Rc<Self>, key: PartitionKey) {
-        let (world, mut position) = (&self.world, Offset::ZERO);
-        while self.pause(1_000).await && self.world.exists(key) {
-            position = world
-                .call_leader(key, Request::Consume(position))
-                .await
-                .unwrap_or(position);
-            if world.history(key).cleanup == Cleanup::Delete && world.percent(15) {
-                let _ = world
-                    .call_leader(
-                        key,
-                        Request::DeleteRecords(position.plus(-world.pick(&[0, 1, 5]))),
-                    )
-                    .await;
+        let (world, mut consumer) = (&self.world, Consumer::new(&self.world, key));
+        // DeleteRecords names its topic, so it might reach a successor.
+        let deletes = world.history(key).cleanup == Cleanup::Delete && world.topic_name(key) != CHANGING;
+        while self.pause(600).await && world.exists(key) {
+            let _ = consumer.poll().await;
+            if deletes && world.percent(15) {
+                let request = Request::DeleteRecords(consumer.position.plus(-world.pick(&[0, 1, 5])));
+                let _ = consumer.client.request_leader(key, request).await;
             }
             if world.percent(20) {
-                position = Offset(world.below(position.0 as u64 + 1) as i64);
+                consumer.position = Offset(world.below(consumer.position.0 as u64 + 1) as i64);
             }
+        }
+    }
+
+    /// Pipelines requests, and then stalls, half-closes or leaves. What it reads must still be right.
+    async fn misbehave(self: Rc<Self>, key: PartitionKey) {
+        let world = &self.world;
+        while self.pause(5_000).await && world.exists(key) {
+            let mut client = Client::new(world);
+            client.timeout_ms = world.pick(&[5, 50, 4_000, 4_000]);
+            let Ok(node) = client.leader(key).await else { continue };
+            let exchange = async |connection: &mut Connection| -> Outcome<()> {
+                let (from, was_damaged) = (world.history(key).log_start, world.may_serve_damage(node, key));
+                let (fetches, batch) = (1 + world.below(4), world.random_batch());
+                for _ in 0..fetches {
+                    connection.send(FETCH_VERSION, &fetch_request(&[(key, from)])).await?;
+                }
+                let sent = world.send_batch((connection, node), (key, &batch), Acks::All).await?;
+                let event = match world.percent(50) {
+                    true => {
+                        connection.socket.half_close();
+                        "response to a half-closed client"
+                    }
+                    false => {
+                        world.clients.sleep(world.below(3_000)).await;
+                        "response to a stalled client"
+                    }
+                };
+                for _ in 0..fetches {
+                    let response = connection.receive::<FetchRequest>(FETCH_VERSION).await?;
+                    for partition in response.responses.iter().flat_map(|it| &it.partitions) {
+                        let _ = world.check_fetched((node, key), from, was_damaged, partition);
+                    }
+                }
+                world.receive_ack(connection, sent).await??;
+                world.trace.count(CLIENTS, event);
+                Ok(())
+            };
+            let _ = client.with_connection(node, exchange).await;
         }
     }
 }

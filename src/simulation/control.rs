@@ -4,32 +4,38 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
 
 use super::broker::{Broker, DATA_DIR};
 use super::network::Message;
+use super::scheduler::ip_of;
+use super::settings::{HEARTBEAT_MS, LISTENER};
+use super::wire::PORT;
 use super::world::World;
 use ringmain_base::{NodeId, TopicId};
-use ringmain_cluster::control::Request;
+use ringmain_cluster::control::{ControlReceiver, Request};
 use ringmain_cluster::plane::{
     Action, BrokerIdentity, ControlPlane, Event, PlaneSettings, TICK_INTERVAL,
 };
 use ringmain_cluster::quorum::{Quorum, QuorumRequest, QuorumSettings};
-use ringmain_cluster::reports::{BrokerEpoch, Incarnation, QuorumContact};
+use ringmain_cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use ringmain_cluster::store::sim::SimFiles;
 use ringmain_cluster::store::{MetadataFiles, SnapshotPolicy};
-use ringmain_cluster::{ControllerContext, Defaults};
-use ringmain_config::cluster::{ClusterConfig, ControllerListener};
-use ringmain_config::{BrokerConfig, Endpoint, Overrides};
+use ringmain_cluster::{ControlHandle, ControllerContext, Defaults, control_channel};
+use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_engine::shard::SharedQuorumContact;
 use ringmain_io::local::Gate;
+use ringmain_io::sim::end_process;
 
-const HEARTBEAT_MS: u64 = 300;
-pub const SESSION_TIMEOUT: Duration = Duration::from_millis(4 * HEARTBEAT_MS);
+type Channel<T> = (flume::Sender<T>, flume::Receiver<T>);
 
 pub struct Control {
     plane: RefCell<ControlPlane<SimFiles>>,
+    pub handle: ControlHandle,
+    requests: ControlReceiver,
+    pub isr_changes: Channel<Vec<IsrChange>>,
+    pub contact: Arc<SharedQuorumContact>,
     /// Closed while new images are withheld from the replicas.
     pub publishing: Gate,
     pub is_ready: Cell<bool>,
@@ -47,26 +53,8 @@ pub fn address(node: NodeId) -> Endpoint {
 }
 
 impl Control {
-    pub fn open(world: &World, node: NodeId, incarnation: Incarnation) -> Self {
-        static DEFAULTS: LazyLock<ClusterConfig> = LazyLock::new(|| {
-            BrokerConfig::load(Overrides::default())
-                .unwrap()
-                .0
-                .cluster
-                .clone()
-        });
-        let (plan, now) = (&world.plan, world.clock.now());
-        let cluster = ClusterConfig {
-            voters: plan.nodes().map(|node| (node, address(node))).collect(),
-            controller_listener: Some(ControllerListener {
-                bind: address(node),
-                advertised: address(node),
-            }),
-            heartbeat_interval: Duration::from_millis(HEARTBEAT_MS),
-            session_timeout: SESSION_TIMEOUT,
-            leader_rebalance_interval: plan.returns_leaders.then_some(Duration::from_secs(1)),
-            ..DEFAULTS.clone()
-        };
+    pub fn open(world: &World, config: &BrokerConfig, incarnation: Incarnation) -> Self {
+        let (node, cluster, now) = (config.node_id, config.cluster.clone(), world.clock.now());
         let files = world.machine(node).metadata.borrow().clone();
         files.create_dir_all(Path::new(DATA_DIR)).unwrap();
         let policy = SnapshotPolicy {
@@ -81,19 +69,7 @@ impl Control {
             seed: world.next_seed(),
         };
         let quorum = Quorum::open(files, settings, now).unwrap();
-        let static_entries = [
-            ("min.insync.replicas", plan.min_in_sync.to_string()),
-            (
-                "unclean.leader.election.enable",
-                plan.allows_unclean_election.to_string(),
-            ),
-            (
-                "log.flush.interval.messages",
-                plan.flush_messages.to_string(),
-            ),
-        ]
-        .map(|(name, value)| (name.to_owned(), value))
-        .into();
+        let static_entries = config.settings.static_entries.clone();
         let (deleted_topics, last_id) = (quorum.deleted_topics(), Arc::clone(&world.last_topic_id));
         let context = ControllerContext::permissive(Defaults::default(), move || {
             TopicId(uuid::Uuid::from_u64_pair(
@@ -112,17 +88,18 @@ impl Control {
             context,
             now,
         );
+        let (handle, requests) = control_channel();
         Self {
             plane: RefCell::new(plane),
+            handle,
+            requests,
+            isr_changes: flume::bounded(64),
+            contact: Arc::default(),
             publishing: Gate::opened(),
             is_ready: Cell::new(false),
             deleted_topics,
             observed_version: Cell::new(0),
         }
-    }
-
-    pub fn quorum_contact(&self) -> QuorumContact {
-        self.plane.borrow().quorum_contact()
     }
 
     pub fn not_ready(&self) -> Option<String> {
@@ -137,36 +114,63 @@ impl Broker {
             move || this.tick_control()
         });
         if self.control.plane.borrow().identity().is_some() {
-            self.start_shards();
+            self.join();
         }
+        self.spawn(async |this| {
+            while let Ok(request) = this.control.requests.requests().recv_async().await {
+                while !this.control.plane.borrow().accepts_requests() {
+                    this.process.sleep(10).await;
+                }
+                this.handle(Event::Request(request));
+            }
+        });
+        self.spawn(async |this| {
+            while let Ok(changes) = this.control.isr_changes.1.recv_async().await {
+                this.world.send(this.node, this.node, Message::IsrChanges(changes));
+            }
+        });
     }
 
     fn tick_control(self: Rc<Self>) {
         self.handle(Event::Tick);
+        (self.control.contact).set(self.control.plane.borrow().quorum_contact());
         Rc::clone(&self.process).after(TICK_INTERVAL.as_millis() as u64, move || {
             self.tick_control()
         });
     }
 
-    fn start_shards(self: &Rc<Self>) {
-        let (plane, own) = (self.control.plane.borrow(), address(self.node));
+    /// Starts the shards, and reports on them from then on.
+    fn join(self: &Rc<Self>) {
+        let plane = self.control.plane.borrow();
         let image = Arc::clone(plane.image());
         self.world.observe_image(self.node, &image);
-        let identity = BrokerIdentity::at(
-            own,
-            plane.identity().unwrap().directory_id.clone(),
-            self.world.machine(self.node).clean_stop.take(),
-        );
+        let own = Endpoint {
+            host: ip_of(self.node).to_string(),
+            port: PORT,
+        };
+        let identity = BrokerIdentity {
+            listeners: [(LISTENER.to_owned(), own.clone())].into(),
+            ..BrokerIdentity::at(
+                own,
+                plane.identity().unwrap().directory_id.clone(),
+                self.world.machine(self.node).clean_stop.take(),
+            )
+        };
         self.spawn(async move |this| {
-            this.recover(&image).await;
-            this.handle(Event::ShardsStarted {
-                image,
-                identity,
-                report: this.report(),
-            });
-            loop {
+            this.start_shards(&image).await;
+            let mut started = Some((image, identity));
+            while let Some(status) = this.shards_handle().replica_status().await {
+                let report = status.report;
+                match started.take() {
+                    Some((image, identity)) => this.handle(Event::ShardsStarted {
+                        image,
+                        identity,
+                        report,
+                    }),
+                    None if status.has_stuck_flush => {}
+                    None => this.handle(Event::ShardsAlive(report)),
+                }
                 this.process.sleep(HEARTBEAT_MS).await;
-                this.handle(Event::ShardsAlive(this.report()));
                 if this.dirs().has_unplaced()
                     && let Some(lock) = this.publishing_lock.try_acquire(1)
                 {
@@ -187,6 +191,8 @@ impl Broker {
             .borrow_mut()
             .handle(world.clock.now(), event);
         let image = Arc::clone(self.control.plane.borrow().image());
+        self.security.set_image(image.security());
+        self.security.set_voter(self.control.plane.borrow().is_voter());
         if self.control.observed_version.replace(image.version()) != image.version() {
             world.observe_image(self.node, &image);
         }
@@ -197,7 +203,7 @@ impl Broker {
                     NodeId(to.address.port.into()),
                     Message::Control(message),
                 ),
-                Action::ClusterIdAdopted => self.start_shards(),
+                Action::ClusterIdAdopted => self.join(),
                 Action::Publish(image) => self.spawn(async move |this| {
                     this.control.publishing.pass().await;
                     if this
@@ -222,7 +228,7 @@ impl Broker {
                         "node {} ends: {message}",
                         self.node
                     );
-                    self.process.has_exited.set(true);
+                    end_process();
                 }
             }
         }

@@ -1,22 +1,21 @@
 //! Coordinators that fail with records that no follower has, or whose image is behind.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::broker::Broker;
 use super::clients::Load;
-use super::coordinators::{Call, Reply};
 use super::network::Kind;
 use super::plan::{Cleanup, Plan};
 use super::requests::{Acks, Request::Produce};
 use super::script::{assert_caught, plan};
+use super::seeds::isolated;
 use super::topics::CHANGING;
+use super::transacting::TransactionalProducer;
+use super::wire::Client;
 use super::world::{CLIENTS, Cluster, Stop};
 use ringmain_base::NodeId;
-use ringmain_base::seeds::{assert_seeds_catch, outcome_of};
-use ringmain_coordinator::transaction::messages::EndTransaction;
-use ringmain_coordinator::transaction::{self, Request};
+use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
@@ -39,12 +38,12 @@ fn lose_leader(cluster: &Cluster, topic: &str, meanwhile: impl FnOnce()) {
         cluster
             .plan
             .nodes()
-            .map(|node| (leader, node, Kind::Fetched))
+            .map(|node| (leader, node, Kind::Response))
     };
     links().for_each(|link| cluster.hold(link));
     meanwhile();
     cluster.stop_node(leader, Stop::PowerLoss);
-    links().for_each(|link| drop(cluster.take_held(link)));
+    links().for_each(|link| cluster.drop_held(link));
     cluster.heal();
 }
 
@@ -74,37 +73,32 @@ fn guarantees_survive_the_failover_of_a_coordinator() {
     }
 }
 
+/// Starts a producer with the id `a`. `None` if that takes more than two seconds.
+fn init(cluster: &Cluster, has_own_epoch: bool) -> Option<TransactionalProducer> {
+    let world = Rc::clone(cluster);
+    cluster.block_on(CLIENTS, async move {
+        let started = TransactionalProducer::start(&world, "a", has_own_epoch);
+        world.clients.timeout(2_000, started).await?
+    })
+}
+
+/// Returns the producer if it has committed a transaction.
+fn commit(cluster: &Cluster, mut producer: TransactionalProducer) -> Option<TransactionalProducer> {
+    cluster.block_on(CLIENTS, async move {
+        let number = producer.begin();
+        producer.write(number).await;
+        producer.end(number, Commit).await.map(|()| producer)
+    })
+}
+
 fn take_over_a_transactional_id() {
     let cluster = start(1);
-    let load = Load::new(&cluster);
-    let init = |process| {
-        let load = Rc::clone(&load);
-        cluster.block_on(CLIENTS, async move {
-            let id = "a".into();
-            load.world
-                .clients
-                .timeout(2_000, load.init(&id, None, process))
-                .await?
-        })
-    };
-    let first = init(1).expect("the coordinator answers");
-    let commit = || {
-        let (load, number) = (
-            Rc::clone(&load),
-            cluster.ledger.begin(Some("a".into()), first, false),
-        );
-        cluster.block_on(CLIENTS, async move {
-            load.write(number, &mut BTreeMap::new()).await;
-            load.end(number, Commit).await
-        })
-    };
-    lose_leader(&cluster, TRANSACTIONS_TOPIC, || {
-        init(2);
-    });
+    let first = init(&cluster, false).expect("the coordinator answers");
+    lose_leader(&cluster, TRANSACTIONS_TOPIC, || drop(init(&cluster, false)));
     cluster.check_convergence();
-    assert_eq!(commit(), Some(first), "the takeover was lost");
-    init(3).expect("the new coordinator answers");
-    assert_eq!(commit(), None);
+    let first = commit(&cluster, first).expect("the takeover was lost");
+    init(&cluster, false).expect("the new coordinator answers");
+    assert!(commit(&cluster, first).is_none());
     cluster.check_convergence();
 }
 
@@ -122,31 +116,12 @@ fn only_an_acknowledged_takeover_fences_a_producer() {
 #[test]
 fn a_coordinator_that_cannot_commit_confirms_no_repeated_end() {
     let cluster = start(1);
-    let (load, world) = (Load::new(&cluster), Rc::clone(&cluster));
-    let producer = cluster.block_on(CLIENTS, async move {
-        let producer = load.init(&"a".into(), None, 1).await?;
-        let number = world.ledger.begin(Some("a".into()), producer, false);
-        load.write(number, &mut BTreeMap::new()).await?;
-        load.end(number, Commit).await
-    });
+    let producer = commit(&cluster, init(&cluster, false).unwrap()).unwrap();
     let leader = cluster.partition(cluster.key_of(TRANSACTIONS_TOPIC)).leader;
     let is_confirmed = || {
-        let call = Call::Transaction(Request::End(EndTransaction {
-            transactional_id: "a".into(),
-            producer: producer.expect("it has committed"),
-            result: Commit,
-            bumps_epoch: false,
-            new_id: None,
-        }));
-        let world = Rc::clone(&cluster);
-        cluster.block_on(CLIENTS, async move {
-            let reply = world.call_coordinator((CLIENTS, leader), call, false);
-            let reply = world.clients.timeout(200, reply).await.flatten();
-            matches!(
-                reply,
-                Some(Reply::Transaction(transaction::Reply::End(Ok(_))))
-            )
-        })
+        let (mut client, request) = (Client::new(&cluster), producer.end_request(Commit));
+        let response = cluster.block_on(CLIENTS, async move { client.call(leader, 4, &request).await });
+        response.is_ok_and(|it| it.error_code == 0)
     };
     cluster.run_for(1_000);
     assert!(is_confirmed());
@@ -160,16 +135,17 @@ fn write_to_a_topic_that_the_coordinator_takes_for_its_predecessor() {
     plan.topics[0].name = CHANGING.to_owned();
     plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
     let cluster = Cluster::start(plan);
-    let write = |process| {
-        let (load, key) = (Load::new(&cluster), cluster.key_of(CHANGING));
+    let write = || {
+        let (mut producer, key) = (init(&cluster, true).unwrap(), cluster.key_of(CHANGING));
         cluster.block_on(CLIENTS, async move {
-            let producer = load.init(&"a".into(), None, process).await.unwrap();
-            let number = load.world.ledger.begin(Some("a".into()), producer, true);
-            let request = Produce(load.next_batch(producer, &mut 0, Some(number)), Acks::All);
-            let response = load.world.call(CLIENTS, leader, key, request).await;
-            (number, response)
+            let number = producer.begin();
+            let request = Produce(producer.next_batch(key, number), Acks::All);
+            let response = producer.client.request(leader, key, request).await;
+            (producer, number, response)
         })
     };
+    // The coordinator's core takes its block of producer ids now, since that waits for an image.
+    init(&cluster, true).unwrap();
     cluster.run_for(500);
     cluster.delay_images(coordinator, true);
     cluster.delete_topic(leader);
@@ -177,21 +153,21 @@ fn write_to_a_topic_that_the_coordinator_takes_for_its_predecessor() {
     let without_topic = Arc::new(cluster.image());
     cluster.on_broker(leader, 100, Broker::create_topics);
     cluster.run_for(500);
-    let (number, early) = write(1);
+    let (mut producer, number, early) = write();
 
-    let (broker, load) = (cluster.broker(coordinator).unwrap(), Load::new(&cluster));
+    let broker = cluster.broker(coordinator).unwrap();
     cluster.block_on(coordinator, async move {
         let _lock = broker.publishing_lock.acquire(1).await;
         broker.publish(&without_topic).await;
     });
-    cluster.block_on(CLIENTS, async move { load.end(number, Abort).await });
+    cluster.block_on(CLIENTS, async move { producer.end(number, Abort).await });
     cluster.run_for(200);
     cluster.heal();
     cluster.run_for(1_000);
     let is_open = !cluster.history(cluster.key_of(CHANGING)).open.is_empty();
     assert!(!is_open, "a transaction stays open");
     early.unwrap_err();
-    write(2).1.unwrap();
+    write().2.unwrap();
     cluster.check_convergence();
 }
 
@@ -261,7 +237,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
         ),
     ];
     assert_seeds_catch(&rows, |seed, (flaw, topic, violation)| {
-        flaw.during(|| outcome_of(|| fail_over(topic, seed)))
+        isolated(|| flaw.during(|| fail_over(topic, seed)))
             .is_err_and(|message| message.contains(violation))
     });
 }

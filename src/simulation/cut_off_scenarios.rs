@@ -1,9 +1,12 @@
 //! Leaders that lose the quorum, their followers, or both.
 
+use kafka_protocol::error::ResponseError::{NotLeaderOrFollower, RequestTimedOut};
+
 use super::network::Kind;
 use super::plan::Cleanup::Never;
-use super::requests::{Acks, Request, Response};
+use super::requests::{Acks, COMMIT_TIMEOUT_MS, Request, Response};
 use super::script::{Script, assert_caught, plan};
+use super::wire::Client;
 use super::world::{CLIENTS, Stop};
 use ringmain_base::{NodeId, Offset};
 use ringmain_engine::partition::PartitionError::NotLeader;
@@ -19,7 +22,7 @@ impl Script {
         let (inside, outside): (Vec<_>, Vec<_>) =
             self.plan.nodes().partition(|node| side.contains(&node.0));
         let cut = &mut self.network.borrow_mut().cut;
-        for kind in [Kind::Control, Kind::Position, Kind::Fetched] {
+        for kind in [Kind::Control, Kind::Request, Kind::Response] {
             for &one in &inside {
                 for &other in &outside {
                     cut.extend([(one, other, kind), (other, one, kind)]);
@@ -31,7 +34,7 @@ impl Script {
     fn request_node_1(&self, request: Request) -> Response {
         let (world, key) = (std::rc::Rc::clone(self), self.key);
         self.block_on(CLIENTS, async move {
-            world.call(CLIENTS, NodeId(1), key, request).await
+            world.call(NodeId(1), key, request).await
         })
     }
 
@@ -40,7 +43,7 @@ impl Script {
         let end = self.replica(1).log_end();
         for acks in [Acks::Leader, Acks::All] {
             let response = self.request_node_1(Request::Produce(self.record(), acks));
-            assert_eq!(response, Err(NotLeader.into()), "a former leader writes");
+            assert_eq!(response, Err(NotLeaderOrFollower), "a former leader writes");
         }
         assert_eq!(self.replica(1).log_end(), end);
     }
@@ -67,10 +70,13 @@ fn a_write_that_waits_for_followers_fails_when_its_leader_is_cut_off() {
     let script = Script::start(plan(3, 2, Never));
     script.cut_off(&[1]);
     script.run_for(1_000);
-    let (broker, key) = (script.broker(NodeId(1)).unwrap(), script.key);
-    let request = Request::Produce(script.record(), Acks::All);
-    let response = script.block_on(NodeId(1), async move { broker.serve(key, request).await });
-    assert_eq!(response, Err(NotLeader.into()));
+    let (mut client, key) = (Client::new(&script), script.key);
+    let (request, sent_ms) = (Request::Produce(script.record(), Acks::All), script.clock.now_ms());
+    client.timeout_ms = 60_000;
+    let response = script.block_on(CLIENTS, async move { client.request(NodeId(1), key, request).await });
+    // The batch is stored, and another error would say that it is not.
+    assert_eq!(response, Err(RequestTimedOut));
+    assert!(script.clock.now_ms() < sent_ms + COMMIT_TIMEOUT_MS as u64);
     assert_eq!(script.replica(1).log_end(), Offset(2));
     script.finish();
 }

@@ -16,6 +16,7 @@ use ringmain_storage::log_manager::PartitionKey;
 use ringmain_storage::names::{FileKind, file_name};
 use ringmain_storage::partition_files::PARTITION_METADATA;
 
+pub const NO_SPACE: &str = "failed writes on a full disk";
 const BATCH_CRC_POSITION: usize = 17;
 
 impl World {
@@ -112,6 +113,16 @@ impl World {
             true => self.disk(node, self.any_dir()).report_free_bytes(0),
             false => (self.machine(node).disks.borrow().iter())
                 .for_each(|it| it.report_free_bytes(u64::MAX)),
+        }
+    }
+
+    /// Another program takes all free space at once, so writes that need more fail.
+    pub fn exhaust_disk(&self, node: NodeId, is_exhausted: bool) {
+        if is_exhausted {
+            self.record_injected_fault(node, NO_SPACE);
+        }
+        for disk in self.machine(node).disks.borrow().iter() {
+            disk.set_capacity(is_exhausted.then(|| disk.used_bytes()));
         }
     }
 

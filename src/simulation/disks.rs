@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::broker::{Broker, DATA_DIR};
-use super::runtime::{SimRuntime, blocking, running_broker};
+use super::broker::{Broker, DATA_DIR, running_broker};
+use super::folders::{SimFolders, blocking};
+use super::damage::NO_SPACE;
 use super::world::World;
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::MetadataImage;
@@ -17,7 +18,7 @@ use ringmain_engine::replica_manager::startup::sweep;
 use ringmain_engine::replica_manager::startup::unfinished_moves::recover_dirs;
 use ringmain_io::disk::Disk;
 use ringmain_io::folders::Folders;
-use ringmain_io::runtime::Runtime;
+use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_placement::log_dirs::binding::bind;
 use ringmain_placement::log_dirs::failure::{is_last_copy, is_released};
@@ -82,6 +83,11 @@ impl Broker {
         self.lacks_disk || self.dirs.get().is_some_and(|it| it.has_had_failures())
     }
 
+    /// Whether an injected fault may have made a write fail in this run.
+    pub fn may_have_failed_writes(&self) -> bool {
+        self.has_failed_disk() || self.world.has_injected_fault(self.node, NO_SPACE)
+    }
+
     /// Checks that a directory fails only after an injected fault.
     pub fn check_dirs(&self) {
         for (_, dir) in self.dirs.get().into_iter().flat_map(|it| it.iter()) {
@@ -94,7 +100,7 @@ impl Broker {
     pub fn prepare_dirs(&self, image: &MetadataImage, deleted: &BTreeSet<TopicId>) -> Arc<LogDirs> {
         let (world, shard_count) = (&self.world, self.world.pick(&[1, 2, 2, 3]));
         for dir in world.dirs() {
-            SimRuntime::create_dir(path_of(dir)).unwrap();
+            SimFolders::create_dir(path_of(dir)).unwrap();
             blocking(path_of(dir), async |disk| {
                 disk.sync_dir(Path::new("/")).await
             })
@@ -105,9 +111,9 @@ impl Broker {
             _ => self.prepare_two(shard_count, image, deleted),
         };
         for (index, dir) in dirs.online() {
-            sweep::mark_dropped::<SimRuntime>(&dir.path, image, deleted, self.node).unwrap();
-            sweep::sweep::<SimRuntime>(&dir.path, image).unwrap();
-            sweep::put_unowned_aside::<SimRuntime>(&dirs, index, image, self.node).unwrap();
+            sweep::mark_dropped::<SimFolders>(&dir.path, image, deleted, self.node).unwrap();
+            sweep::sweep::<SimFolders>(&dir.path, image).unwrap();
+            sweep::put_unowned_aside::<SimFolders>(&dirs, index, image, self.node).unwrap();
         }
         dirs
     }
@@ -148,8 +154,8 @@ impl Broker {
         });
         let (dirs, first) = (dirs.into(), DATA_DIR.into());
         let (mut dirs, copies) =
-            recover_dirs::<SimRuntime>(dirs, shard_count, first, replicas, image, node)
-                .unwrap_or_else(|reason| SimRuntime::exit(&reason));
+            recover_dirs::<SimFolders>(dirs, shard_count, first, replicas, image, node)
+                .unwrap_or_else(|reason| RealRuntime::exit(&reason));
         dirs.write_map = |dir, change| {
             let broker = running_broker();
             let files = broker.world.machine(broker.node).map_files.borrow();
@@ -160,7 +166,7 @@ impl Broker {
         }
         let dirs = Arc::new(dirs);
         dirs.update(|_| ()).unwrap();
-        sweep::put_second_copies_aside::<SimRuntime>(&dirs, copies);
+        sweep::put_second_copies_aside::<SimFolders>(&dirs, copies);
         (dirs.place_new(&MetadataImage::empty(""), image, &self.config)).unwrap();
         dirs
     }

@@ -1,13 +1,17 @@
 //! The faults of a random run. To add a fault, write a method and list it in [`FAULTS`].
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::future::block_on;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 
 use super::broker::Broker;
-use super::control::SESSION_TIMEOUT;
 use super::network::Kind;
 use super::requests::{Acks, Request};
+use super::settings::SESSION_TIMEOUT;
+use super::wire::{Client, text};
 use super::world::{CLIENTS, Stop, World};
 use ringmain_base::NodeId;
 use ringmain_cluster::store::sim::{Faults, SimFiles};
@@ -35,6 +39,8 @@ const FAULTS: &[Fault] = &[
     Injector::change_voters,
     Injector::move_replicas,
     Injector::move_replicas,
+    Injector::move_connections,
+    Injector::change_settings,
     Injector::slow_core,
     Injector::recreate_topic,
     Injector::add_partition,
@@ -42,6 +48,7 @@ const FAULTS: &[Fault] = &[
     Injector::reassign,
     Injector::destroy_data,
     Injector::fill_disk,
+    Injector::exhaust_disk,
     Injector::damage_derived_file,
 ];
 
@@ -95,7 +102,7 @@ impl Injector {
                 let key = world.pick(&world.keys());
                 let leader = Some(world.partition(key).leader)
                     .filter(|leader| leader.0 > 0 && world.percent(40));
-                let node = leader.unwrap_or_else(|| injector.any_node());
+                let node = leader.unwrap_or_else(|| injector.world.any_node());
                 world.pick(&mix)(&mut injector, key, node);
             }
         }
@@ -117,20 +124,17 @@ impl Injector {
         ));
     }
 
-    fn any_node(&self) -> NodeId {
-        NodeId(1 + self.world.below(self.world.plan.node_count as u64) as i32)
-    }
-
     /// Starts writes, so that some are in flight during the fault.
     fn write_burst(&self, key: PartitionKey) {
         let world = &self.world;
-        if world.is_internal(key) {
-            return;
-        }
         for _ in 0..=world.below(2) {
+            let leader = world.partition(key).leader;
+            if world.is_internal(key) || leader.0 <= 0 {
+                return;
+            }
             let request =
                 Request::Produce(world.random_batch(), world.pick(&[Acks::Leader, Acks::All]));
-            world.send_request(world.partition(key).leader, key, request);
+            world.send_request(leader, key, request);
             world.run_for(world.below(10 + world.plan.flush_ms_max));
         }
     }
@@ -152,12 +156,12 @@ impl Injector {
         if leader.0 <= 0 {
             return;
         }
-        let links = || world.plan.nodes().map(|it| (leader, it, Kind::Fetched));
+        let links = || world.plan.nodes().map(|it| (leader, it, Kind::Response));
         links().for_each(|link| world.hold(link));
         self.write_burst(key);
         world.run_for(2 * world.plan.replica_lag_ms_max);
         world.stop_node(leader, world.any_stop());
-        links().for_each(|link| drop(world.take_held(link)));
+        links().for_each(|link| world.drop_held(link));
         world.run_for(2 * SESSION_TIMEOUT.as_millis() as u64);
     }
 
@@ -228,18 +232,12 @@ impl Injector {
         let peers = if world.percent(60) {
             world.plan.nodes().collect()
         } else {
-            vec![self.any_node()]
+            vec![self.world.any_node()]
         };
         let kinds = world.pick::<&[Kind]>(&[
             &[Kind::Control],
-            &[Kind::Position, Kind::Fetched, Kind::Request, Kind::Response],
-            &[
-                Kind::Control,
-                Kind::Position,
-                Kind::Fetched,
-                Kind::Request,
-                Kind::Response,
-            ],
+            &[Kind::Request, Kind::Response],
+            &[Kind::Control, Kind::Request, Kind::Response],
         ]);
         let (outbound, inbound) = world.pick(&[(true, false), (false, true), (true, true)]);
         let mut links = Vec::new();
@@ -271,9 +269,9 @@ impl Injector {
     fn change_voters(&mut self, key: PartitionKey, _: NodeId) {
         let world = Rc::clone(&self.world);
         for _ in 0..=world.below(3) {
-            let node = self.any_node();
+            let node = self.world.any_node();
             if world.plan.min_in_sync < 2 || node.0 <= world.plan.node_count - 3 {
-                let at = self.any_node();
+                let at = self.world.any_node();
                 world.on_broker(at, 0, move |broker| broker.set_voter(node, false));
                 self.later(move |world| {
                     world.on_broker(at, 0, move |broker| broker.set_voter(node, true))
@@ -282,16 +280,16 @@ impl Injector {
         }
         if world.percent(40) {
             world.run_for(world.below(150));
-            self.crash(key, self.any_node());
+            self.crash(key, self.world.any_node());
         }
     }
 
     fn hold_link(&mut self, _: PartitionKey, node: NodeId) {
-        let peer = self.any_node();
+        let peer = self.world.any_node();
         let link = self.world.pick(&[
             (node, node, Kind::IsrChanges),
-            (peer, node, Kind::Position),
-            (node, peer, Kind::Fetched),
+            (peer, node, Kind::Request),
+            (node, peer, Kind::Response),
             (node, peer, Kind::Control),
             (node, CLIENTS, Kind::Response),
         ]);
@@ -315,22 +313,56 @@ impl Injector {
         }
     }
 
+    fn move_connections(&mut self, _: PartitionKey, node: NodeId) {
+        self.world.on_broker(node, 0, |it| it.spawn(async |it| _ = it.move_connections().await));
+    }
+
+    /// Sets or deletes a setting of the topic, or a default of all brokers.
+    fn change_settings(&mut self, key: PartitionKey, node: NodeId) {
+        const TOPIC: i8 = 2;
+        const BROKER: i8 = 4;
+        let world = Rc::clone(&self.world);
+        let (kind, name, value) = world.pick(&[
+            (TOPIC, "compression.type", "lz4"),
+            (TOPIC, "compression.type", "zstd"),
+            (TOPIC, "leader.replication.throttled.replicas", "*"),
+            (TOPIC, "follower.replication.throttled.replicas", "*"),
+            (BROKER, "leader.replication.throttled.rate", "20000"),
+            (BROKER, "follower.replication.throttled.rate", "20000"),
+            (BROKER, "message.max.bytes", "500000"),
+            (BROKER, "max.connections", "500"),
+        ]);
+        let change = AlterableConfig::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+            .with_config_operation(world.percent(30).into());
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(&if kind == TOPIC { world.topic_name(key) } else { String::new() }))
+            .with_configs(vec![change]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        self.world.clients.spawn(async move {
+            let response = Client::new(&world).call(node, 1, &request).await;
+            if response.is_ok_and(|it| it.responses[0].error_code == 0) {
+                world.trace.count(node, "changed setting");
+            }
+        });
+    }
+
     /// Delays one core, so that moves time out and the other cores get images first.
     fn slow_core(&mut self, key: PartitionKey, node: NodeId) {
-        if let Some(shard) = self
-            .world
-            .broker(node)
-            .and_then(|it| it.any_shard().cloned())
-        {
-            self.world.trace.count(node, "slow core");
-            shard.delay_ms_max.set(self.world.pick(&[50, 700, 2_000]));
-            self.later(move |_| shard.delay_ms_max.set(1));
+        let world = &self.world;
+        let cores = world.process(node).map_or(Vec::new(), |it| it.spawned_executors());
+        if let Some(core) = cores.get(world.below(cores.len().max(1) as u64) as usize).cloned() {
+            world.trace.count(node, "slow core");
+            core.set_latency(Duration::from_millis(world.pick(&[20, 200, 2_000])));
+            self.later(move |_| core.set_latency(None));
             self.move_replicas(key, node);
         }
     }
 
     fn recreate_topic(&mut self, key: PartitionKey, node: NodeId) {
-        self.world.recreate_topic(self.any_node());
+        self.world.recreate_topic(self.world.any_node());
         if self.world.percent(50) {
             self.move_replicas(key, node);
         }
@@ -444,6 +476,12 @@ impl Injector {
     fn fill_disk(&mut self, _: PartitionKey, node: NodeId) {
         self.world.fill_disk(node, true);
         self.later(move |world| world.fill_disk(node, false));
+    }
+
+    fn exhaust_disk(&mut self, key: PartitionKey, node: NodeId) {
+        self.world.exhaust_disk(node, true);
+        self.write_burst(key);
+        self.later(move |world| world.exhaust_disk(node, false));
     }
 
     /// Derived files can be rebuilt from the segments, so nothing may be lost.

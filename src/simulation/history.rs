@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::broker::Replica;
 use super::ledger::Ledger;
 use super::plan::Cleanup;
-use super::records::{Content, NO_PRODUCER, Record};
+use super::records::{Batch, Content, NO_PRODUCER, Record};
 use super::world::World;
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
 use ringmain_cluster::links::PROMOTED_EPOCH;
@@ -36,6 +36,8 @@ pub struct History {
     pub latest: [Option<LogEnd>; 2],
     producers: BTreeMap<ProducerId, LastWrite>,
     expired: BTreeSet<ProducerId>,
+    /// The first sequence numbers of batches whose application was told that they are not stored.
+    not_stored: BTreeSet<(ProducerSession, i32)>,
     /// The transaction of each producer that has records and no marker yet.
     pub open: BTreeMap<ProducerId, u64>,
     /// The offsets that members of the share group have accepted.
@@ -72,6 +74,7 @@ impl History {
             latest: [None; 2],
             producers: BTreeMap::new(),
             expired: BTreeSet::new(),
+            not_stored: BTreeSet::new(),
             open: BTreeMap::new(),
             accepted: BTreeSet::new(),
         }
@@ -160,11 +163,27 @@ impl History {
                 promised.is_none_or(|it| it == record.content),
                 "an acknowledged record is lost: offset {offset}"
             );
+            self.check_may_be_stored(&record);
             self.committed.push((record, leader.leader_epoch()));
             let is_own = !self.is_mirror || record.epoch >= PROMOTED_EPOCH;
             if is_own && record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {
                 self.check_producer(record, ledger);
             }
+        }
+    }
+
+    /// The application may then send the records again, so they would be duplicates.
+    pub fn report_as_not_stored(&mut self, batch: &Batch) {
+        self.not_stored.insert((batch.producer, batch.sequence));
+        (self.committed.iter()).for_each(|it| self.check_may_be_stored(&it.0));
+    }
+
+    fn check_may_be_stored(&self, record: &Record) {
+        if let Content::Data { sequence, .. } = record.content {
+            assert!(
+                !self.not_stored.contains(&(record.producer, sequence)),
+                "a record that was reported as not stored is committed: {record:?}"
+            );
         }
     }
 

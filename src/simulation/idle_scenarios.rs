@@ -31,7 +31,7 @@ fn ticked_by(script: &Script, step: impl FnOnce()) -> BTreeSet<PartitionKey> {
     let take = || {
         let mut keys = BTreeSet::new();
         for broker in script.plan.nodes().filter_map(|it| script.broker(it)) {
-            keys.extend(broker.shards().iter().flat_map(|it| it.ticked.take()));
+            keys.extend(broker.ticked.take());
         }
         keys
     };
@@ -67,7 +67,7 @@ fn replicas_become_idle_again_while_a_node_is_down() {
 #[test]
 fn a_follower_lags_from_the_first_append_after_a_pause() {
     let script = start();
-    script.hold_responses(1, 3);
+    script.stall_disk(NodeId(3), true);
     let epoch = script.partition(script.key).partition_epoch;
     let ticked = ticked_by(&script, || {
         script.append();

@@ -1,17 +1,19 @@
 //! What must hold after every event. A violation panics.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use futures_lite::future::{block_on, poll_once};
 
 use super::broker::{Broker, Replica};
+use super::damage::NO_SPACE;
 use super::history::History;
 use super::plan::Cleanup;
 use super::records::{Content, Record};
 use super::world::{World, partition_in};
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::reports::LogEnd;
+use ringmain_cluster::reports::{Incarnation, LogEnd};
 use ringmain_engine::partition::state::Isolation;
 use ringmain_protocol::marker::TransactionResult;
 use ringmain_storage::AbortedTransaction;
@@ -43,13 +45,23 @@ impl Observed {
     }
 }
 
+/// The process of a replica, and the count of its moves.
+pub type Placement = (Incarnation, u64);
+
 impl World {
+    /// `None` while the replica is absent or moving.
+    pub fn placement(&self, node: NodeId, key: PartitionKey) -> Option<Placement> {
+        let broker = self.broker(node)?;
+        let replica = broker.replica(key).filter(|_| !broker.is_moving(key))?;
+        Some((broker.incarnation, replica.log().identity().ownership))
+    }
+
     pub fn observe(&self, broker: &Broker) {
         let machine = self.machine(broker.node);
         if machine.is_salvaged.get() {
             return;
         }
-        for leader in broker.closing_leaders.borrow().iter() {
+        for leader in broker.closing.borrow().values().flatten() {
             self.observe_closing(broker.node, leader);
         }
         for replica in &broker.replicas() {
@@ -265,23 +277,21 @@ impl World {
         );
     }
 
+    /// `has_stayed` means that the leader's [`Placement`] has not changed during the request.
     pub fn check_acknowledged(
         &self,
-        broker: &Broker,
         key: PartitionKey,
+        has_stayed: bool,
         base: Offset,
         contents: impl Iterator<Item = Content>,
     ) {
         if self.plan.allows_unclean_election {
             return;
         }
-        self.observe(broker);
         for (offset, content) in (base.0..).map(Offset).zip(contents) {
             let committed = self.history(key).committed_at(offset).map(|it| it.content);
             // The flush of a move may have committed it. The replica's successor must have it.
-            if committed.is_none()
-                && (broker.replica(key).is_none() || broker.owner(key).replicas.is_moving(key))
-            {
+            if committed.is_none() && !has_stayed {
                 let former = self.history(key).promised.insert(offset, content);
                 assert!(
                     former.is_none_or(|it| it == content),
@@ -346,6 +356,15 @@ impl World {
         }
     }
 
+    /// `records` must be all that the partition has at these offsets, unless compaction has removed some.
+    pub fn check_none_skipped(&self, key: PartitionKey, offsets: Range<Offset>, records: &[Record]) {
+        let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete);
+        assert!(
+            !is_dense || records.iter().map(|it| it.offset.0).eq(offsets.start.0..offsets.end.0),
+            "a consumer skips records in {offsets:?}"
+        );
+    }
+
     /// Checks that only injected damage takes a replica offline.
     pub fn check_offline(&self, node: NodeId, key: PartitionKey, reason: &str) {
         let is_expected = (reason.contains(PARTITION_METADATA)
@@ -353,6 +372,7 @@ impl World {
             || (reason.contains("commit log") && self.trace.count_of("damaged commit log") > 0)
             || self.machine(node).lacks_file.get()
             || (reason.contains("disk is full") && self.has_injected_fault(node, "full disk"))
+            || self.has_injected_fault(node, NO_SPACE)
             || self.has_damaged_segment(node, key);
         assert!(
             is_expected,
@@ -370,13 +390,14 @@ impl World {
             .insert(fault);
     }
 
-    fn has_injected_fault(&self, node: NodeId, fault: &str) -> bool {
+    pub fn has_injected_fault(&self, node: NodeId, fault: &str) -> bool {
         self.machine(node).injected_faults.borrow().contains(fault)
     }
 
     /// Checks that only an injected fatal fault ends a process.
     pub fn check_exit(&self, node: NodeId, message: &str) {
         let is_expected = self.machine(node).lacks_file.get()
+            || (message.contains("space") && self.has_injected_fault(node, NO_SPACE))
             || (message.contains("replica-dirs")
                 && self.has_injected_fault(node, "unwritable map"));
         assert!(is_expected, "node {node} ends: {message}");

@@ -3,8 +3,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
-use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerId, ProducerSession};
+use ringmain_base::{LeaderEpoch, ProducerId, ProducerSession};
 use ringmain_coordinator::Text;
 use ringmain_protocol::marker::TransactionResult;
 
@@ -18,11 +19,14 @@ pub struct Ledger {
     sessions: RefCell<BTreeMap<ProducerSession, u64>>,
     /// The highest offset that was acknowledged or fetched.
     pub offsets: RefCell<BTreeMap<GroupPartition, SeenOffset>>,
+    /// The partition of each offset that a member has tried to commit, and whether it has got a response.
+    commits: RefCell<BTreeMap<i64, (GroupPartition, bool)>>,
     /// Members, by generation or member epoch.
     owners: RefCell<BTreeMap<(GroupPartition, i32), Text>>,
 }
 
-pub type GroupPartition = (Text, PartitionIndex);
+/// A group, and a topic with one partition.
+pub type GroupPartition = (Text, Text);
 
 /// An offset, and the epoch of the coordinator that returned it.
 pub type SeenOffset = (Option<i64>, LeaderEpoch);
@@ -126,19 +130,36 @@ impl Ledger {
         }
     }
 
-    /// `known` is the offset seen before the fetch. A deposed coordinator may return an older one.
+    pub fn begin_commit(&self, partition: &GroupPartition, offset: i64) {
+        self.commits.borrow_mut().insert(offset, (partition.clone(), false));
+    }
+
+    pub fn end_commit(&self, offset: i64) {
+        self.commits.borrow_mut().entry(offset).and_modify(|it| it.1 = true);
+    }
+
+    /// `known` is the offset seen before the fetch. A deposed coordinator may return an older one. So may any coordinator
+    /// after a commit without a response, which may arrive late.
     pub fn check_fetched(
         &self,
         partition: &GroupPartition,
         known: Option<SeenOffset>,
-        fetched: SeenOffset,
+        offset: Option<i64>,
+        epochs: RangeInclusive<LeaderEpoch>,
     ) {
+        let commit = offset.map(|it| self.commits.borrow().get(&it).cloned());
+        assert!(
+            commit.iter().all(|it| it.as_ref().is_some_and(|it| it.0 == *partition)),
+            "{partition:?} has the offset {offset:?}, which nobody has committed there"
+        );
+        let fetched = (offset, *epochs.start());
         assert!(
             self.is_lenient
+                || commit.flatten().is_some_and(|it| !it.1)
                 || known.is_none_or(|known| fetched.0 >= known.0 || fetched.1 < known.1),
             "an acknowledged offset is lost: {partition:?} had {known:?} and has {fetched:?}"
         );
-        self.observe_offset(partition, fetched);
+        self.observe_offset(partition, (offset, *epochs.end()));
     }
 
     pub fn observe_owner(&self, partition: GroupPartition, generation: i32, member: &Text) {

@@ -1,32 +1,33 @@
-//! A deterministic simulation of a whole cluster: the real control plane, replica managers, logs and coordinators, on
-//! simulated disks, a simulated network and a virtual clock. The same seed gives the same run.
+//! A deterministic simulation of a whole cluster: the real control plane and shards, on the simulated executors, sockets
+//! and disks of [`ringmain_io::sim`]. The same seed gives the same run.
 //!
 //! | files | what |
 //! |---|---|
-//! | [`scheduler`], [`runtime`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`shard`], [`hooks`], [`control`], [`fetching`], [`requests`], [`admitting`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
-//! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | the load, and what goes wrong |
+//! | [`scheduler`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, links and machines |
+//! | [`broker`], [`control`], [`settings`], [`hooks`], [`stress`], [`disks`], [`folders`] | one process; they do the work of `node` |
+//! | [`wire`], [`requests`], [`producer`], [`consumer`], [`transacting`], [`members`], [`clients`] | clients, and their load |
+//! | [`faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | what goes wrong, and what operators do |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`warnings`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`move_scenarios`], [`operator_scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`tier_read_scenarios`], [`mirroring`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], `*_scenarios`, [`lost_epochs`], [`mirroring`] | the tests |
 //!
-//! Deliberately absent: threads, sockets, the wire protocol and the ballast. Tests with real processes cover them.
+//! `docs/testing.md` lists what is not simulated.
 // A follower's future nests all layers down to the disk.
 #![recursion_limit = "256"]
 #![cfg(test)]
 
 mod admission_scenarios;
-mod admitting;
 mod audit;
 mod broker;
+mod client_scenarios;
 mod clients;
+mod consumer;
 mod control;
 mod coordinator_scenarios;
-mod coordinators;
 mod cut_off_scenarios;
 mod damage;
 mod disks;
 mod faults;
-mod fetching;
+mod folders;
 mod history;
 mod hooks;
 mod idle_scenarios;
@@ -41,28 +42,31 @@ mod network;
 mod object_store;
 mod operator_scenarios;
 mod plan;
+mod producer;
 mod reassigning;
 mod records;
 mod repair_scenarios;
 mod requests;
 mod restore_scenarios;
-mod runtime;
 mod salvage_scenarios;
 mod scenarios;
 mod scheduler;
 mod script;
 mod seeds;
-mod shard;
+mod settings;
 mod share_scenarios;
+mod stress;
 mod tier_read_scenarios;
 mod tier_scenarios;
-mod tiering;
 mod topics;
 mod trace;
 mod transacting;
 mod waiting;
 mod warnings;
+mod wire;
 mod world;
+
+ringmain_io::intercept_libc!();
 
 /// The broker's allocator, for all unit tests. A simulation spends much of its time allocating.
 #[global_allocator]

@@ -1,27 +1,42 @@
 //! Members of a classic group and of a KIP-848 group. They commit rising offsets for their partitions, and fetch them.
 
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use uuid::Uuid;
+use kafka_protocol::error::ResponseError as Error;
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest,
+    OffsetFetchRequest, SyncGroupRequest,
+};
 
 use super::clients::Load;
-use super::coordinators::{Call, Reply as CallReply, SESSION_TIMEOUT_MS};
-use super::ledger::{GroupPartition, SeenOffset};
+use super::ledger::GroupPartition;
+use super::settings::GROUP_SESSION_TIMEOUT_MS;
+use super::wire::{CALL_TIMEOUT_MS, Client, Coordinator::Group, check, text};
 use super::world::{CLIENTS, World};
-use ringmain_base::{LeaderEpoch, PartitionIndex};
-use ringmain_coordinator::consumer::Partitions;
-use ringmain_coordinator::messages::{
-    CommitRequest, ConsumerHeartbeat, JoinRequest, Membership, OffsetToCommit, Protocol,
-    SyncRequest, TopicPartitions,
-};
-use ringmain_coordinator::{GroupError as Error, Reply, Request, Text};
+use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_coordinator::Text;
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 
-/// All offsets are for this topic. The coordinator does not check their partitions.
-const TOPIC: &str = "t1";
-const CLASSIC_PARTITIONS: u8 = 4;
+pub const TOPIC: &str = "t1";
+/// The topics that are never deleted. Offsets are for their only partition.
+const TOPICS: [&str; 3] = [TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 const REBALANCE_TIMEOUT_MS: i32 = 1_000;
+
+struct Member {
+    client: Client,
+    group: &'static str,
+    id: Text,
+    generation: i32,
+}
 
 impl Load {
     pub fn start_members(self: &Rc<Self>) {
@@ -32,229 +47,202 @@ impl Load {
     }
 
     async fn run_classic_member(self: Rc<Self>) {
-        let (world, mut own) = (&self.world, newcomer("classic", ""));
+        let world = &self.world;
+        let mut member = Member::new(world, "classic", "");
         while self.pause(200).await {
-            let Some(owned) = self.join_and_sync(&mut own).await else {
+            let Some(owned) = member.join_and_sync().await else {
                 continue;
             };
             world.trace.count(CLIENTS, "classic assignment");
             while self.pause(600).await && !world.percent(5) {
-                self.consume_as(&own, &owned).await;
-                if let Some((
-                    Reply::Heartbeat(Err(
-                        Error::Rebalancing | Error::IllegalGeneration | Error::UnknownMember,
-                    )),
-                    _,
-                )) = world.request_group(Request::Heartbeat(own.clone())).await
-                {
+                member.consume(&owned).await;
+                let request = HeartbeatRequest::default()
+                    .with_group_id(text(member.group))
+                    .with_generation_id(member.generation)
+                    .with_member_id(text(&member.id));
+                let beat = member.client.call_coordinator(Group, (4, &request), |it| it.error_code);
+                if let Err(Error::RebalanceInProgress | Error::IllegalGeneration | Error::UnknownMemberId) = beat.await {
                     break;
                 }
             }
             if world.percent(10) {
-                own = newcomer("classic", "");
+                member = Member::new(world, "classic", "");
             }
         }
     }
 
-    /// Returns the member's partitions. A leader assigns at random.
-    async fn join_and_sync(&self, own: &mut Membership) -> Option<Vec<PartitionIndex>> {
-        let world = &self.world;
-        let join = Request::Join(JoinRequest {
-            group: own.group.clone(),
-            member: own.member.clone(),
-            instance: None,
-            client_id: "client".into(),
-            client_host: "".into(),
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
-            protocol_type: "simulation".into(),
-            protocols: vec![Protocol {
-                name: "random".into(),
-                metadata: Bytes::new(),
-            }],
-            new_id: Uuid::from_u128(world.next_seed().into()),
-            needs_known_id: true,
-            can_skip_assignment: false,
-        });
-        let Reply::Join(joined) = world.request_group(join).await?.0 else {
-            return None;
-        };
-        let joined = joined
-            .map_err(|refusal| match refusal.error {
-                Error::MemberIdRequired => own.member = refusal.member,
-                Error::UnknownMember => own.member = "".into(),
-                _ => {}
-            })
-            .ok()?;
-        own.generation = joined.generation;
-        let count = joined.members.len() as u64;
-        let owners: Vec<_> = (0..CLASSIC_PARTITIONS)
-            .map(|_| world.below(count.max(1)))
-            .collect();
-        let assignments = (0..).zip(joined.members).map(|(index, it)| {
-            let partitions = (0..CLASSIC_PARTITIONS).filter(|it| owners[usize::from(*it)] == index);
-            (it.member, partitions.collect())
-        });
-        let sync = Request::Sync(SyncRequest {
-            membership: own.clone(),
-            protocol_type: None,
-            protocol: None,
-            assignments: assignments.collect(),
-        });
-        match world.request_group(sync).await?.0 {
-            Reply::Sync(Ok(it)) => {
-                Some(self.accept(own, it.assignment.into_iter().map(Into::into)))
-            }
-            _ => None,
-        }
-    }
-
-    /// The member subscribes to all topics. One number encodes both a topic and a partition.
+    /// The member subscribes to all topics.
     async fn run_consumer_member(self: Rc<Self>) {
         let world = &self.world;
-        let mut topics: Vec<Text> = world
-            .plan
-            .topics
-            .iter()
-            .map(|it| it.name.as_str().into())
-            .collect();
-        topics.sort();
-        let start = || {
-            (
-                newcomer("consumer", &world.ledger.next_number().to_string()),
-                Partitions::default(),
-            )
-        };
-        let (mut own, mut owned) = start();
+        let topics: Vec<_> = world.plan.topics.iter().map(|it| text(&it.name)).collect();
+        let start = || Member::new(world, "consumer", &world.ledger.next_number().to_string());
+        let (mut member, mut owned) = (start(), Vec::<TopicPartitions>::new());
         while self.pause(600).await {
-            let heartbeat = Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
-                membership: own.clone(),
-                client_id: "client".into(),
-                client_host: "".into(),
-                rack: None,
-                rebalance_timeout_ms: Some(REBALANCE_TIMEOUT_MS),
-                topics: Some(topics.clone()),
-                pattern: None,
-                assignor: None,
-                owned: Some(owned.clone()),
-            }));
-            match world.request_group(heartbeat).await.map(|(reply, _)| reply) {
-                Some(Reply::ConsumerHeartbeat(Ok(beat))) => {
-                    if std::mem::replace(&mut own.generation, beat.epoch) != beat.epoch {
+            let request = ConsumerGroupHeartbeatRequest::default()
+                .with_group_id(text(member.group))
+                .with_member_id(text(&member.id))
+                .with_member_epoch(member.generation)
+                .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+                .with_subscribed_topic_names(Some(topics.clone()))
+                .with_topic_partitions(Some(owned.clone()));
+            match member.client.call_coordinator(Group, (1, &request), |it| it.error_code).await {
+                Ok(beat) => {
+                    if std::mem::replace(&mut member.generation, beat.member_epoch) != beat.member_epoch {
                         world.trace.count(CLIENTS, "member epoch");
                     }
-                    owned = beat.assignment.unwrap_or(owned);
+                    if let Some(assignment) = beat.assignment {
+                        let topics = assignment.topic_partitions.into_iter().map(|it| {
+                            TopicPartitions::default().with_topic_id(it.topic_id).with_partitions(it.partitions)
+                        });
+                        owned = topics.collect();
+                    }
                 }
-                Some(Reply::ConsumerHeartbeat(Err(
-                    Error::FencedMemberEpoch | Error::UnknownMember,
-                ))) => {
-                    (own.generation, owned) = (0, Partitions::default());
+                Err(Error::FencedMemberEpoch | Error::UnknownMemberId) => {
+                    (member.generation, owned) = (0, Vec::new());
                 }
-                _ => {}
+                Err(_) => {}
             }
-            let numbers = owned
-                .iter()
-                .map(|(topic, index)| 10 * topic.0.as_u128() as PartitionIndex + index);
-            self.consume_as(&own, &self.accept(&own, numbers)).await;
+            let is_owned = |name: &&str| {
+                let id = world.key_of(name).topic_id.0;
+                owned.iter().any(|it| it.topic_id == id && !it.partitions.is_empty())
+            };
+            let accepted = member.accept(TOPICS.into_iter().filter(is_owned));
+            member.consume(&accepted).await;
             if world.percent(4) {
-                (own, owned) = start();
+                (member, owned) = (start(), Vec::new());
             }
         }
     }
+}
 
-    fn accept(
-        &self,
-        own: &Membership,
-        assigned: impl Iterator<Item = PartitionIndex>,
-    ) -> Vec<PartitionIndex> {
-        let observe = |it: &PartitionIndex| {
-            self.world
-                .ledger
-                .observe_owner((own.group.clone(), *it), own.generation, &own.member)
-        };
+impl Member {
+    fn new(world: &Rc<World>, group: &'static str, id: &str) -> Self {
+        Self {
+            client: Client::new(world),
+            group,
+            id: id.into(),
+            generation: 0,
+        }
+    }
+
+    /// Returns the member's topics. A leader assigns at random.
+    async fn join_and_sync(&mut self) -> Option<Vec<&'static str>> {
+        let world = Rc::clone(&self.client.world);
+        let join = JoinGroupRequest::default()
+            .with_group_id(text(self.group))
+            .with_member_id(text(&self.id))
+            .with_session_timeout_ms(GROUP_SESSION_TIMEOUT_MS)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+            .with_protocol_type(text("simulation"))
+            .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text("random"))]);
+        self.client.timeout_ms = CALL_TIMEOUT_MS + REBALANCE_TIMEOUT_MS as u64;
+        let joined = self.client.call_coordinator(Group, (7, &join), |it| {
+            match check(it.error_code) {
+                Err(Error::MemberIdRequired) => self.id = it.member_id.as_str().into(),
+                Err(Error::UnknownMemberId) => self.id = "".into(),
+                _ => {}
+            }
+            it.error_code
+        });
+        let joined = joined.await;
+        self.client.timeout_ms = CALL_TIMEOUT_MS;
+        let joined = joined.ok()?;
+        self.generation = joined.generation_id;
+        let owners = TOPICS.map(|_| world.below(joined.members.len().max(1) as u64));
+        let assignments = (0..).zip(joined.members).map(|(index, it)| {
+            let topics = (0..TOPICS.len() as u8).filter(|it| owners[usize::from(*it)] == index);
+            SyncGroupRequestAssignment::default()
+                .with_member_id(it.member_id)
+                .with_assignment(topics.collect())
+        });
+        let sync = SyncGroupRequest::default()
+            .with_group_id(text(self.group))
+            .with_generation_id(self.generation)
+            .with_member_id(text(&self.id))
+            .with_assignments(assignments.collect());
+        let synced = self.client.call_coordinator(Group, (4, &sync), |it| it.error_code);
+        let assignment = synced.await.ok()?.assignment;
+        Some(self.accept(assignment.into_iter().map(|it| TOPICS[usize::from(it)])))
+    }
+
+    fn accept(&self, assigned: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
+        let ledger = &self.client.world.ledger;
+        let observe = |it: &&str| ledger.observe_owner((self.group.into(), (*it).into()), self.generation, &self.id);
         assigned.inspect(observe).collect()
     }
 
     /// Commits or fetches one offset. The coordinator must refuse the commit if the partition has a later owner.
-    async fn consume_as(&self, own: &Membership, owned: &[PartitionIndex]) -> Option<()> {
-        let world = &self.world;
-        let partition = (
-            own.group.clone(),
-            (!owned.is_empty()).then(|| world.pick(owned))?,
-        );
+    async fn consume(&mut self, owned: &[&'static str]) -> Option<()> {
+        let world = Rc::clone(&self.client.world);
+        let topic = (!owned.is_empty()).then(|| world.pick(owned))?;
+        let partition = (self.group.into(), topic.into());
         if world.percent(40) {
-            return world.check_offset(&partition).await;
+            return self.client.check_offset(&partition).await;
         }
         let offset = world.ledger.next_number() as i64;
-        let commit = Request::CommitOffsets(offset_commit(own.clone(), partition.1, offset));
-        if let (Reply::CommitOffsets(Ok(verdicts)), epoch) = world.request_group(commit).await? {
-            assert_eq!(verdicts, [Ok(())]);
-            world
-                .ledger
-                .observe_offset(&partition, (Some(offset), epoch));
-            world.trace.count(CLIENTS, "offset committed");
+        let offsets = OffsetCommitRequestTopic::default()
+            .with_name(text(topic))
+            .with_partitions(vec![OffsetCommitRequestPartition::default().with_committed_offset(offset)]);
+        let request = OffsetCommitRequest::default()
+            .with_group_id(text(self.group))
+            .with_generation_id_or_member_epoch(self.generation)
+            .with_member_id(text(&self.id))
+            .with_topics(vec![offsets]);
+        world.ledger.begin_commit(&partition, offset);
+        let committed = self.client.call_coordinator(Group, (9, &request), |it| it.topics[0].partitions[0].error_code);
+        let committed = committed.await;
+        if !matches!(committed, Err(Error::NetworkException | Error::RequestTimedOut)) {
+            world.ledger.end_commit(offset);
         }
+        committed.ok()?;
+        let epoch = self.client.responder_epoch().await?;
+        world.ledger.observe_offset(&partition, (Some(offset), epoch));
+        world.trace.count(CLIENTS, "offset committed");
         Some(())
     }
 }
 
 impl World {
+    /// The epoch in which the node holds the offsets topic.
+    fn coordinator_epoch(&self, node: NodeId) -> Option<LeaderEpoch> {
+        Some(self.replica(node, self.key_of(OFFSETS_TOPIC))?.leader_epoch())
+    }
+}
+
+impl Client {
+    /// Returns an upper bound for the epoch of the group coordinator that has just responded.
+    pub async fn responder_epoch(&mut self) -> Option<LeaderEpoch> {
+        let (node, world) = (self.coordinator(Group).await.ok()?, &self.world);
+        let newest = || world.partition(world.key_of(OFFSETS_TOPIC)).leader_epoch;
+        Some(world.coordinator_epoch(node).unwrap_or_else(newest))
+    }
+
     /// `None` if the fetch fails.
-    pub async fn check_offset(self: &Rc<Self>, partition: &GroupPartition) -> Option<()> {
-        let known = self.ledger.offsets.borrow().get(partition).copied();
-        let fetched = self.fetch_offset(partition).await?;
-        self.ledger.check_fetched(partition, known, fetched);
+    pub async fn check_offset(&mut self, partition: &GroupPartition) -> Option<()> {
+        let known = self.world.ledger.offsets.borrow().get(partition).copied();
+        let (offset, epochs) = self.fetch_offset(partition).await?;
+        self.world.ledger.check_fetched(partition, known, offset, epochs);
         Some(())
     }
 
-    /// `None` also while a transaction may change the offset.
+    /// Also returns the epochs that the coordinator may have had. `None` also while a transaction may change the offset.
     pub async fn fetch_offset(
-        self: &Rc<Self>,
-        (group, partition): &GroupPartition,
-    ) -> Option<SeenOffset> {
-        let fetch = Request::FetchOffsets {
-            group: group.clone(),
-            member: None,
-            topics: Some(vec![TopicPartitions {
-                topic: TOPIC.into(),
-                partitions: vec![*partition],
-            }]),
-            must_be_stable: true,
-        };
-        let (Reply::FetchOffsets(Ok(topics)), epoch) = self.request_group(fetch).await? else {
-            return None;
-        };
-        let committed = topics[0].partitions[0].1.as_ref().ok()?;
-        Some((committed.as_ref().map(|it| it.offset.0), epoch))
-    }
-
-    async fn request_group(self: &Rc<Self>, request: Request) -> Option<(Reply, LeaderEpoch)> {
-        match self
-            .request_coordinator(OFFSETS_TOPIC, Call::Group(request, None), false)
-            .await?
-        {
-            CallReply::Group(reply, epoch) => Some((reply, epoch)),
-            CallReply::Transaction(_) | CallReply::ShareState(_) => None,
-        }
-    }
-}
-
-pub fn offset_commit(
-    membership: Membership,
-    partition: PartitionIndex,
-    offset: i64,
-) -> CommitRequest {
-    CommitRequest::plain(
-        membership,
-        vec![OffsetToCommit::plain(TOPIC, partition, offset)],
-    )
-}
-
-fn newcomer(group: &str, member: &str) -> Membership {
-    Membership {
-        group: group.into(),
-        generation: 0,
-        member: member.into(),
-        instance: None,
+        &mut self,
+        (group, topic): &GroupPartition,
+    ) -> Option<(Option<i64>, RangeInclusive<LeaderEpoch>)> {
+        let topic = OffsetFetchRequestTopic::default()
+            .with_name(text(topic))
+            .with_partition_indexes(vec![0]);
+        let request = OffsetFetchRequest::default()
+            .with_group_id(text(group))
+            .with_topics(Some(vec![topic]))
+            .with_require_stable(true);
+        let node = self.coordinator(Group).await.ok()?;
+        let first = self.world.coordinator_epoch(node).unwrap_or(LeaderEpoch::UNKNOWN);
+        let response = self.call_coordinator(Group, (7, &request), |it| it.error_code).await.ok()?;
+        let partition = &response.topics[0].partitions[0];
+        check(partition.error_code).ok()?;
+        let offset = Some(partition.committed_offset).filter(|it| *it >= 0);
+        Some((offset, first..=self.responder_epoch().await?))
     }
 }

@@ -27,7 +27,7 @@ use ringmain_cluster::plane::Event;
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::mirror::drain::{Drain, Ends};
 use ringmain_engine::partition::mirror::{Cursor, MirrorRules, Refusal, SourceRead};
-use ringmain_protocol::batch::{Attributes, assign, write_crc};
+use ringmain_protocol::batch::{Attributes, Compression, assign, write_crc};
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -72,6 +72,7 @@ impl Source {
             sequence: std::mem::replace(sequence, *sequence + count as i32),
             transaction: None,
             created: None,
+            compression: Compression::None,
             entries: (0..count)
                 .map(|key| (key, Some(world.below(1_000_000))))
                 .collect(),
@@ -227,7 +228,7 @@ impl Linked {
             let Some(replica) = broker.route(self.key).await else {
                 continue;
             };
-            broker.update_cut_off(&replica);
+            broker.owner(self.key).update_cut_off(self.key, &replica);
             self.seal(&broker, &replica).await;
             let rules = MirrorRules {
                 keeps_records: false,

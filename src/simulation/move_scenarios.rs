@@ -6,9 +6,9 @@ use super::clients::Load;
 use super::disks::{FIRST, SECOND};
 use super::plan::{Cleanup, Plan};
 use super::script::{Script, assert_caught, plan};
-use super::seeds::{run_pinned, run_seeds};
+use super::seeds::{isolated, run_pinned, run_seeds};
 use super::world::Cluster;
-use ringmain_base::seeds::{assert_seeds_catch, outcome_of};
+use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_base::testing::sized;
 use ringmain_base::{NodeId, ShardId};
 use ringmain_engine::partition::flaws::Flaw;
@@ -86,7 +86,7 @@ fn a_flaw_in_a_handover_fails_a_seed() {
         (1, Flaw::HandoverWithoutInstall),
     ];
     assert_seeds_catch(&rows, |seed, flaw| {
-        flaw.during(|| outcome_of(|| drop(run(seed)))).is_err()
+        isolated(|| flaw.during(|| drop(run(seed)))).is_err()
     });
     // Without the flaws, these seeds pass.
     for (seed, _) in rows {
@@ -106,8 +106,8 @@ fn move_a_new_replica_to_a_core_that_is_behind() {
         .find(|it| it.broker(node).unwrap().shards().len() == 2)
         .unwrap();
     let (broker, key) = (script.broker(node).unwrap(), script.key);
-    let other = broker.shard(ShardId(1 - broker.owner(key).replicas.shard().0));
-    let busy = other.replicas.image_lock().try_acquire(1).unwrap();
+    let other = broker.shard(ShardId(1 - broker.owner(key).id().0));
+    let busy = other.replicas().image_lock().try_acquire(1).unwrap();
     script.reassign(node, key, Some(vec![node]));
     script.run_until("the replica is open", || broker.replica(key).is_some());
     let moves = || {

@@ -1,16 +1,31 @@
-//! An operator's requests to move replicas between the cores and the disks of a node.
+//! An operator's requests to move replicas and connections between the cores, and replicas between the disks of a node.
 
 use std::collections::BTreeMap;
 
 use super::broker::Broker;
 use super::disks::{FIRST, SECOND};
 use ringmain_base::{PartitionKey, ShardId};
-use ringmain_engine::replica_manager::core_moves::{
-    MAINTENANCE_TIMEOUT, MoveRefusal, Owners, move_to_cores,
-};
+use ringmain_engine::replica_manager::core_moves::{MoveRefusal, Owners};
+use ringmain_engine::shard::packing::Hosting;
 use ringmain_io::local::join_all;
 
 impl Broker {
+    pub fn is_moving(&self, key: PartitionKey) -> bool {
+        self.shards().iter().any(|it| it.replicas().is_moving(key))
+    }
+
+    /// Makes a random core the host of all others, or ends that. Connections follow with their next request.
+    pub async fn move_connections(&self) -> Option<()> {
+        let (host, mut hosting) = (self.any_shard()?.id(), Hosting::default());
+        let packed = self.shards().into_iter().map(|it| it.id());
+        for packed in packed.filter(|it| *it != host && self.world.percent(70)) {
+            hosting.hosts.insert(packed, host);
+            *hosting.packed_counts.entry(host).or_default() += 1;
+        }
+        self.shards_handle().publish_hosting(&hosting).await;
+        Some(())
+    }
+
     /// Moves a replica to a random other core of its disk, along with some replicas of any core. Returns `None` if it
     /// stays.
     pub async fn move_replica(&self, key: PartitionKey) -> Option<()> {
@@ -20,7 +35,7 @@ impl Broker {
         let percent = world.pick(&[0, 50, 100]);
         let others = self.replicas().into_iter().map(|it| it.key());
         for key in others.filter(|_| world.percent(percent)).chain([key]) {
-            let from = self.owner(key).replicas.shard();
+            let from = self.owner(key).id();
             let mut targets = self.dirs().homes().shards_of(key).to_vec();
             targets.retain(|it| *it != from);
             if !targets.is_empty() {
@@ -35,11 +50,9 @@ impl Broker {
 
     /// Returns the replicas that have moved.
     async fn move_set(&self, from: ShardId, mut set: Owners) -> Owners {
-        let (world, owner) = (&self.world, self.shard(from));
-        let _lock = owner.replicas.image_lock().acquire(1).await;
-        let refused = move_to_cores(&**owner, set.clone(), MAINTENANCE_TIMEOUT)
-            .await
-            .refused;
+        let (world, shards) = (&self.world, self.shards_handle());
+        let handover = shards.move_partitions(from, set.clone(), true).await;
+        let refused = handover.expect("no move begins during a stop").refused;
         set.retain(|key, _| {
             let event = match refused.get(key) {
                 None if world.is_internal(*key) => "core move of a coordinator",

@@ -7,14 +7,22 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::broker::{Broker, running_broker};
 use super::records::decode;
+use super::requests::Request;
+use super::wire::Client;
 use super::scheduler::Process;
 use super::world::{CLIENTS, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_cluster::MetadataImage;
 use ringmain_storage::log_manager::PartitionKey;
 use ringmain_tier::manifest::Manifest;
-use ringmain_tier::store::{Listed, Store, StoreError, Upload};
+use ringmain_tier::store::{Listed, StoreError};
+use ringmain_tier::bucket::Bucket;
+use ringmain_tier::bucket::sim::{Response, SimulatedStore, simulate_stores};
+use ringmain_tier::writers::{Access, Permission};
+use ringmain_config::tier::{Location, StoreConfig};
+use ringmain_engine::shard::tiering::TierLink;
 
 /// A request may take effect this long after its sender has given up.
 const LATE_MS_MAX: u64 = 3_000;
@@ -35,10 +43,9 @@ pub struct Objects {
 }
 
 /// One process's client.
-#[derive(Clone)]
-pub struct SimStore {
-    pub world: Rc<World>,
-    pub process: Rc<Process>,
+struct SimStore {
+    world: Rc<World>,
+    process: Rc<Process>,
 }
 
 impl SimStore {
@@ -70,70 +77,75 @@ impl SimStore {
     }
 }
 
-impl Store for SimStore {
-    type Upload = SimUpload;
-
-    async fn get<T: Send + 'static>(
-        &self,
-        key: String,
-        range: Option<Range<u64>>,
-        decode: impl FnOnce(Bytes) -> Result<T, String> + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let name = key.clone();
-        let found = self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
-        let found = found.await?;
-        if self.world.objects.denied.borrow().contains(&key) {
-            self.world.trace.count(self.process.node, "denied read");
-            let reason = "403".to_owned();
-            return Err(StoreError::Denied { key, reason });
-        }
-        let mut bytes = found.ok_or(StoreError::Missing(key))?;
-        if let Some(range) = range {
-            bytes = bytes.slice(range.start as usize..range.end as usize);
-        }
-        Ok(decode(bytes).expect("nothing damages objects"))
+impl SimulatedStore for SimStore {
+    fn get(&self, key: String, range: Option<Range<u64>>) -> Response<'_, Bytes> {
+        Box::pin(async move {
+            let name = key.clone();
+            let found = self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
+            let found = found.await?;
+            if self.world.objects.denied.borrow().contains(&key) {
+                self.world.trace.count(self.process.node, "denied read");
+                let reason = "403".to_owned();
+                return Err(StoreError::Denied { key, reason });
+            }
+            let bytes = found.ok_or(StoreError::Missing(key))?;
+            Ok(range.map_or(bytes.clone(), |it| bytes.slice(it.start as usize..it.end as usize)))
+        })
     }
 
-    async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
-        self.request(move |world| {
+    fn put(&self, key: String, bytes: Bytes) -> Response<'_, ()> {
+        Box::pin(self.request(move |world| {
             let mut contents = world.objects.contents.borrow_mut();
             let former = contents.insert(key.clone(), bytes.clone());
             assert!(former.is_none_or(|it| it == bytes), "{key} is overwritten");
+        }))
+    }
+
+    fn list(&self, prefix: String) -> Response<'_, Vec<Listed>> {
+        Box::pin(async move {
+            let objects = &self.world.objects;
+            let is_of_writers = prefix.starts_with("writers/");
+            while objects.stalls_listings_of.get() == Some(self.process.node) && !is_of_writers {
+                objects.has_stalled_listing.set(true);
+                self.process.sleep(20).await;
+            }
+            self.request(move |world| world.listed(&prefix)).await
         })
-        .await
     }
 
-    fn upload(&self, key: String) -> SimUpload {
-        SimUpload(self.clone(), key, Vec::new())
-    }
-
-    async fn list(&self, prefix: String) -> Result<Vec<Listed>, StoreError> {
-        let objects = &self.world.objects;
-        while objects.stalls_listings_of.get() == Some(self.process.node) {
-            objects.has_stalled_listing.set(true);
-            self.process.sleep(20).await;
-        }
-        self.request(move |world| world.listed(&prefix)).await
-    }
-
-    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
-        for key in keys {
-            self.request(move |world| world.delete_object(&key)).await?;
-        }
-        Ok(())
+    fn delete(&self, keys: Vec<String>) -> Response<'_, ()> {
+        Box::pin(async move {
+            for key in keys {
+                self.request(move |world| world.delete_object(&key)).await?;
+            }
+            Ok(())
+        })
     }
 }
 
-pub struct SimUpload(SimStore, String, Vec<u8>);
-
-impl Upload for SimUpload {
-    async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
-        self.2.extend_from_slice(&bytes);
-        Ok(())
-    }
-
-    async fn finish(self) -> Result<(), StoreError> {
-        self.0.put(self.1, self.2.into()).await
+impl Broker {
+    /// The bucket sends no request. There are no heartbeats, so another writer shows only by its uploads.
+    pub fn tier_link(&self) -> TierLink {
+        simulate_stores(|| {
+            let broker = running_broker();
+            Rc::new(SimStore {
+                world: Rc::clone(&broker.world),
+                process: Rc::clone(&broker.process),
+            })
+        });
+        let config = StoreConfig {
+            url: "simulated".to_owned(),
+            location: Location::Directory("/tier".into()),
+            threads: 1,
+            upload_bytes: 0,
+        };
+        let bucket = Bucket::open(config, Default::default()).unwrap();
+        bucket.guard().set(Permission {
+            access: Access::Delete,
+            ..Permission::default()
+        });
+        let control = self.control.handle.clone();
+        TierLink { bucket, control }
     }
 }
 
@@ -226,22 +238,28 @@ impl World {
                         .is_none_or(|it| image.tier(key).is_some_and(|tier| tier.start == it.start))
             });
             for node in self.partition(key).replicas {
-                let broker = self.broker(node).expect("all nodes run");
-                self.block_on(node, async move {
-                    let mut next = Offset::ZERO;
-                    loop {
-                        let replica = broker.replica(key).expect("it has converged");
-                        next = next.max(replica.earliest_offset());
-                        if next >= replica.log_start() {
-                            break broker.check_search(&replica).await;
-                        }
-                        match broker.consume(&replica, next).await {
-                            Ok(end) if end > next => next = end,
-                            _ => broker.process.sleep(20).await,
-                        }
-                    }
-                });
+                self.block_on(CLIENTS, Client::new(self).read_remote_records(node, key));
             }
+        }
+    }
+}
+
+impl Client {
+    /// Also checks that the leader's search for the earliest time finds the log start.
+    async fn read_remote_records(mut self, node: NodeId, key: PartitionKey) {
+        let (world, mut next) = (Rc::clone(&self.world), Offset::ZERO);
+        let replica = || world.replica(node, key).expect("it has converged");
+        while next.max(replica().earliest_offset()) < replica().log_start() {
+            match self.request(node, key, Request::Consume(next)).await {
+                Ok(end) if end > next => next = end,
+                _ => world.clients.sleep(20).await,
+            }
+        }
+        let start = replica().earliest_offset();
+        let found = self.list_offset(node, key, 0).await;
+        if replica().is_leader() && start == replica().earliest_offset() && start < replica().log_start() {
+            assert_eq!(found, Ok(start), "a search misses remote records");
+            world.trace.count(node, "remote search");
         }
     }
 }

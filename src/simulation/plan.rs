@@ -37,7 +37,6 @@ pub struct Plan {
     pub topics_late_ms: u64,
     /// Applies to all topics that clients write to.
     pub is_tiered: bool,
-    pub keeps_trace: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -95,7 +94,6 @@ impl Plan {
             topics_late_ms: pick(random, &[0, 0, 400, 1_000]),
             has_rack_selector: seed % 4 < 2,
             is_tiered: false,
-            keeps_trace: false,
         };
         if random.percent(50) {
             plan.add_coordinators(|| place(random));
@@ -129,8 +127,8 @@ impl Plan {
             .cleanup
     }
 
-    /// Does not use the metadata, which does not allow segments this small.
-    pub fn config_of(&self, topic: &str) -> TopicConfig {
+    /// Overrides the metadata's `config`, which does not allow segments this small.
+    pub fn config_of(&self, topic: &str, config: TopicConfig) -> TopicConfig {
         let cleanup = self.cleanup_of(topic);
         let mut config = TopicConfig {
             segment_bytes: match cleanup {
@@ -150,7 +148,7 @@ impl Plan {
             retention_ms: Some(4_000),
             retention_bytes: Some(4_000),
             flush_messages: self.flush_messages,
-            ..TopicConfig::default()
+            ..config
         };
         config.cleanup_policy.compact = matches!(cleanup, Cleanup::Compact | Cleanup::Internal);
         config.cleanup_policy.delete = cleanup == Cleanup::Delete;

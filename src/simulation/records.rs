@@ -1,14 +1,13 @@
 //! The records that clients write, as the checks compare them.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::io;
 
 use bytes::Bytes;
 
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain_io::disk::Extent;
-use ringmain_io::sim_disk::SimFile;
-use ringmain_protocol::batch::{Attributes, Compression};
+use ringmain_io::sim::{AnyFile, AnyShared};
+use ringmain_protocol::batch::{Attributes, BatchHeader, Compression};
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_protocol::contents::BatchContents;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
@@ -47,6 +46,7 @@ pub struct Batch {
     pub transaction: Option<u64>,
     /// For a batch that keeps its timestamp when it is retried. Otherwise it gets the time of each attempt.
     pub created: Option<TimestampMs>,
+    pub compression: Compression,
     /// Keys and values. A record without a value is a tombstone.
     pub entries: Vec<(u64, Option<u64>)>,
 }
@@ -58,6 +58,7 @@ impl Batch {
             sequence: -1,
             transaction: None,
             created: None,
+            compression: Compression::None,
             entries,
         }
     }
@@ -89,7 +90,7 @@ impl Batch {
                 &[("t", transaction.as_ref().map(|it| &it[..]))],
             );
         }
-        builder.build(Compression::None)
+        builder.build(self.compression)
     }
 }
 
@@ -134,10 +135,22 @@ pub fn decode(mut batches: Bytes) -> (Vec<Record>, Offset) {
     (records, end)
 }
 
-pub async fn bytes_of(extents: Vec<Extent<SimFile>>) -> io::Result<Bytes> {
+/// Drops the part of a batch that a fetch may end with.
+pub fn whole_batches(batches: Bytes) -> Bytes {
+    let mut end = 0;
+    while let Ok(header) = BatchHeader::parse(&batches[end..])
+        && end + header.total_bytes <= batches.len()
+    {
+        end += header.total_bytes;
+    }
+    batches.slice(..end)
+}
+
+/// Like [`decode`], for what a replica returns.
+pub async fn read(extents: Vec<Extent<AnyShared>>) -> (Vec<Record>, Offset) {
     let mut bytes = Vec::new();
     for extent in extents {
-        bytes.extend_from_slice(&extent.bytes::<SimFile>().await?);
+        bytes.extend_from_slice(&extent.bytes::<AnyFile>().await.expect("a log is readable"));
     }
-    Ok(bytes.into())
+    decode(bytes.into())
 }

@@ -1,303 +1,269 @@
-//! Serves requests from clients and coordinators, with the same calls that the shards make.
+//! Single requests to a partition, and the checks of their responses.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_lite::future::{FutureExt, ready};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{DeleteRecordsRequest, FetchRequest, ProduceRequest, ProduceResponse};
 
-use super::broker::{Broker, Replica};
-use super::records::{Batch, Content, bytes_of, decode};
-use ringmain_base::{LeaderEpoch, Offset};
-use ringmain_engine::partition::producers::verification::TransactionStart;
-use ringmain_engine::partition::replica::commit::{CommitError, CommitTarget};
-use ringmain_engine::partition::replication::MarkerStamp;
-use ringmain_engine::partition::state::Isolation;
-use ringmain_engine::partition::{PartitionError, Produced, StorageError};
-use ringmain_engine::replica_manager::coordinators::markers::confirm_marker;
-use ringmain_engine::replica_manager::reads::{ReadItem, ReadReplicas};
-use ringmain_protocol::marker::EndMarker;
-use ringmain_storage::log_manager::PartitionKey;
+use super::invariants::Placement;
+use super::records::{Batch, Content, Record, decode, whole_batches};
+use super::wire::{CALL_TIMEOUT_MS, Client, Connection, Outcome, check, text};
+use super::world::World;
+use ringmain_base::{NodeId, Offset, PartitionKey, ProducerId};
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_storage::AbortedTransaction;
 
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The last version in which a producer keeps its epoch across transactions, so that only its stamp stops a late
-/// marker.
-const PRODUCE_VERSION: i16 = 11;
+/// How long a broker may wait for its followers.
+pub const COMMIT_TIMEOUT_MS: i32 = 2_000;
+pub const FETCH_VERSION: i16 = 16;
 
 #[derive(Debug, Clone)]
 pub enum Request {
     Produce(Batch, Acks),
-    /// Requests with `acks=all` on one connection, which arrive the given milliseconds apart. The response is that of
+    /// Requests with `acks=all` on one connection, which are sent the given milliseconds apart. The response is that of
     /// the last request.
     Pipeline(Vec<Batch>, u64),
-    Marker(EndMarker, MarkerStamp),
-    /// With read_committed, from the offset or the log start.
+    /// With read_committed, from the offset or the log start. The node may be a follower.
     Consume(Offset),
-    /// Like `Consume`, from a leader or a follower.
-    ConsumeNearby(Offset),
     DeleteRecords(Offset),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
-    Leader,
-    All,
+    Leader = 1,
+    All = -1,
 }
 
 /// The offset after the records that were written, read or deleted.
-pub type Response = Result<Offset, CommitError>;
+pub type Response = Outcome<Offset>;
 
-impl Broker {
-    pub async fn serve(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
-        let replica = match request {
-            Request::Produce(batch, acks) => return self.produce(key, &[batch], 0, acks).await,
-            Request::Pipeline(batches, gap_ms) => {
-                return self.produce(key, &batches, gap_ms, Acks::All).await;
-            }
-            Request::ConsumeNearby(_) => self.route(key).await.ok_or(PartitionError::NotHere)?,
-            _ => self.leading(key, LeaderEpoch::UNKNOWN).await?,
+/// A batch on its way to a node.
+pub struct Sent<'a> {
+    node: NodeId,
+    key: PartitionKey,
+    batch: &'a Batch,
+    acks: Acks,
+    version: i16,
+    placement: Option<Placement>,
+}
+
+impl World {
+    /// Uses a new client.
+    pub async fn call(self: &Rc<Self>, node: NodeId, key: PartitionKey, request: Request) -> Response {
+        Client::new(self).request(node, key, request).await
+    }
+
+    pub async fn call_leader(self: &Rc<Self>, key: PartitionKey, request: Request) -> Response {
+        Client::new(self).request_leader(key, request).await
+    }
+
+    /// Sends a request whose response is checked, but not waited for.
+    pub fn send_request(self: &Rc<Self>, node: NodeId, key: PartitionKey, request: Request) {
+        let this = Rc::clone(self);
+        (self.clients).spawn(async move { _ = this.call(node, key, request).await });
+    }
+
+    pub async fn send_batch<'a>(
+        &self,
+        (connection, node): (&mut Connection, NodeId),
+        (key, batch): (PartitionKey, &'a Batch),
+        acks: Acks,
+    ) -> Outcome<Sent<'a>> {
+        let transaction = batch.transaction.map(|it| self.ledger.transaction(it));
+        // Version 11 is the last in which a producer keeps its epoch across transactions.
+        let version = match &transaction {
+            Some(it) if !it.has_own_epoch => 11,
+            _ => 13,
         };
+        let partition = PartitionProduceData::default()
+            .with_index(key.partition)
+            .with_records(Some(batch.encode(self.clock.timestamp())));
+        let topic = match version {
+            13 => TopicProduceData::default().with_topic_id(key.topic_id.0),
+            _ => TopicProduceData::default().with_name(text(&self.topic_name(key))),
+        };
+        let id = transaction.map(|it| it.transactional_id.unwrap_or_else(|| "script".into()));
+        let request = ProduceRequest::default()
+            .with_transactional_id(id.map(|it| text(&it)))
+            .with_acks(acks as i16)
+            .with_timeout_ms(COMMIT_TIMEOUT_MS)
+            .with_topic_data(vec![topic.with_partition_data(vec![partition])]);
+        let placement = self.placement(node, key);
+        connection.send(version, &request).await?;
+        Ok(Sent {
+            node,
+            key,
+            batch,
+            acks,
+            version,
+            placement,
+        })
+    }
+
+    /// The outer error is the connection's.
+    pub async fn receive_ack(&self, connection: &mut Connection, sent: Sent<'_>) -> Outcome<Response> {
+        let response = connection.receive::<ProduceRequest>(sent.version).await?;
+        Ok(self.check_ack(&sent, &response))
+    }
+
+    fn check_ack(&self, sent: &Sent<'_>, response: &ProduceResponse) -> Response {
+        let partition = &response.responses[0].partition_responses[0];
+        check(partition.error_code)?;
+        let (base, batch) = (Offset(partition.base_offset), sent.batch);
+        if sent.acks == Acks::All {
+            let has_stayed = sent.placement.is_some() && sent.placement == self.placement(sent.node, sent.key);
+            self.check_acknowledged(sent.key, has_stayed, base, batch.contents());
+        }
+        let event = match sent.acks {
+            Acks::Leader => "acks=1",
+            Acks::All => "acks=all",
+        };
+        self.trace.count(sent.node, event);
+        Ok(base.plus(batch.entries.len() as i64))
+    }
+
+    /// Checks what a read_committed consumer at `from` has got. Returns its records, including those that it skips, and
+    /// its next offset. `was_damaged` is [`Self::may_serve_damage`] before the request.
+    pub fn check_fetched(
+        &self,
+        (node, key): (NodeId, PartitionKey),
+        from: Offset,
+        was_damaged: bool,
+        partition: &PartitionData,
+    ) -> Outcome<(Vec<Record>, Offset)> {
+        check(partition.error_code)?;
+        if was_damaged || self.may_serve_damage(node, key) {
+            return Err(ResponseError::CorruptMessage);
+        }
+        let batches = partition.records.clone().unwrap_or_else(Bytes::new);
+        let (mut records, end) = decode(whole_batches(batches));
+        // As a consumer does, this takes the first abort marker for the end of a transaction.
+        let aborted = partition.aborted_transactions.iter().flatten().map(|it| {
+            let (producer_id, first_offset) = (ProducerId(it.producer_id.0), Offset(it.first_offset));
+            let is_end = |it: &&Record| {
+                (it.producer.id, it.content) == (producer_id, Content::Marker(TransactionResult::Abort))
+                    && it.offset >= first_offset
+            };
+            AbortedTransaction {
+                producer_id,
+                first_offset,
+                last_offset: records.iter().find(is_end).map_or(end, |it| it.offset),
+                last_stable_offset: Offset(partition.last_stable_offset),
+            }
+        });
+        let aborted: Vec<_> = aborted.collect();
+        records.retain(|record| record.offset >= from);
+        self.check_consumed(node, key, &records, &aborted);
+        Ok((records, end.max(from)))
+    }
+
+    /// Whether a consumer may see a bad CRC.
+    pub fn may_serve_damage(&self, node: NodeId, key: PartitionKey) -> bool {
+        self.has_damaged_segment(node, key)
+            && self.replica(node, key).is_none_or(|it| !it.log().has_gaps())
+    }
+}
+
+/// A read_committed fetch without a session, which does not wait.
+pub fn fetch_request(positions: &[(PartitionKey, Offset)]) -> FetchRequest {
+    let topics = positions.iter().map(|(key, offset)| {
+        let partition = FetchPartition::default()
+            .with_partition(key.partition)
+            .with_fetch_offset(offset.0)
+            .with_partition_max_bytes(2_000);
+        FetchTopic::default()
+            .with_topic_id(key.topic_id.0)
+            .with_partitions(vec![partition])
+    });
+    FetchRequest::default()
+        .with_isolation_level(1)
+        .with_topics(topics.collect())
+}
+
+impl Client {
+    pub async fn request_leader(&mut self, key: PartitionKey, request: Request) -> Response {
+        let leader = self.leader(key).await?;
+        let response = self.request(leader, key, request).await;
+        response.inspect_err(|error| self.note_error(key, *error))
+    }
+
+    pub async fn request(&mut self, node: NodeId, key: PartitionKey, request: Request) -> Response {
         match request {
-            Request::Produce(..) | Request::Pipeline(..) => unreachable!("answered above"),
-            Request::Marker(marker, stamp) => self.write_marker(replica, marker, stamp).await,
-            Request::Consume(from) => {
-                self.consume(&replica, from.max(replica.earliest_offset()))
-                    .await
+            Request::Produce(batch, acks) => self.produce(node, key, &[batch], 0, acks).await,
+            Request::Pipeline(batches, gap_ms) => {
+                self.timeout_ms = CALL_TIMEOUT_MS + gap_ms * batches.len() as u64;
+                self.produce(node, key, &batches, gap_ms, Acks::All).await
             }
-            Request::ConsumeNearby(from) => {
-                self.consume(&replica, from.max(replica.earliest_offset()))
-                    .await
-            }
-            Request::DeleteRecords(before) => {
-                replica.check_deletable()?;
-                self.world.observe(self);
-                let start = replica
-                    .delete_records_with(self.tiering(replica.key()), Some(before))
-                    .await?;
-                let saved = self
-                    .owner(key)
-                    .replicas
-                    .schedule_segment_deletion(&[key])
-                    .await;
-                saved.map_err(|error| {
-                    PartitionError::from(StorageError::Checkpoint(error.to_string()))
-                })?;
-                self.commit(replica, CommitTarget::LogStart(start)).await?;
-                self.world.trace.count(self.node, "DeleteRecords");
-                Ok(start)
-            }
+            Request::Consume(from) => self.consume(node, key, from).await,
+            Request::DeleteRecords(before) => self.delete_records(node, key, before).await,
         }
     }
 
-    async fn leading(
-        &self,
-        key: PartitionKey,
-        epoch: LeaderEpoch,
-    ) -> Result<Replica, PartitionError> {
-        let replica = self.route(key).await.ok_or(PartitionError::NotHere)?;
-        replica.check_leadership(epoch)?;
-        self.update_cut_off(&replica);
-        Ok(replica)
-    }
-
-    async fn produce(
-        &self,
-        key: PartitionKey,
-        batches: &[Batch],
-        gap_ms: u64,
-        acks: Acks,
-    ) -> Response {
-        // A broker serves no connection before it has seen its registration.
-        self.own_id().ok_or(PartitionError::NotHere)?;
-        let (batch, earlier) = batches.split_last().expect("at least one batch");
-        for batch in earlier {
-            let _ = self.append_or_refuse(key, batch, acks).await;
-            self.process.sleep(gap_ms).await;
-        }
-        let (replica, produced) = self.append_or_refuse(key, batch, acks).await?;
-        let (world, epoch) = (&self.world, replica.leader_epoch());
-        let end = produced.last_offset.next();
-        match acks {
-            Acks::Leader => {
-                replica.wait_durable(end, epoch).await?;
-                world.trace.count(self.node, "acks=1");
+    async fn produce(&mut self, node: NodeId, key: PartitionKey, batches: &[Batch], gap_ms: u64, acks: Acks) -> Response {
+        let world = Rc::clone(&self.world);
+        let exchange = async |connection: &mut Connection| {
+            let mut in_flight = Vec::new();
+            for batch in batches {
+                if !in_flight.is_empty() {
+                    world.clients.sleep(gap_ms).await;
+                }
+                in_flight.push(world.send_batch((connection, node), (key, batch), acks).await?);
             }
-            Acks::All => {
-                self.commit(replica, CommitTarget::Records(end)).await?;
-                world.check_acknowledged(self, key, produced.base_offset, batch.contents());
-                world.trace.count(self.node, "acks=all");
+            let mut last = None;
+            for sent in in_flight {
+                last = Some(world.receive_ack(connection, sent).await?);
             }
-        }
-        Ok(end)
-    }
-
-    async fn append_or_refuse(
-        &self,
-        key: PartitionKey,
-        batch: &Batch,
-        acks: Acks,
-    ) -> Result<(Replica, Produced), PartitionError> {
-        let records = batch.encode(self.world.clock.timestamp());
-        self.route_batch(key, &records).await?;
-        match self.append(key, batch, records.clone(), acks).await {
-            Err(error) => Err(self.refuse(key, &records, error).await),
-            appended => appended,
-        }
-    }
-
-    async fn append(
-        &self,
-        key: PartitionKey,
-        batch: &Batch,
-        records: Bytes,
-        acks: Acks,
-    ) -> Result<(Replica, Produced), PartitionError> {
-        let mut replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
-        let (world, epoch) = (&self.world, replica.leader_epoch());
-        let opening = TransactionStart {
-            producer: batch.producer,
-            first_sequence: batch.sequence,
-            has_own_epoch: batch
-                .transaction
-                .is_some_and(|it| world.ledger.transaction(it).has_own_epoch),
+            Ok(last.expect("at least one batch"))
         };
-        if let Some(transaction) = batch.transaction
-            && let Some(guard) = replica.begin_verification(opening, world.clock.timestamp())
-        {
-            self.verify(key, transaction).await?;
-            replica = self.leading(key, epoch).await?;
-            replica.confirm(guard)?;
-        }
-        if acks == Acks::All {
-            replica.check_in_sync()?;
-        }
-        world
-            .history(key)
-            .expire_producer(&replica, batch.producer.id);
-        let now = world.clock.timestamp();
-        let ingested = replica.ingest(PRODUCE_VERSION, now).run(records.into())?;
-        let produced = replica.append_admitted(ingested, self.admission(key), || (), now)?;
-        if produced.record_count == 0 {
-            world.trace.count(self.node, "retry recognized");
-        } else {
-            world.history(key).appended(
-                epoch,
-                produced.base_offset,
-                batch.producer,
-                batch.contents(),
-            );
-        }
-        Ok((replica, produced))
+        self.with_connection(node, exchange).await?
     }
 
-    async fn write_marker(
-        &self,
-        replica: Replica,
-        marker: EndMarker,
-        stamp: MarkerStamp,
-    ) -> Response {
-        let (world, key) = (&self.world, replica.key());
-        replica
-            .admit_marker(stamp)
-            .inspect_err(|_| world.trace.count(self.node, "stale marker refused"))?;
-        replica.check_in_sync()?;
-        let appended = match self
-            .owner(key)
-            .coordinators
-            .groups
-            .end_transaction(key, &marker)
-        {
-            Some(committed) => committed.boxed_local(),
-            None => {
-                let appended =
-                    replica.append_marker(&marker, self.admission(key), world.clock.timestamp());
-                ready(appended.map(|_| world.history(key).appended_marker(&replica, &marker)))
-                    .boxed_local()
-            }
-        };
-        let end = replica.log_end();
-        confirm_marker(
-            appended,
-            self.commit(replica, CommitTarget::SyncedRecords(end)),
-        )
-        .await?;
-        let content = std::iter::once(Content::Marker(marker.result));
-        world.check_acknowledged(self, key, end.plus(-1), content);
-        Ok(end)
-    }
-
-    pub async fn consume(&self, replica: &Replica, from: Offset) -> Response {
-        // Local retention may have deleted the damage before it was detected.
-        let is_local = from >= replica.log_start();
-        let is_damaged = || {
-            is_local
-                && self.world.has_damaged_segment(self.node, replica.key())
-                && !replica.log().has_gaps()
-        };
-        let was_damaged = is_damaged();
-        let item = ReadItem {
-            key: replica.key(),
-            offset: from,
-            bytes_max: 2_000,
-            leader_epoch: replica.leader_epoch(),
-            isolation: Isolation::Committed,
-        };
-        let first = match item.offset.0 % 3 {
-            0 => ringmain_storage::log::FirstBatch::FromFile,
-            _ => true.into(),
-        };
-        let read = (self.owner(item.key))
-            .read_replica(replica, &item, item.bytes_max, first, false)
-            .await;
-        let is_remote = (replica.earliest_offset()..replica.log_start()).contains(&from);
+    async fn consume(&mut self, node: NodeId, key: PartitionKey, from: Offset) -> Response {
+        let world = Rc::clone(&self.world);
+        let remote = || world.replica(node, key).map(|it| it.earliest_offset()..it.log_start());
+        let from = from.max(remote().map_or(from, |it| it.start));
+        let is_remote = || remote().is_some_and(|it| it.contains(&from));
+        let (was_remote, was_damaged) = (is_remote(), world.may_serve_damage(node, key));
+        let response = self.call(node, FETCH_VERSION, &fetch_request(&[(key, from)])).await?;
+        check(response.error_code)?;
+        let fetched = world.check_fetched((node, key), from, was_damaged, &response.responses[0].partitions[0]);
         assert!(
-            !is_remote || !matches!(read, Err(PartitionError::OffsetOutOfRange { .. })),
+            !(was_remote && is_remote() && fetched == Err(ResponseError::OffsetOutOfRange)),
             "a consumer of remote records is reset"
         );
-        let read = read?;
-        if is_remote && read.bytes > 0 {
-            let event = match replica.is_leader() {
-                true => "remote read",
-                false => "remote read on a follower",
-            };
-            self.world.trace.count(self.node, event);
+        let (records, end) = fetched?;
+        let is_follower = world.replica(node, key).is_some_and(|it| !it.is_leader());
+        match (was_remote, is_follower) {
+            _ if records.is_empty() => {}
+            (true, false) => world.trace.count(node, "remote read"),
+            (true, true) => world.trace.count(node, "remote read on a follower"),
+            (false, true) => world.trace.count(node, "follower read"),
+            (false, false) => {}
         }
-        if read.bytes > 0 && !replica.is_leader() {
-            self.world.trace.count(self.node, "follower read");
-        }
-        let batches = bytes_of(read.extents)
-            .await
-            .map_err(|error| PartitionError::from(StorageError::Read(error.to_string())))?;
-        if was_damaged || is_damaged() {
-            return Err(PartitionError::from(StorageError::Corrupt(
-                "the consumer may see a bad CRC".to_owned(),
-            ))
-            .into());
-        }
-        let (mut records, end) = decode(batches);
-        records.retain(|record| record.offset >= from);
-        self.world.observe(self);
-        self.world.check_consumed(
-            self.node,
-            replica.key(),
-            &records,
-            &read.aborted.unwrap_or_default(),
-        );
-        Ok(end.max(from))
+        Ok(end)
     }
 
-    async fn commit(&self, mut replica: Replica, target: CommitTarget) -> Result<(), CommitError> {
-        let wait = replica.commit_wait(target, Some(self.world.clock.now() + COMMIT_TIMEOUT));
-        loop {
-            match replica.wait_for(wait).await {
-                Err(CommitError::Moved) => {
-                    replica = self
-                        .route(replica.key())
-                        .await
-                        .ok_or(PartitionError::Stopping)?
-                }
-                outcome => return outcome,
-            }
-        }
+    async fn delete_records(&mut self, node: NodeId, key: PartitionKey, before: Offset) -> Response {
+        let partition = DeleteRecordsPartition::default()
+            .with_partition_index(key.partition)
+            .with_offset(before.0.max(0));
+        let topic = DeleteRecordsTopic::default()
+            .with_name(text(&self.world.topic_name(key)))
+            .with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(COMMIT_TIMEOUT_MS);
+        let response = self.call(node, 2, &request).await?;
+        let partition = &response.topics[0].partitions[0];
+        check(partition.error_code)?;
+        self.world.trace.count(node, "DeleteRecords");
+        Ok(Offset(partition.low_watermark))
     }
 }

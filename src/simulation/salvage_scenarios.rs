@@ -12,7 +12,7 @@ use super::clients::Load;
 use super::disks::FIRST;
 use super::operator_scenarios::start;
 use super::plan::Cleanup;
-use super::records::decode;
+use super::records::read;
 use super::requests::{Acks, Request};
 use super::script::{Script, plan};
 use super::seeds::run_seeds;
@@ -23,7 +23,6 @@ use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs};
 use ringmain_engine::partition::producers::snapshot_transactions;
 use ringmain_engine::partition::state::Isolation;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
-use ringmain_io::sim_disk::SimFile;
 use ringmain_io::sim_executor::SimExecutor;
 use ringmain_storage::names::{FileKind, file_name};
 use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
@@ -109,7 +108,7 @@ impl World {
                     }
                     read => read.unwrap().0,
                 };
-                let read = decode(SimFile::read_as_follower(extents).await.unwrap());
+                let read = read(extents).await;
                 records.extend(read.0);
                 next = read.1;
             }

@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::script::{Script, assert_caught, plan};
-use super::world::CLIENTS;
+use super::world::{CLIENTS, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::replication::Need;
@@ -37,7 +37,7 @@ fn a_record_committed_by_an_fsync_during_the_shutdown_is_kept() {
     assert_eq!(script.replica(2).log_end(), Offset(2));
     script.on_broker(leader, 0, |it| it.spawn(async |it| it.close(None).await));
     script.run_until("it closes", || {
-        !script.broker(leader).unwrap().is_serving.get()
+        script.broker(leader).unwrap().replica(key).is_none()
     });
     assert_eq!(script.history(key).committed_end(), Offset(1));
     script.stall_disk(leader, false);
@@ -88,19 +88,15 @@ fn new_leader_with_old_high_watermark() -> Script {
 #[test]
 fn a_follower_does_not_join_the_isr_below_the_start_of_the_epoch() {
     let script = new_leader_with_old_high_watermark();
-    script.hold_responses(2, 4);
     script.start_node(NodeId(4));
-    script.run_until("it has the leader's summary, and no batch", || {
-        let replica = script
-            .broker(NodeId(4))
-            .and_then(|it| it.replica(script.key));
-        let need = replica.and_then(|it| it.position()).map(|it| it.need);
-        if need == Some(Need::Summary) {
-            script.release((NodeId(2), NodeId(4), Kind::Fetched));
-            script.hold_responses(2, 4);
-        }
-        need == Some(Need::Batches)
-    });
+    // It gets the leader's summary, and no batch.
+    for need in [Need::Summary, Need::Batches] {
+        script.step_until("it fetches", || {
+            let replica = World::replica(&script, NodeId(4), script.key);
+            replica.and_then(|it| it.position()).is_some_and(|it| it.need == need)
+        });
+    }
+    script.hold_responses(2, 4);
     script.run_for(4_000);
     assert_eq!(script.isr(), [2, 3]);
     script.finish();
@@ -117,29 +113,36 @@ fn the_latest_offset_does_not_go_back_after_a_failover() {
 }
 
 #[test]
-fn a_late_isr_change_or_fetch_does_not_admit_a_wiped_broker() {
+fn a_late_isr_change_does_not_admit_a_wiped_broker() {
+    wipe_a_broker_that_is_joining(false);
+}
+
+#[test]
+fn a_late_fetch_does_not_admit_a_wiped_broker() {
+    wipe_a_broker_that_is_joining(true);
+}
+
+fn wipe_a_broker_that_is_joining(is_fetch_late: bool) {
     let script = Script::start(plan(3, 2, Never));
     let (isr_changes, positions) = (
         (NodeId(1), NodeId(1), Kind::IsrChanges),
-        (NodeId(3), NodeId(1), Kind::Position),
+        (NodeId(3), NodeId(1), Kind::Request),
     );
     script.power_off(3);
     script.wait_for(1, &[1, 2]);
     script.hold(isr_changes);
     script.start_node(NodeId(3));
     script.run_for(3_000);
-    script.hold(positions);
-    script.disconnect(positions, 0);
-    script.run_for(500);
-    let late_fetches = script.take_held(positions);
-    assert!(!late_fetches.is_empty());
+    if is_fetch_late {
+script.hold(positions);
+}
+    script.append();
+    script.hold_responses(1, 3);
     script.wipe(NodeId(3));
-    script.hold(positions);
     script.start_node(NodeId(3));
     script.run_until("it is back", || script.are_all_active());
-    late_fetches
-        .into_iter()
-        .for_each(|fetch| script.deliver(positions, 0, fetch));
+    script.release(positions);
+    script.run_for(100);
     script.release(isr_changes);
     script.run_for(2_000);
     assert_eq!(
@@ -165,14 +168,12 @@ fn a_diverging_fetch_moves_neither_high_watermark() {
     script.hold_responses(1, 2);
     script.append();
     script.hold_progress(3, 2);
-    script.hold_responses(2, 3);
     script.power_off(1);
     script.wait_for(2, &[2, 3]);
     script.append();
-    script.release((NodeId(3), NodeId(2), Kind::Position));
-    script.run_for(500);
+    script.release((NodeId(3), NodeId(2), Kind::Request));
+    script.step_until("it truncates", || script.trace.count_of("truncation") == 1);
     script.hold_progress(3, 2);
-    script.release((NodeId(2), NodeId(3), Kind::Fetched));
     script.run_for(500);
     assert_eq!(script.replica(3).log_end(), Offset(1));
     assert_eq!(
@@ -266,8 +267,8 @@ fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() 
     });
     ledger.request_commit(first);
     let late = marker(Commit);
-    script.send_and_wait(marker(Commit)).unwrap();
-    script.send_and_wait(marker(Commit)).unwrap();
+    assert!(script.send_marker(marker(Commit)));
+    assert!(script.send_marker(marker(Commit)));
     let second = ledger.begin(None, producer, false);
     script.commit(Batch {
         producer,
@@ -275,8 +276,8 @@ fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() 
         transaction: Some(second),
         ..script.record()
     });
-    script.send_and_wait(late).unwrap_err();
-    script.send_and_wait(marker(Abort)).unwrap();
+    assert!(!script.send_marker(late));
+    assert!(script.send_marker(marker(Abort)));
     script.finish();
 }
 
@@ -334,9 +335,7 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
         script.send_and_wait(Request::Consume(Offset::ZERO)),
         Ok(Offset(1))
     );
-    script
-        .send_and_wait(script.marker(producer, Abort))
-        .unwrap();
+    assert!(script.send_marker(script.marker(producer, Abort)));
     assert_eq!(
         script.send_and_wait(Request::Consume(Offset(1))),
         Ok(Offset(3))
@@ -361,7 +360,7 @@ fn the_invariants_catch_broken_rules_in_these_scenarios() {
     assert_caught(
         Flaw::NoBrokerEpochCheck,
         lacks_records,
-        a_late_isr_change_or_fetch_does_not_admit_a_wiped_broker,
+        a_late_isr_change_does_not_admit_a_wiped_broker,
     );
     assert_caught(
         Flaw::NoMarkerSerial,

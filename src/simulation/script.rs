@@ -10,11 +10,12 @@ use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::world::{CLIENTS, Cluster, Stop, World};
 use ringmain_base::seeds::outcome_of;
-use ringmain_base::{NodeId, Offset, ProducerSession};
+use ringmain_base::{NodeId, Offset, ProducerSession, ShardId};
 use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_engine::partition::fetch_plan::PIPELINED_BYTES_MIN;
 use ringmain_engine::partition::flaws::Flaw;
-use ringmain_engine::partition::replication::{MarkerSerial, MarkerStamp};
+use ringmain_engine::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
+use ringmain_engine::replica_manager::coordinators::markers::MarkerSender;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -55,7 +56,6 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         full_producer_state_percent: 0,
         topics_late_ms: 0,
         is_tiered: false,
-        keeps_trace: false,
     }
 }
 
@@ -84,7 +84,7 @@ impl Script {
     pub fn send_and_wait(&self, request: Request) -> Response {
         let (world, key, leader) = (Rc::clone(self), self.key, self.partition(self.key).leader);
         self.block_on(CLIENTS, async move {
-            world.call(CLIENTS, leader, key, request).await
+            world.call(leader, key, request).await
         })
     }
 
@@ -102,8 +102,16 @@ impl Script {
         self.run_for(500);
     }
 
-    /// Returns the marker request that a coordinator would send now.
-    pub fn marker(&self, producer: ProducerSession, result: TransactionResult) -> Request {
+    /// Has node 2 send the marker to the leader, as a coordinator does. Returns whether it is committed.
+    pub fn send_marker(&self, marker: StampedMarker) -> bool {
+        let (broker, leader) = (self.broker(NodeId(2)).unwrap(), self.partition(self.key).leader);
+        let outcomes = (broker.shards_handle()).spawn_on(ShardId(0), move |it| Box::pin(it.send(leader, vec![marker])));
+        self.run_until("the marker has an outcome", || !outcomes.is_empty());
+        matches!(outcomes.recv().unwrap()[..], [MarkerOutcome::Committed])
+    }
+
+    /// Returns the marker that a coordinator would send now.
+    pub fn marker(&self, producer: ProducerSession, result: TransactionResult) -> StampedMarker {
         let serial = MarkerSerial {
             coordinator_epoch: 0,
             broker_epoch: BrokerEpoch(0),
@@ -114,14 +122,15 @@ impl Script {
             coordinator_partition: 0,
             serial,
         };
-        Request::Marker(
-            EndMarker {
+        StampedMarker {
+            key: self.key,
+            marker: EndMarker {
                 producer,
                 result,
                 coordinator_epoch: 0,
             },
             stamp,
-        )
+        }
     }
 
     pub fn record(&self) -> Batch {
@@ -141,12 +150,12 @@ impl Script {
 
     /// Holds back the leader's responses to the follower.
     pub fn hold_responses(&self, leader: i32, follower: i32) {
-        self.hold((NodeId(leader), NodeId(follower), Kind::Fetched));
+        self.hold((NodeId(leader), NodeId(follower), Kind::Response));
     }
 
     /// Holds back the follower's fetches and progress.
     pub fn hold_progress(&self, follower: i32, leader: i32) {
-        self.hold((NodeId(follower), NodeId(leader), Kind::Position));
+        self.hold((NodeId(follower), NodeId(leader), Kind::Request));
     }
 
     pub fn isr(&self) -> Vec<i32> {

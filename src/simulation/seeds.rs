@@ -3,10 +3,14 @@
 //! `RINGMAIN_CLUSTER_SEEDS=10000` runs that many seeds, from `RINGMAIN_CLUSTER_FIRST_SEED` on.
 //! `RINGMAIN_CLUSTER_SEED=17` runs a single seed, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
 
+use std::process::Command;
+use std::sync::LazyLock;
+
+use super::settings::DEFAULTS;
 use super::clients::Load;
 use super::faults::Injector;
 use super::plan::Plan;
-use super::trace::Counters;
+use super::trace::{Counters, EVENT_PREFIX, KEEPS_LINES};
 use super::world::Cluster;
 use ringmain_base::seeds::{assert_seeds_catch, assert_seeds_reach, outcome_of, seed_range};
 use ringmain_base::testing::sized;
@@ -22,7 +26,16 @@ const EXPECTED_EVENTS: &[&str] = &[
     "early batch",
     "sequence gap",
     "producer state full",
-    "later batch after a failover",
+    "epoch raised",
+    "reported as not stored",
+    "incremental fetch",
+    "response to a half-closed client",
+    "response to a stalled client",
+    "connection moved",
+    "connection reset",
+    "bytes after a reset",
+    "changed setting",
+    "failed writes on a full disk",
     "transaction committed",
     "transaction aborted",
     "producer fenced",
@@ -121,9 +134,16 @@ fn pinned_seeds_reach_every_event() {
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
+/// Runs a seed on a new thread, so that no earlier run has changed the keys of hash tables. Returns the message of a panic.
+pub fn isolated<T: Send>(run: impl FnOnce() -> T + Send) -> Result<T, String> {
+    LazyLock::force(&DEFAULTS);
+    std::thread::scope(|scope| scope.spawn(|| outcome_of(run)).join().unwrap())
+}
+
 pub fn run_pinned(pinned: &[u64], expected: &[&str], run: fn(u64) -> Cluster) {
     assert_seeds_reach(pinned, expected, |seed| {
-        run(seed).trace.counters.take().into_keys().collect()
+        let counters = isolated(|| run(seed).trace.counters.take());
+        counters.unwrap_or_else(|it| panic!("{it}")).into_keys().collect()
     });
 }
 
@@ -132,7 +152,7 @@ pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
     let (first, count) = (seeds.start, seeds.end - seeds.start);
     let (mut totals, mut failed) = (Counters::new(), Vec::new());
     for seed in seeds {
-        match outcome_of(|| run(seed).trace.counters.take()) {
+        match isolated(|| run(seed).trace.counters.take()) {
             Ok(counters) => counters
                 .into_iter()
                 .for_each(|(event, count)| *totals.entry(event).or_default() += count),
@@ -152,33 +172,31 @@ pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
     );
 }
 
+/// Also in a process that has run no other seed before, and that has other addresses and another real time.
 #[test]
 #[ignore = "gate"]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {
-        run(Plan {
-            keeps_trace: true,
-            ..Plan::random(seed)
-        })
-        .trace
-        .lines
-        .as_ref()
-        .expect("it is kept")
-        .take()
+        let lines = isolated(|| {
+            KEEPS_LINES.set(true);
+            run(Plan::random(seed)).trace.lines.as_ref().expect("it is kept").take()
+        });
+        lines.unwrap()
     };
     for seed in 0..sized(2, 10) {
-        let (first, second) = (trace_of(seed), trace_of(seed));
-        assert_eq!(
-            first.iter().zip(&second).find(|(a, b)| a != b),
-            None,
-            "seed {seed}"
-        );
-        assert_eq!(first.len(), second.len(), "seed {seed}");
-        assert!(
-            first.len() > 500,
-            "seed {seed} has only {} events",
-            first.len()
-        );
+        let own = trace_of(seed);
+        assert!(own.len() > 500, "seed {seed} has only {} events", own.len());
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "seeds::cluster_seeds_keep_the_invariants", "--nocapture"])
+            .env("RINGMAIN_CLUSTER_SEED", seed.to_string())
+            .env("RINGMAIN_CLUSTER_TRACE", "1")
+            .output()
+            .unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        let other = printed.lines().filter_map(|it| it.strip_prefix(EVENT_PREFIX));
+        let other: Vec<_> = other.collect();
+        assert_eq!(own.iter().zip(&other).find(|(a, b)| a != b), None, "seed {seed}");
+        assert_eq!(own.len(), other.len(), "seed {seed}");
     }
 }
 
@@ -199,9 +217,13 @@ fn random_runs_catch_broken_rules() {
         ),
         (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),
         (0, (Flaw::RoleNotNotified, "a wakeup is lost")),
+        (0, (Flaw::FullDiskReportedAsNotStored, "reported as not stored")),
+        (0, (Flaw::AbortedNotListed, "a transaction ")),
+        (0, (Flaw::AckBeforeCommit, "an acknowledged record is not committed")),
+        (0, (Flaw::MoveWithoutReadAhead, "responses are out of order")),
     ];
     assert_seeds_catch(&rows, |seed, (flaw, violation)| {
-        flaw.during(|| outcome_of(|| drop(run(Plan::random(seed)))))
+        isolated(|| flaw.during(|| drop(run(Plan::random(seed)))))
             .is_err_and(|message| message.contains(violation))
     });
 }

@@ -6,35 +6,27 @@ use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use super::broker::{Broker, Replica};
+use super::broker::Broker;
 use super::clients::Load;
 use super::coordinator_scenarios::start;
-use super::coordinators::{Call, Reply};
 use super::faults::Injector;
 use super::history::History;
 use super::network::Kind;
 use super::plan::{Cleanup, Plan};
 use super::records::{Batch, Content, Record};
 use super::requests::{Acks, Request};
-use super::runtime::running_broker;
 use super::script::assert_caught;
 use super::seeds::{run_pinned, run_seeds};
-use super::shard::Shard;
 use super::world::{CLIENTS, Cluster, Stop, World, partition_in};
 use ringmain_base::testing::sized;
-use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey};
-use ringmain_coordinator::Text;
-use ringmain_coordinator::share::state::{StateRequest, StateResponse};
-use ringmain_engine::partition::PartitionError;
+use ringmain_base::{NodeId, Offset};
 use ringmain_engine::partition::consumers::subscriptions::Subscriber;
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::share::sessions::SessionEnd;
 use ringmain_engine::partition::share::window::{Demand, Holder};
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 use ringmain_engine::replica_manager::share::members::{Acknowledge, Acquire};
-use ringmain_engine::replica_manager::share::{Appended, ShareHost, Shares};
+use ringmain_engine::replica_manager::share::ShareHost;
 use ringmain_protocol::share::AcknowledgeType::{Accept, Release};
 use ringmain_protocol::share::Acknowledgement;
 
@@ -47,62 +39,18 @@ const FAULTS_MS: u64 = 10_000;
 struct Seen {
     /// The confirmed offsets, with the time of confirmation.
     confirmed: RefCell<BTreeMap<i64, Duration>>,
+    has_group: Cell<bool>,
     is_over: Cell<bool>,
 }
 
-impl ShareHost for Shard {
-    const DEAD_LETTER_BYTES_MAX: usize = 0;
-
-    fn shares(&self) -> &Shares {
-        &self.shares
-    }
-
-    /// A leader that is cut off continues too, so that the lease alone must stop it.
-    fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
-        let replica = self.replicas.get(key)?;
-        replica
-            .check_leadership(LeaderEpoch::UNKNOWN)
-            .map(|()| replica)
-    }
-
-    async fn access_state(
-        &self,
-        _: &Text,
-        key: PartitionKey,
-        request: StateRequest,
-    ) -> StateResponse {
-        let broker = running_broker();
-        let (world, node) = (&broker.world, broker.node);
-        if let Some((_, snapshot)) = &request.write {
-            let log_start = self.replicas.get(key).map(|it| it.earliest_offset());
-            assert!(
-                log_start.is_err()
-                    || world.has_accepted(log_start.unwrap_or_default()..snapshot.start),
-                "a record was skipped"
-            );
-        }
-        let reply = async {
-            let to = partition_in(&broker.image(), world.key_of(OFFSETS_TOPIC))?.leader;
-            world.broker(to)?;
-            let call = Call::ShareState(key, request);
-            world.call_coordinator((node, to), call, true).await
-        };
-        let Some(Reply::ShareState(response)) = reply.await else {
-            return StateResponse::Unavailable;
-        };
-        if let StateResponse::Loaded(_) = response {
-            world.trace.count(node, "share-partition loaded");
-            broker.share_locks.take();
-        }
-        response
-    }
-
-    async fn send_dead_letters(&self, _: NodeId, _: PartitionKey, _: Bytes) -> Option<Appended> {
-        unreachable!("the group has no dead-letter topic")
-    }
-}
-
 impl Broker {
+    /// Succeeds on the group's coordinator.
+    async fn create_share_group(&self) -> Option<()> {
+        let (shard, group) = (self.any_shard()?, GROUP.into());
+        let created = shard.coordinate_share(&group, |machine, id, out| machine.reset_share_offsets(id, &[], out));
+        created.await.ok().map(drop)
+    }
+
     /// One fetch of a member, and its acknowledgement.
     async fn serve_share_member(&self, holder: Holder, seen: &Seen) -> Option<()> {
         let (world, key) = (&self.world, self.world.key_of(TOPIC));
@@ -126,7 +74,7 @@ impl Broker {
         };
         let subscriber = Subscriber::default();
         let (_subscription, notifier) = subscriber.subscribe(0);
-        let mut replies = acquire.run(Rc::clone(owner), vec![(key, notifier)]).await;
+        let mut replies = acquire.run(Rc::clone(&owner), vec![(key, notifier)]).await;
         let acquired = replies.pop()?.ok()?;
         if acquired.is_watched {
             // Without a timeout, so that a lost wakeup stops the member.
@@ -163,9 +111,9 @@ impl Broker {
         let accepted: Vec<_> = accepted.map(|it| it.first.0).collect();
         world.history(key).accepted.extend(&accepted);
         let (acknowledge, successor) = (Acknowledge(GROUP.into(), holder), self.owner(key));
-        let mut replies = acknowledge.apply(&**successor, vec![(key, ranges)]).await;
+        let mut replies = acknowledge.apply(&*successor, vec![(key, ranges)]).await;
         replies.pop()?.ok()?;
-        if !Rc::ptr_eq(owner, successor) {
+        if !Rc::ptr_eq(&owner, &successor) {
             world.trace.count(self.node, "locks moved to another core");
         }
         (seen.confirmed.borrow_mut()).extend(accepted.iter().map(|it| (*it, world.clock.now())));
@@ -194,6 +142,15 @@ impl Seen {
                             }
                         });
                     }
+                    let seen = Rc::clone(&seen);
+                    broker.spawn(async move |broker| {
+                        while !seen.has_group.get() {
+                            if broker.create_share_group().await.is_some() {
+                                seen.has_group.set(true);
+                            }
+                            broker.process.sleep(50).await;
+                        }
+                    });
                     started.push(Rc::downgrade(&broker));
                 }
                 own.clients.sleep(100).await;
@@ -217,7 +174,7 @@ impl Seen {
 
 impl World {
     /// Whether a member has accepted each of these records that is neither deleted nor compacted away.
-    fn has_accepted(&self, offsets: Range<Offset>) -> bool {
+    pub fn has_accepted(&self, offsets: Range<Offset>) -> bool {
         let history = self.history(self.key_of(TOPIC));
         let offsets = offsets.start.max(history.log_start).0..offsets.end.0;
         let others = offsets.filter(|it| !history.accepted.contains(it));
@@ -316,8 +273,8 @@ fn a_leader_that_skips_an_epoch_loads_the_share_partition_again() {
     assert_eq!(remove_followers(true), 2);
 }
 
-/// The leader is paused with records left to deliver, and does not learn of its successor.
-fn resume_a_deposed_leader() {
+/// The leader has records left to deliver. It learns of its successor neither from an image nor from the coordinator.
+fn depose_a_leader() {
     let (cluster, node) = (start(0), NodeId(1));
     let (key, broker) = (cluster.key_of(TOPIC), cluster.broker(node).unwrap());
     let seen = Seen::start(&cluster);
@@ -334,13 +291,13 @@ fn resume_a_deposed_leader() {
     cluster.run_for(2_000);
     let end = [(); 8].map(|()| produce(5))[7];
     cluster.delay_images(node, true);
-    broker.process.pause();
+    cluster.hold((node, NodeId(4), Kind::Request));
+    let others = cluster.partition(key).replicas[1..].to_vec();
+    cluster.reassign(NodeId(2), key, Some(others));
     cluster.run_until("the successor has delivered all", || {
         seen.confirmed.borrow().contains_key(&(end.0 - 1))
     });
-    cluster.hold((node, NodeId(4), Kind::Request));
-    broker.process.resume();
-    for _ in 0..40 {
+    for _ in 0..80 {
         cluster.run_for(50);
         let seen = Rc::clone(&seen);
         broker.spawn(async move |it| {
@@ -353,11 +310,11 @@ fn resume_a_deposed_leader() {
 
 #[test]
 fn a_deposed_leader_delivers_nothing() {
-    resume_a_deposed_leader();
+    depose_a_leader();
     assert_caught(
         Flaw::NoShareLease,
         "after its confirmation",
-        resume_a_deposed_leader,
+        depose_a_leader,
     );
 }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::object_store::SimUpload;
-use super::runtime::SimRuntime;
 use super::scheduler::{Clock, Process};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs, TopicId};
-use ringmain_io::runtime::Runtime;
+use ringmain_io::runtime::{RealRuntime, Runtime};
+use ringmain_io::sim::Simulation;
+use ringmain_tier::bucket::sim::AnyUpload;
 use ringmain_protocol::batch::{self, Compression};
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::BatchView;
@@ -85,7 +85,7 @@ impl Source {
 }
 
 impl Host for Source {
-    type Runtime = SimRuntime;
+    type Runtime = RealRuntime;
     type Store = Self;
 
     fn store(&self) -> &Self {
@@ -97,7 +97,7 @@ impl Host for Source {
 }
 
 impl Store for Source {
-    type Upload = SimUpload;
+    type Upload = AnyUpload;
 
     async fn get<T: Send + 'static>(
         &self,
@@ -120,7 +120,7 @@ impl Store for Source {
         unreachable!("a cache only reads")
     }
 
-    fn upload(&self, _: String) -> SimUpload {
+    fn upload(&self, _: String) -> AnyUpload {
         unreachable!("a cache only reads")
     }
 
@@ -212,21 +212,20 @@ impl<'a> Consumer<'a> {
 }
 
 async fn sleep(ms: u64) {
-    SimRuntime::sleep(Duration::from_millis(ms)).await;
+    RealRuntime::sleep(Duration::from_millis(ms)).await;
 }
 
 fn run(scenario: impl Future<Output = ()> + 'static) {
-    let (clock, is_done) = (Rc::new(Clock::default()), Rc::new(Cell::new(false)));
-    let (process, done) = (Process::new(&clock, NodeId(1), 1), Rc::clone(&is_done));
+    let (clock, is_done) = (Clock(Simulation::new(1)), Rc::new(Cell::new(false)));
+    let (process, done) = (Process::new(&clock, NodeId(1)), Rc::clone(&is_done));
     process.spawn(async move {
         scenario.await;
         done.set(true);
     });
     while !is_done.get() {
-        assert!(clock.step(100_000_000).is_some(), "a consumer is stuck");
+        assert!(clock.0.step(Duration::from_secs(100_000)).is_some(), "a consumer is stuck");
     }
-    process.kill();
-    clock.clear();
+    clock.0.end();
 }
 
 #[test]
@@ -314,6 +313,6 @@ fn abandoned_loads_delay_others_only_briefly() {
         let cache = Cache::new(Rc::clone(&source), 8 * MIB);
         Consumer::new(&source, &cache, 0..50).fetch().await;
         Consumer::new(&source, &cache, 50..51).fetch().await;
-        assert!(SimRuntime::now() < Duration::from_secs(6));
+        assert!(RealRuntime::now() < Duration::from_secs(6));
     });
 }

@@ -1,6 +1,6 @@
 //! What happened in a run: counters always, and every event on demand.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
 use std::rc::Rc;
@@ -8,7 +8,14 @@ use std::rc::Rc;
 use super::scheduler::Clock;
 use ringmain_base::NodeId;
 
+/// Distinguishes printed events from other output.
+pub const EVENT_PREFIX: &str = "| ";
+
 pub type Counters = BTreeMap<&'static str, u64>;
+
+thread_local! {
+    pub static KEEPS_LINES: Cell<bool> = const { Cell::new(false) };
+}
 
 pub struct Trace {
     clock: Rc<Clock>,
@@ -18,11 +25,11 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub fn new(clock: &Rc<Clock>, keeps_lines: bool) -> Self {
+    pub fn new(clock: &Rc<Clock>) -> Self {
         Self {
             clock: Rc::clone(clock),
             is_printed: std::env::var_os("RINGMAIN_CLUSTER_TRACE").is_some(),
-            lines: keeps_lines.then(RefCell::default),
+            lines: KEEPS_LINES.get().then(RefCell::default),
             counters: RefCell::default(),
         }
     }
@@ -30,10 +37,17 @@ impl Trace {
     pub fn log(&self, node: NodeId, event: Arguments<'_>) {
         let line = || format!("{:6} node {node}: {event}", self.clock.now_ms());
         if self.is_printed {
-            println!("{}", line());
+            println!("{EVENT_PREFIX}{}", line());
         }
         if let Some(lines) = &self.lines {
             lines.borrow_mut().push(line());
+        }
+    }
+
+    /// Prints a broker's warning. It is no part of the trace, since the limits on warnings hold for a whole process.
+    pub fn note(&self, node: NodeId, line: &str) {
+        if self.is_printed {
+            println!("! {:6} node {node} warns: {line}", self.clock.now_ms());
         }
     }
 

@@ -49,7 +49,7 @@ impl WaitingConsumers {
         for (slot, consumer) in self.consumers.iter_mut().enumerate() {
             let (node, key) = (broker.node, consumer.key);
             // No read reaches a replica while it moves.
-            if broker.shards().iter().any(|it| it.replicas.is_moving(key)) {
+            if broker.is_moving(key) {
                 continue;
             }
             let status = self.watch.status(slot, consumer.position);

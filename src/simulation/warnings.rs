@@ -8,7 +8,8 @@ use tracing::subscriber::DefaultGuard;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use super::runtime::running_broker;
+use super::broker::running_broker;
+use ringmain_io::sim::Process;
 
 const UNEXPECTED: [&str; 5] = [
     "cannot write the checkpoint",
@@ -24,11 +25,13 @@ impl<S: Subscriber> Layer<S> for Warnings {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut line = String::new();
         event.record(&mut |_: &Field, value: &dyn Debug| write!(line, "{value:?}; ").unwrap());
+        // The metadata is opened before its process runs.
+        let Some(broker) = Process::current().map(|_| running_broker()) else { return };
+        (broker.world.trace).note(broker.node, &line);
         if UNEXPECTED.iter().any(|it| line.starts_with(it)) {
-            let broker = running_broker();
-            let is_closed = broker.is_stopping.get() && !broker.is_serving.get();
+            let is_closed = broker.is_closing.get();
             assert!(
-                broker.has_failed_disk() || is_closed,
+                broker.may_have_failed_writes() || is_closed,
                 "node {} warns: {line}",
                 broker.node
             );

@@ -6,22 +6,24 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use tracing::subscriber::DefaultGuard;
 
-use super::broker::Broker;
+use super::broker::{Broker, Replica};
 use super::history::History;
 use super::ledger::Ledger;
-use super::network::{Kind, Network};
+use super::network::Network;
 use super::object_store::Objects;
 use super::plan::{Cleanup, Plan, pick};
-use super::scheduler::{Clock, Process};
+use super::scheduler::{Clock, Process, node_at};
 use super::trace::Trace;
 use super::warnings::watch_warnings;
 use ringmain_base::NodeId;
 use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_cluster::store::sim::{Faults, SimFiles};
 use ringmain_cluster::{MetadataImage, PartitionImage};
+use ringmain_io::sim::{Links, Simulation};
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -87,7 +89,8 @@ pub struct Cluster {
 impl Cluster {
     /// Forms a cluster of empty nodes and creates the plan's topics.
     pub fn start(plan: Plan) -> Self {
-        let (clock, mut random) = (Rc::default(), SimRandom::new(plan.seed));
+        let mut random = SimRandom::new(plan.seed);
+        let clock = Rc::new(Clock(Simulation::new(random.next_u64())));
         let machines = plan.nodes().map(|_| Machine {
             disks: RefCell::new(
                 (0..plan.disk_count)
@@ -109,9 +112,9 @@ impl Cluster {
         });
         let world = Rc::new(World {
             machines: machines.collect(),
-            trace: Trace::new(&clock, plan.keeps_trace),
+            trace: Trace::new(&clock),
             network: RefCell::default(),
-            clients: Process::new(&clock, CLIENTS, random.next_u64()),
+            clients: Process::new(&clock, CLIENTS),
             ledger: Ledger::new(plan.allows_unclean_election),
             images: RefCell::new(BTreeMap::from([(-1, MetadataImage::empty(""))])),
             histories: RefCell::default(),
@@ -121,6 +124,8 @@ impl Cluster {
             clock,
             plan,
         });
+        let links: Rc<dyn Links> = world.clone();
+        world.clock.0.set_links(Rc::downgrade(&links));
         let _warnings = watch_warnings();
         let cluster = Self { world, _warnings };
         cluster
@@ -154,27 +159,35 @@ impl Deref for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.machines
-            .iter()
-            .filter_map(|machine| machine.broker.take())
-            .for_each(|broker| broker.kill());
-        self.clients.kill();
-        self.clock.clear();
+        self.clock.0.end();
+        let brokers = self.machines.iter().filter_map(|it| it.broker.take());
+        brokers.for_each(|broker| broker.free());
     }
 }
 
 impl World {
     pub fn run_for(&self, duration_ms: u64) {
-        let until_ms = self.clock.now_ms() + duration_ms;
-        while let Some(process) = self.clock.step(until_ms) {
-            let Some(broker) = self.broker(process.node) else {
+        self.run_while(duration_ms, || true);
+    }
+
+    /// Like [`Self::run_until`], but stops before any further event.
+    #[track_caller]
+    pub fn step_until(&self, what: &str, mut is_reached: impl FnMut() -> bool) {
+        self.run_while(WAIT_MS_MAX, || !is_reached());
+        assert!(is_reached(), "timed out waiting until {what}\n{}", self.describe());
+    }
+
+    fn run_while(&self, duration_ms: u64, mut continues: impl FnMut() -> bool) {
+        let until = self.clock.now() + Duration::from_millis(duration_ms);
+        while continues() && let Some(process) = self.clock.0.step(until) {
+            let Some(broker) = self.broker(node_at(process.address)) else {
                 continue;
             };
             broker.schedule_flushes();
             broker.check_dirs();
             self.observe(&broker);
             broker.waiting.borrow_mut().check(&broker);
-            if process.has_exited.get() || broker.disks.iter().any(SimDisk::has_crashed) {
+            if process.has_exited() || broker.disks.iter().any(SimDisk::has_crashed) {
                 self.stop_node(broker.node, self.any_stop());
             }
         }
@@ -221,7 +234,11 @@ impl World {
         let machine = self.machine(node);
         let metadata = machine.metadata.borrow();
         if let Some(broker) = machine.broker.take() {
-            broker.kill();
+            match stop {
+                Stop::Kill => broker.process.kill(),
+                Stop::PowerLoss => broker.process.power_off(),
+            }
+            broker.free();
         }
         metadata.set_faults(Faults::default());
         machine.injected_faults.take();
@@ -242,9 +259,6 @@ impl World {
                 Stop::Kill => disk.kill(self.next_seed()),
                 Stop::PowerLoss => disk.crash(self.next_seed()),
             };
-        }
-        for peer in self.plan.nodes() {
-            self.disconnect((peer, node, Kind::Position), 100);
         }
     }
 
@@ -268,6 +282,14 @@ impl World {
             .broker
             .borrow()
             .clone()
+    }
+
+    pub fn replica(&self, node: NodeId, key: PartitionKey) -> Option<Replica> {
+        self.broker(node)?.replica(key)
+    }
+
+    pub fn any_node(&self) -> NodeId {
+        NodeId(1 + self.below(self.plan.node_count as u64) as i32)
     }
 
     pub fn process(&self, node: NodeId) -> Option<Rc<Process>> {

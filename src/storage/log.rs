@@ -594,6 +594,8 @@ struct LogState<F: ringmain_io::disk::DiskFile> {
     /// The log is being closed, so all pending batches go to the segment.
     drains: bool,
     writer_runs: bool,
+    /// The writer's task runs inside the call that spawns it, until it first suspends.
+    is_spawning_writer: bool,
     commit: CommitState,
     /// The end of the last batch that is completely written.
     written: Mark,
@@ -681,6 +683,7 @@ impl<S: DerivedState> OpenedLog<S> {
             commit: CommitState::new(),
             tail_block: flushed.tail_block,
             writer_runs: false,
+            is_spawning_writer: false,
             writer_waker: None,
             background_tasks: 0,
             records_since_flush: 0,

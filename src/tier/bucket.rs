@@ -8,6 +8,8 @@ mod multipart;
 mod s3;
 #[cfg(test)]
 mod s3_tests;
+#[cfg(feature = "testing")]
+pub mod sim;
 mod transport;
 mod upload;
 
@@ -50,6 +52,12 @@ const NICENESS: i32 = 5;
 const WRITE_RETRY_TIME_MAX: Duration = Duration::from_secs(120);
 const WRITE_BACKOFF_MIN: Duration = Duration::from_millis(200);
 const WRITE_BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// The object store that shards use.
+#[cfg(not(feature = "testing"))]
+pub type ShardStore = Bucket;
+#[cfg(feature = "testing")]
+pub type ShardStore = sim::AnyStore;
 
 /// Clones share the same threads and client.
 #[derive(Clone)]

@@ -2,7 +2,6 @@
 //! protocol, "common request and response structure").
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -10,12 +9,14 @@ use futures_lite::future::or;
 
 use super::request_quotas::{ByteCharge, RequestQuotas};
 use super::transport::{Detached, Transport};
+use crate::partition::flaw;
 use ringmain_base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
 };
 use ringmain_io::executor;
 use ringmain_io::local::{Permit, Semaphore};
+use ringmain_io::socket::SocketHandle;
 use ringmain_observability::request_trace::now_ns;
 
 /// Why no further frame can be read. The connection is closed in every case.
@@ -154,10 +155,10 @@ impl FrameReader {
     }
 
     /// See [`Transport::detach_as`]. Must be called between two frames.
-    pub(crate) fn detach(self, descriptor: OwnedFd) -> io::Result<DetachedReader> {
+    pub(crate) fn detach(self, handle: SocketHandle) -> io::Result<DetachedReader> {
         Ok(DetachedReader {
-            transport: self.transport.detach_as(descriptor)?,
-            buffer: self.buffer,
+            transport: self.transport.detach_as(handle)?,
+            buffer: if flaw!(MoveWithoutReadAhead) { BytesMut::new() } else { self.buffer },
             read_at_ns: self.read_at_ns,
         })
     }

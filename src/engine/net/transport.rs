@@ -2,13 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
 use bytes::BytesMut;
 
 use super::tls::{TlsSession, TlsStream};
-use ringmain_io::socket::Socket;
+use ringmain_io::socket::{Socket, SocketHandle};
 
 /// Clones share the connection. One task may read while another writes.
 #[derive(Clone)]
@@ -19,7 +18,7 @@ pub struct Transport {
 
 /// A connection in transit to another core.
 pub struct Detached {
-    descriptor: OwnedFd,
+    handle: SocketHandle,
     /// Saved, because a socket that was reset no longer reports its peer address.
     peer: SocketAddr,
     tls: Option<TlsSession>,
@@ -113,16 +112,16 @@ impl Transport {
 
     /// Fails if the transport has a clone.
     pub(crate) fn detach(self) -> io::Result<Detached> {
-        let descriptor = self.socket.as_fd().try_clone_to_owned()?;
-        self.detach_as(descriptor)
+        let handle = self.socket.duplicate()?;
+        self.detach_as(handle)
     }
 
     /// Like [`Self::detach`], but the caller supplies the duplicate of the socket's descriptor.
-    pub(crate) fn detach_as(self, descriptor: OwnedFd) -> io::Result<Detached> {
+    pub(crate) fn detach_as(self, handle: SocketHandle) -> io::Result<Detached> {
         let tls = self.tls.map(Rc::try_unwrap).transpose();
         let tls = tls.map_err(|_| io::Error::other("the connection is still in use"))?;
         Ok(Detached {
-            descriptor,
+            handle,
             peer: self.socket.peer(),
             tls: tls.map(TlsStream::into_session),
         })
@@ -132,7 +131,7 @@ impl Transport {
 impl Detached {
     /// Attaches the connection to the current executor. Fails only if the executor has no ring.
     pub(crate) fn attach(self) -> io::Result<Transport> {
-        let socket = Socket::of_pair(self.descriptor, self.peer)?;
+        let socket = Socket::attach(self.handle, self.peer)?;
         Ok(Transport::new(Rc::new(socket), self.tls))
     }
 }

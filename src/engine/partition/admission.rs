@@ -88,7 +88,7 @@ impl Admission {
         self.overflowed_at.take_if(|at| !is_recent(at));
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.count >= self.count_max
     }
 

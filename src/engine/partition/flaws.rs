@@ -1,4 +1,4 @@
-//! Replication rules that tests break on purpose, to show that the simulation detects the violation.
+//! Rules that tests break on purpose, to show that the simulation detects the violation.
 
 use std::cell::Cell;
 
@@ -79,6 +79,14 @@ pub enum Flaw {
     HandoverWithoutInstall,
     /// A startup expects a replica's folder although that was never durable.
     NewFolderRequired,
+    /// A batch whose write waits for disk space gets the error code of one that is not stored.
+    FullDiskReportedAsNotStored,
+    /// A Fetch response lists no aborted transactions.
+    AbortedNotListed,
+    /// A shard acknowledges a batch with `acks=all` when it is on the leader's disk.
+    AckBeforeCommit,
+    /// A connection that moves to another core loses the bytes that were read ahead.
+    MoveWithoutReadAhead,
 }
 
 thread_local! {

@@ -1,13 +1,22 @@
 //! Hooks through which the cluster simulation lowers limits and observes a replica manager. The broker uses the
 //! defaults.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::ReplicaManager;
+use super::startup::StoreSetup;
+use crate::partition::Produced;
+use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
+use crate::partition::replica::follower::FetchError;
+use crate::partition::replication::FetchOutcome;
+use crate::partition::tier::TieringSettings;
+use ringmain_io::runtime::Runtime;
 use ringmain_base::limits::{COMMIT_WAIT_MAX, OFFSETS_LOG_BYTES_MIN};
-use ringmain_base::{Offset, PartitionKey};
-use ringmain_cluster::TopicImage;
+use ringmain_base::{Offset, PartitionKey, ShardId};
+use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::share::ShareConfig;
 use ringmain_config::tier::TierConfig;
 use ringmain_config::{BrokerConfig, TopicConfig};
@@ -42,17 +51,67 @@ pub trait Hooks {
         256
     }
 
+    /// See [`FetchSettings`](crate::partition::fetch_plan::FetchSettings).
+    fn pipelined_bytes_min(&self) -> usize {
+        PIPELINED_BYTES_MIN
+    }
+
+    fn adjust_stores(&self, _: &mut StoreSetup) {}
+
+    fn adjust_tiering(&self, _: &mut TieringSettings) {}
+
+    /// This and the following methods are called only in builds for tests.
+    fn reach(&self, _: &'static str) {}
+
     fn observe(&self, _: PartitionKey, _: ReplicaEvent<'_>) {}
+
+    /// A shard has ended a periodic round of replication with this image.
+    fn round_ended(&self, _: ShardId, _: &MetadataImage) {}
 }
 
-pub(crate) struct DefaultHooks;
+pub fn default_hooks() -> Rc<dyn Hooks> {
+    struct Defaults;
+    impl Hooks for Defaults {}
+    Rc::new(Defaults)
+}
 
-impl Hooks for DefaultHooks {}
+impl<R: Runtime> ReplicaManager<R> {
+    pub(crate) fn hooks(&self) -> &dyn Hooks {
+        &*self.0.hooks
+    }
+
+    /// A release build has no code for this.
+    #[inline(always)]
+    pub(crate) fn observe(&self, key: PartitionKey, event: ReplicaEvent<'_>) {
+        if cfg!(feature = "testing") {
+            self.hooks().observe(key, event);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn end_round(&self, shard: ShardId, image: &MetadataImage) {
+        if cfg!(feature = "testing") {
+            self.hooks().round_ended(shard, image);
+        }
+    }
+
+    /// Marks a rare path, so that a test can require its seeds to take it.
+    #[inline(always)]
+    pub(crate) fn reach(&self, path: &'static str) {
+        if cfg!(feature = "testing") {
+ self.hooks().reach(path);
+}
+    }
+}
 
 /// Only the simulation reads the fields.
 pub enum ReplicaEvent<'a> {
     /// The replica's role or offsets may change before the task next yields.
     Changing,
+    /// The periodic round of replication visits the replica.
+    Ticked,
+    /// The shard is about to close its logs. An fsync may still raise the high watermark.
+    Closing,
     /// The replica could not be opened, for this reason.
     Offline(&'a str),
     Unassigned,
@@ -65,9 +124,16 @@ pub enum ReplicaEvent<'a> {
     },
     Compacted,
     MovedToDisk,
-    HandoverFailed,
-    /// This and the next two events come from the partition's coordinator.
+    /// A producer's batch is about to be appended. Unless that fails, `Produced` follows.
+    Producing(&'a [u8]),
+    Produced(&'a Produced),
+    /// The partition's coordinator has appended a batch.
     Appended(Offset, &'a Bytes),
     MarkerAppended(&'a EndMarker),
-    Rewritten,
+    /// A follower is about to apply its leader's response. `FetchApplied` follows.
+    Fetched(&'a FetchOutcome),
+    FetchApplied(&'a Result<(), FetchError>),
+    ShareStateLoaded,
+    /// A share-partition is about to store this start offset.
+    ShareStartSaving(Offset),
 }

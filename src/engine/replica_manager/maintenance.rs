@@ -19,6 +19,7 @@ use ringmain_base::log::info;
 
 use super::core::Core;
 use super::dir_moves::run_disk_moves;
+use super::hooks::ReplicaEvent;
 use super::metadata::catching_up::run_catch_up;
 use super::{ReplicaManager, store};
 use compaction::{DiskShare, run_compaction};
@@ -146,6 +147,9 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Closes all partitions and writes the last checkpoint. True if every log was flushed and closed.
     pub async fn close_all(&self) -> io::Result<bool> {
         let closed = self.for_each_store(|this, store, _| async move {
+            for (key, _) in store.logs.online() {
+                this.observe(key, ReplicaEvent::Closing);
+            }
             // After a failed startup, the core's folder and its partitions may be missing.
             if store.storage.commit_log().is_some() {
                 this.save_high_watermarks(&store).await;

@@ -217,7 +217,7 @@ impl Shard {
         &self.router
     }
 
-    pub(crate) fn metrics(&self) -> &ShardMetrics {
+    pub fn metrics(&self) -> &ShardMetrics {
         &self.metrics
     }
 
@@ -243,7 +243,7 @@ impl Shard {
         &self.coordinators
     }
 
-    pub(crate) fn transaction_coordinators(&self) -> &TransactionCoordinators {
+    pub fn transaction_coordinators(&self) -> &TransactionCoordinators {
         &self.transactions
     }
 
@@ -271,7 +271,7 @@ impl Shard {
         self.recent_changes.borrow()
     }
 
-    pub(crate) fn owner_of(&self, key: PartitionKey) -> ShardId {
+    pub fn owner_of(&self, key: PartitionKey) -> ShardId {
         self.router.routes().owner_of(key)
     }
 

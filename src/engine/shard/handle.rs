@@ -165,7 +165,7 @@ impl ShardsHandle {
         self.spawn_on(ShardId(0), task)
     }
 
-    pub(super) fn spawn_on<T: Send + 'static>(
+    pub fn spawn_on<T: Send + 'static>(
         &self,
         shard: ShardId,
         task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,

@@ -10,7 +10,6 @@ use ringmain_base::{LeaderEpoch, ShardId};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::Reply;
 use ringmain_io::disk::{Disk, DiskFile, Extent};
-use ringmain_io::real_disk::RealDisk;
 use ringmain_io::runtime::RealRuntime;
 
 pub use crate::partition::Cost;
@@ -18,7 +17,7 @@ pub use crate::replica_manager::reads::ReadItem;
 pub use ringmain_storage::log_manager::PartitionKey;
 
 /// The disk that shards run on.
-pub type ShardDisk = RealDisk;
+pub use ringmain_io::runtime::ShardDisk;
 /// A segment file handle that can be sent between cores.
 pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
 pub(crate) type SharedExtent = Extent<SharedFile>;

@@ -26,7 +26,7 @@ use super::messages::ProduceItem;
 use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::AppendFailure;
 use crate::partition::replica::flush_times::FlushTime;
-use crate::partition::{PartitionError, Produced};
+use crate::partition::{PartitionError, Produced, flaw};
 use crate::replica_manager::Store;
 use appends::{Appended, Appending};
 use ringmain_base::free_list::{FreeList, capacity_bytes};
@@ -293,6 +293,7 @@ impl Shard {
                 self.replicas()
                     .admission()
                     .refused_early(first, TimestampMs::now());
+                self.replicas().reach("early batch");
             }
         }
         let requires_all = part.items.iter().any(|item| item.requires_all);
@@ -323,7 +324,7 @@ impl Started {
                     let (end, leader_epoch) =
                         (batch.produced.last_offset.next(), batch.leader_epoch);
                     let wait = batch.commit_wait(part.call.deadline);
-                    let waited = match self.requires_all {
+                    let waited = match self.requires_all && !flaw!(AckBeforeCommit) {
                         true => shard.wait_for_commit(&batch.partition, wait).await,
                         false => batch
                             .partition

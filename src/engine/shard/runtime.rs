@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::StreamExt;
 use ringmain_base::log::{info, warn};
 
 use super::connections::{
@@ -22,7 +23,7 @@ use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::replica_manager::ManagerParts;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::hooks::DefaultHooks;
+use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::maintenance::compaction::DiskShare;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use ringmain_base::ShardId;
@@ -49,6 +50,8 @@ pub struct ShardsSetup {
     pub listeners: Vec<BoundListener>,
     pub open_files: OpenFiles,
     pub metrics: Vec<Arc<ShardMetrics>>,
+    /// Called on each shard.
+    pub hooks: fn() -> Rc<dyn Hooks>,
 }
 
 /// The running shards.
@@ -120,6 +123,7 @@ impl Shards {
                 connection_limit: connection_limit.clone(),
                 compaction_share: Arc::clone(&compaction_share),
                 metrics,
+                hooks: setup.hooks,
                 ready: ready_sender.clone(),
             };
             let (make_services, ending) = (make_services.clone(), ending.clone());
@@ -147,9 +151,10 @@ impl Shards {
         ShardsHandle(self.addresses.clone())
     }
 
-    /// Blocks until every shard has opened its partitions. Returns false if a shard stopped first.
-    pub fn wait_ready(&self) -> bool {
-        (0..self.handles.len()).all(|_| self.ready.recv().is_ok())
+    /// Resolves when every shard has opened its partitions. Returns false if a shard stopped first.
+    pub async fn wait_ready(&self) -> bool {
+        let count = self.handles.len();
+        self.ready.stream().take(count).count().await == count
     }
 
     /// Blocks until all shards have ended. True if every log was flushed and closed; an error is the first failure.
@@ -220,6 +225,7 @@ struct ShardParams {
     connection_limit: ConnectionSlots,
     compaction_share: Arc<DiskShare>,
     metrics: Arc<ShardMetrics>,
+    hooks: fn() -> Rc<dyn Hooks>,
     ready: flume::Sender<()>,
 }
 
@@ -230,8 +236,9 @@ impl ShardParams {
     ) -> Result<bool, String> {
         let config = Arc::clone(&self.config);
         // Here, so that too little locked memory is not reported as the failure of some file.
-        ring::current().map_err(|error| error.to_string())?;
-        let setup = StoreSetup {
+        executor::prepare_io().map_err(|error| error.to_string())?;
+        let hooks = (self.hooks)();
+        let mut setup = StoreSetup {
             shard: self.shard,
             config: Arc::clone(&config),
             image: Arc::clone(&self.image),
@@ -241,13 +248,14 @@ impl ShardParams {
             backlog: BacklogSetup::new,
             compaction_share: Arc::clone(&self.compaction_share),
         };
+        hooks.adjust_stores(&mut setup);
         let router = Rc::new(Router::new(self.shard, self.addresses));
         let parts = ManagerParts {
             shard: self.shard,
             dirs: Arc::clone(&self.readers.dirs),
             routes: Rc::clone(router.routes()),
             metrics: Arc::clone(&self.metrics),
-            hooks: Rc::new(DefaultHooks),
+            hooks,
             incarnation: self.link.incarnation,
         };
         let link = &self.link;
@@ -259,6 +267,7 @@ impl ShardParams {
             partitions.config().cluster.session_timeout,
             Arc::clone(&link.leader_contacts),
             Arc::clone(&link.follower_contacts),
+            link.replication_quotas.clone(),
         );
         let shard = Shard::new(
             router,

@@ -13,7 +13,7 @@ use super::replication::Peers;
 use crate::partition::Partition;
 use crate::partition::cut_off::Contacts;
 use crate::replica_manager::ManagerParts;
-use crate::replica_manager::hooks::DefaultHooks;
+use crate::replica_manager::hooks::default_hooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use ringmain_base::{NodeId, ShardId, TimestampMs, TopicId};
 use ringmain_cluster::entries::MetadataEntry;
@@ -81,7 +81,7 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         dirs: Arc::clone(&dirs),
         routes: Rc::clone(router.routes()),
         metrics: Arc::clone(&metrics),
-        hooks: Rc::new(DefaultHooks),
+        hooks: default_hooks(),
         incarnation: INCARNATION,
     };
     let timeout = config.cluster.session_timeout;
@@ -104,7 +104,7 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         replicas.unwrap(),
         metrics,
         Arc::default(),
-        Peers::new(timeout, contacts(), contacts()),
+        Peers::new(timeout, contacts(), contacts(), Default::default()),
         Arc::default(),
     );
     shard.start_jobs(inboxes.remove(0).jobs);

@@ -23,7 +23,7 @@ use ringmain_io::ring::across_threads;
 use ringmain_io::runtime::RealRuntime;
 use ringmain_observability::tier::Scope;
 use ringmain_storage::log::Expiry;
-use ringmain_tier::bucket::Bucket;
+use ringmain_tier::bucket::{Bucket, ShardStore};
 use ringmain_tier::cache::Host;
 use ringmain_tier::catalog::{self, Progress, SavedOffsets, SavedTier};
 use ringmain_tier::rotation::Rotation;
@@ -46,7 +46,8 @@ pub struct TierLink {
 type Committed = OneshotSender<Result<(), String>>;
 
 pub struct ShardHost {
-    link: TierLink,
+    store: ShardStore,
+    control: ControlHandle,
     partitions: Replicas,
     /// Commits that arrive during one request are batched into the next.
     commits: RefCell<Vec<(TierCommit, Committed)>>,
@@ -57,7 +58,7 @@ impl ShardHost {
     pub(crate) fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
         let config = shard.replicas().config();
         let tuning = config.tier;
-        let settings = TieringSettings {
+        let mut settings = TieringSettings {
             task_interval: tuning.task_interval,
             sweep_interval: tuning.sweep_interval,
             sweep_delay: tuning.task_interval.clamp(SWEEP_DELAY_MIN, SWEEP_DELAY_MAX),
@@ -65,8 +66,10 @@ impl ShardHost {
             range_bytes: RANGE_BYTES,
             cache_bytes: config.tier_cache_bytes(shard.shard_count().into()),
         };
+        shard.replicas().hooks().adjust_tiering(&mut settings);
         let host = Self {
-            link,
+            store: ShardStore::from(link.bucket),
+            control: link.control,
             partitions: shard.replicas().clone(),
             commits: RefCell::default(),
             commit_added: Notify::new(),
@@ -85,7 +88,7 @@ impl ShardHost {
             let (commits, senders): (Vec<_>, Vec<_>) =
                 self.commits.borrow_mut().drain(..count).unzip();
             let request = TierRequest::Commit(commits);
-            let result = self.link.control.change_tiers(request).await;
+            let result = self.control.change_tiers(request).await;
             let result = result.map_err(|error| format!("cannot commit: {error}"));
             for sender in senders {
                 let _ = sender.send(result.clone());
@@ -96,10 +99,10 @@ impl ShardHost {
 
 impl Host for ShardHost {
     type Runtime = RealRuntime;
-    type Store = Bucket;
+    type Store = ShardStore;
 
-    fn store(&self) -> &Bucket {
-        &self.link.bucket
+    fn store(&self) -> &ShardStore {
+        &self.store
     }
 
     fn wake_fetches(&self, key: PartitionKey) {
@@ -113,7 +116,7 @@ impl TierHost for ShardHost {
     }
 
     fn next_serial(&self) -> u64 {
-        self.link.bucket.next_serial()
+        self.store.next_serial()
     }
 
     async fn commit(&self, commit: TierCommit) -> Result<(), String> {
@@ -140,6 +143,9 @@ impl TierHost for ShardHost {
     }
 
     fn set_blocked(&self, key: PartitionKey, reason: Option<String>) {
+        if reason.is_some() {
+            self.partitions.reach("uploads blocked");
+        }
         self.store()
             .metrics()
             .set_blocked(Scope::Partition(key), reason);
@@ -147,9 +153,11 @@ impl TierHost for ShardHost {
 
     async fn assign_role(&self, key: PartitionKey) {
         self.partitions.assign_roles([key]).await;
+        self.partitions.reach("leader reset to the tier end");
     }
 
     fn log_expiry(&self, key: PartitionKey, expiry: &Expiry) {
+        self.partitions.reach("remote retention");
         events::log_expiry(&self.partitions, key, expiry);
     }
 }

@@ -34,16 +34,29 @@ pub async fn sleep(duration: Duration) {
 
 /// For periodic work: sleeps for `period`, give or take half of it. A core's ticks coincide, so they share one wakeup.
 pub async fn tick(period: Duration) {
+    #[cfg(feature = "testing")]
+    if let Some(executor) = crate::sim::current() {
+        let now = Instant::now();
+        return sleep_until(tick_after(now - executor.age(), now, period)).await;
+    }
     sleep_until(next_tick(Instant::now(), period)).await;
 }
 
 pub(super) fn next_tick(now: Instant, period: Duration) -> Instant {
+    tick_after(TICK_ORIGIN.with(|it| *it), now, period)
+}
+
+fn tick_after(origin: Instant, now: Instant, period: Duration) -> Instant {
     let latest = now + period + period / 2;
-    let since_origin = TICK_ORIGIN.with(|origin| latest - *origin);
+    let since_origin = latest - origin;
     latest - Duration::from_nanos((since_origin.as_nanos() % period.as_nanos().max(1)) as u64)
 }
 
 async fn sleep_until(at: Instant) {
+    #[cfg(feature = "testing")]
+    if let Some(executor) = crate::sim::current() {
+        return Box::pin(executor.sleep(at - Instant::now())).await;
+    }
     if let Some(driver) = DRIVER.get() {
         Timer::new(at).fired().await;
         if DRIVER.get() == Some(driver) {

@@ -45,6 +45,10 @@ impl ThreadTimes {
 
 /// How long this thread has waited for a CPU since it began.
 pub fn thread_delay() -> Duration {
+    #[cfg(feature = "testing")]
+    if crate::sim::is_active() {
+        return Duration::ZERO;
+    }
     thread_local! {
         static TIMES: ThreadTimes = ThreadTimes::of_this_thread();
     }

@@ -75,6 +75,10 @@ pub fn start() {
 
 /// Whether the process was paused within the last `window`. Pauses under 400 ms may go unnoticed.
 pub fn was_paused_within(window: Duration) -> bool {
+    #[cfg(feature = "testing")]
+    if let Some(process) = crate::sim::Process::current() {
+        return process.was_paused_within(window);
+    }
     let looks = *LAST_CHECK.lock().unwrap_or_else(PoisonError::into_inner);
     looks.is_some_and(|(last, late)| {
         // The caller may have resumed before the watchdog thread.

@@ -204,8 +204,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 return;
             }
             if !std::mem::replace(&mut state.writer_runs, true) {
+                state.is_spawning_writer = true;
                 drop(state);
                 (self.core.spawn)(local_task(run_writer(self.clone())));
+                self.state.borrow_mut().is_spawning_writer = false;
                 return;
             }
             state.writer_waker.take()

@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Instant;
 
-use futures_lite::future::zip;
+use futures_lite::future::{yield_now, zip};
 
 use super::member::ReferenceBuilder;
 use super::segment::Segment;
@@ -307,6 +307,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         permit: &mut Option<Permit>,
     ) -> io::Result<Option<Written<D::File>>> {
         let file = self.write_blocks(&group, permit).await?;
+        // A write on another thread may complete before it is first polled. The caller of `append` must record its
+        // batch before it learns that the batch is written.
+        if self.state.borrow().is_spawning_writer {
+            yield_now().await;
+        }
         Ok(self.note_written(&group, file))
     }
 

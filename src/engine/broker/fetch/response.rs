@@ -7,6 +7,7 @@ use super::fetch_session::{
 };
 use super::part::Found;
 use super::{Fetch, Part};
+use crate::partition::flaw;
 use crate::broker::dispatch::BrokerOutcome;
 use crate::broker::errors::{ResponseError, session_code};
 use crate::broker::redirects::Redirects;
@@ -185,7 +186,7 @@ fn partition_response(
             high_watermark: read.info.high_watermark,
             last_stable_offset: read.info.last_stable_offset,
             log_start_offset: read.info.log_start_offset,
-            aborted: read.aborted.map(|aborted| {
+            aborted: read.aborted.filter(|_| !flaw!(AbortedNotListed)).map(|aborted| {
                 let pairs = aborted
                     .iter()
                     .map(|one| (one.producer_id, one.first_offset));

@@ -67,7 +67,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let end = replica.append_internal(batch.into(), R::timestamp())?;
         if let Some((base, batch)) = observed {
             let event = ReplicaEvent::Appended(base, &batch);
-            self.0.replicas.0.hooks.observe(key, event);
+            self.0.replicas.observe(key, event);
         }
         Ok(end)
     }
@@ -162,10 +162,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let moved = partition.delete_records(Some(start));
         moved.map_err(|error| error.to_string())?;
         let replicas = &self.0.replicas;
-        replicas
-            .0
-            .hooks
-            .observe(hosted.key, ReplicaEvent::Rewritten);
+        replicas.reach("coordinator log rewritten");
         let saved = replicas.schedule_segment_deletion(&[hosted.key]).await;
         saved.map_err(|error| error.to_string())
     }

@@ -39,7 +39,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
         let replica = self.0.replicas.get(hosted.key)?;
         let end = replica.place_marker(marker, R::timestamp())?;
         let event = ReplicaEvent::MarkerAppended(marker);
-        self.0.replicas.0.hooks.observe(hosted.key, event);
+        self.0.replicas.observe(hosted.key, event);
         self.note_growth(hosted, MARKER_BYTES);
         let mut machine = hosted.machine.borrow_mut();
         Groups::end_transaction(&mut machine, marker);

@@ -304,16 +304,11 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         loop {
             or(failure(), self.catch_up()).await?;
             let outcome = self.hand_over(attempts).await;
-            let event = match outcome {
-                Ok(Ok(_)) => ReplicaEvent::MovedToDisk,
-                _ => ReplicaEvent::HandoverFailed,
-            };
-            mover
-                .shard
-                .replicas()
-                .0
-                .hooks
-                .observe(self.claim.key, event);
+            let replicas = mover.shard.replicas();
+            match outcome {
+                Ok(Ok(_)) => replicas.observe(self.claim.key, ReplicaEvent::MovedToDisk),
+                _ => replicas.reach("failed handover"),
+            }
             let obstacle = match outcome {
                 Ok(Ok(pause)) => {
                     info!(partition, %from, %to, ?pause, "a replica moved to another data directory");

@@ -93,7 +93,7 @@ async fn compact_all<R: Runtime>(
         let _memory = across_threads(table.share.buffer.acquire_many(parts)).await;
         let compacted = partition.compact(table.keys_max, R::timestamp()).await;
         if let Ok(Some(_)) = compacted {
-            partitions.0.hooks.observe(key, ReplicaEvent::Compacted);
+            partitions.observe(key, ReplicaEvent::Compacted);
         }
         match compacted {
             Ok(None) => {}

@@ -185,14 +185,14 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     async fn rebuild(&self, store: &Store<R>, key: PartitionKey) {
-        self.0.hooks.observe(key, ReplicaEvent::Rebuilding);
+        self.observe(key, ReplicaEvent::Rebuilding);
         if let Some(topic) = self.image().topic_by_id(key.topic_id)
             && store.repairs.set_aside(key, &topic.name, R::now()).await
         {
             self.0
                 .metrics
                 .partition_not_offline(&format!("{}-{}", topic.name, key.partition));
-            self.0.hooks.observe(key, ReplicaEvent::SetAside);
+            self.observe(key, ReplicaEvent::SetAside);
             let config = self.topic_config(topic);
             self.open_all(vec![(key, Arc::clone(topic), config)], &mut [])
                 .await;

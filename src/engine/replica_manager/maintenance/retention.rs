@@ -115,7 +115,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let (mut due, access) = (Vec::new(), self.0.tiered.access());
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
-            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            self.observe(key, ReplicaEvent::Changing);
             let local = partition
                 .apply_local_retention(access, is_urgent, now)
                 .await;
@@ -124,7 +124,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 Ok(Some(expiry)) => {
                     events::log_expiry(self, key, &expiry);
                     let (below, is_leader) = (expiry.below, partition.is_leader());
-                    (self.0.hooks).observe(key, ReplicaEvent::Expired { below, is_leader });
+                    self.observe(key, ReplicaEvent::Expired { below, is_leader });
                 }
                 Err(error) => {
                     warn!(%error, topic_id = %key.topic_id, partition = key.partition,

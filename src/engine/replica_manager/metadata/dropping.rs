@@ -71,7 +71,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let (mut tasks, mut slots) = (Vec::new(), Vec::new());
         for &key in keys {
             tasks.extend(store.logs.forget_departed(key).map(R::spawn));
-            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            self.observe(key, ReplicaEvent::Changing);
             self.notify_consumers(key);
             slots.extend(store.logs.remove(key).map(|slot| (key, slot)));
         }
@@ -110,7 +110,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
         if self.exists(key) {
             store.logs.remember_unassigned(key, &slot);
-            self.0.hooks.observe(key, ReplicaEvent::Unassigned);
+            self.observe(key, ReplicaEvent::Unassigned);
         }
     }
 

@@ -185,7 +185,7 @@ impl<R: Runtime> ReplicaManager<R> {
                     .map(Rc::new)
                     .inspect_err(|reason| {
                         this.0.metrics.partition_offline(&name, reason);
-                        this.0.hooks.observe(key, ReplicaEvent::Offline(reason));
+                        this.observe(key, ReplicaEvent::Offline(reason));
                     })
             };
             (key, folder, open)

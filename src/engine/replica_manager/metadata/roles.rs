@@ -122,7 +122,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if partition.is_tiered() {
                 self.0.tiered.add(key);
             }
-            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            self.observe(key, ReplicaEvent::Changing);
             // A truncation holds up a new leader epoch until its disk responds.
             let following = partition.follow_image(&image, config.node_id, incarnation, R::now());
             let has_changed = store.until_stalled(following).await;
@@ -130,7 +130,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 .postponed
                 .is_behind
                 .update(|it| it || has_changed.is_none());
-            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            self.observe(key, ReplicaEvent::Changing);
             R::yield_if_needed().await;
         }
     }

@@ -22,6 +22,7 @@ use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::Replica;
+use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_config::share::{OffsetReset, ShareConfig};
 use ringmain_coordinator::Text;
@@ -302,7 +303,10 @@ impl Hosted {
             let fence = next_fence();
             let request = StateRequest { fence, write: None };
             match shard.access_state(&self.group, self.key, request).await {
-                StateResponse::Loaded(stored) => break (fence, stored),
+                StateResponse::Loaded(stored) => {
+                    shard.replicas().observe(self.key, ReplicaEvent::ShareStateLoaded);
+                    break (fence, stored);
+                }
                 StateResponse::Fenced => return Err(PartitionError::NotLeader.into()),
                 StateResponse::UnknownGroup => return Err(ShareError::UnknownGroup),
                 StateResponse::Written | StateResponse::Unavailable => {
@@ -407,6 +411,10 @@ impl Hosted {
                 requested.await;
                 continue;
             };
+            if let Some((_, snapshot)) = &request.write {
+                let event = ReplicaEvent::ShareStartSaving(snapshot.start);
+                shard.replicas().observe(self.key, event);
+            }
             let sent_at = C::Runtime::now();
             // Boxed, so that an idle share-partition uses no memory for this future.
             match Box::pin(shard.access_state(&self.group, self.key, request)).await {

@@ -78,7 +78,7 @@ impl<S: Service<File>> ConsoleServer<S> {
                 Some(Err(_)) => return,
                 None => continue,
             };
-            let Ok(socket) = Socket::of_pair(descriptor, SocketAddr::new(user.address, 0)) else {
+            let Ok(socket) = Socket::attach(descriptor.into(), SocketAddr::new(user.address, 0)) else {
                 continue;
             };
             let transport = Transport::plain(Rc::new(socket));

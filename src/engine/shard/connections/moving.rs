@@ -10,7 +10,6 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use ringmain_base::ShardId;
 use ringmain_io::executor;
-use ringmain_io::socket::Socket;
+use ringmain_io::socket::{Socket, SocketHandle};
 use ringmain_observability::request_log;
 use ringmain_placement::affinity::{Affinity, Position};
 
@@ -62,7 +61,7 @@ pub(super) struct Moving {
 /// The resources for a move. If any is unavailable, the connection stays.
 struct Departure {
     to: ShardId,
-    descriptor: OwnedFd,
+    handle: SocketHandle,
     login: Option<SaslLogin>,
     service: ServiceState,
 }
@@ -112,14 +111,14 @@ impl<S: Service<File>> Acceptor<S> {
 
     async fn pass_to(&self, to: ShardId, socket: &Socket, packed_core: Option<ShardId>) -> bool {
         let (shard, listener) = (&self.connections.shard, self.security.name());
-        let Ok(descriptor) = socket.as_fd().try_clone_to_owned() else {
+        let Ok(handle) = socket.duplicate() else {
             return false;
         };
         let (listener, peer) = (listener.to_owned(), socket.peer());
         let open = move |shard: &Rc<Shard>| -> Pending<bool> {
             let acceptor = shard.acceptors().get(&listener);
             Box::pin(async move {
-                let Some((acceptor, socket)) = acceptor.zip(Socket::of_pair(descriptor, peer).ok())
+                let Some((acceptor, socket)) = acceptor.zip(Socket::attach(handle, peer).ok())
                 else {
                     return false;
                 };
@@ -213,7 +212,7 @@ impl<S: Service<File>> Acceptor<S> {
         }
         Some(Departure {
             to,
-            descriptor: socket.as_fd().try_clone_to_owned().ok()?,
+            handle: socket.duplicate().ok()?,
             login: client.session.login(),
             // Last, because it takes the state out of the service.
             service: self.service.detach_connection(&client.unsent)?,
@@ -222,7 +221,7 @@ impl<S: Service<File>> Acceptor<S> {
 
     fn depart(&self, client: Client<S>, departure: Departure) -> Result<(), FrameError> {
         let (shard, to) = (&self.connections.shard, departure.to);
-        let reader = client.reader.detach(departure.descriptor)?;
+        let reader = client.reader.detach(departure.handle)?;
         let connection = self.connections.open.borrow_mut().remove(&client.id);
         let layout = shard.layout();
         let from_pool = layout.pool_of_shard(shard.id());
@@ -241,6 +240,7 @@ impl<S: Service<File>> Acceptor<S> {
         };
         debug!(peer = %client.context.peer, from = %shard.id(), %to, "moving a connection to another core");
         shard.metrics().connection_departed();
+        shard.replicas().reach("connection moved");
         send(shard, to, Box::new(moving));
         Ok(())
     }

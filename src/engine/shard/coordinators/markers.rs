@@ -9,6 +9,7 @@ use crate::partition::replica::commit::CommitTarget;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
 use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_marker};
 use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
+use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
@@ -83,7 +84,8 @@ impl PartitionCall for WriteMarkers {
 
     fn start(self, shard: &Rc<Shard>, markers: Vec<StampedMarker>) -> Replies<MarkerOutcome> {
         let append = |StampedMarker { key, marker, stamp }| {
-            shard.replicas().get(key)?.admit_marker(stamp)?;
+            let admitted = shard.replicas().get(key)?.admit_marker(stamp);
+            admitted.inspect_err(|_| shard.replicas().reach("stale marker refused"))?;
             shard.append_marker(key, &marker)
         };
         let appended: Vec<Result<_, PartitionError>> = markers.into_iter().map(append).collect();
@@ -148,7 +150,9 @@ impl Shard {
             None => {
                 let admission = self.replicas().admission_cell();
                 let appended = partition.append_marker(marker, admission, TimestampMs::now());
-                Box::pin(std::future::ready(appended.map(drop)))
+                let event = ReplicaEvent::MarkerAppended(marker);
+                let appended = appended.map(|_| self.replicas().observe(key, event));
+                Box::pin(std::future::ready(appended))
             }
         };
         let wait = partition.commit_wait(

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::commits::AppendedBatch;
 use super::schema_checks::IdCheck;
+use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::core::Shard;
 use crate::shard::mailbox::Stopping;
 use crate::shard::messages::{PartitionKey, ProduceItem, ShardDisk};
@@ -197,7 +198,13 @@ impl Shard {
         let partition = self.replicas().get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
         let mut admission = self.replicas().admission();
-        admission.refuse(key, header, knows, error.into(), now)
+        let error = error.into();
+        let is_gap = matches!(error, PartitionError::OutOfOrderSequence { .. });
+        let error = admission.refuse(key, header, knows, error, now);
+        if is_gap && !matches!(error, PartitionError::OutOfOrderSequence { .. }) {
+            self.replicas().reach("sequence gap");
+        }
+        error
     }
 
     /// Returns the result for a batch that has failed validation. A retry of a stored batch is acknowledged, even if
@@ -402,6 +409,7 @@ impl Shard {
     ) -> Appended {
         let header = ingested.valid.header;
         let evict_producers = || self.replicas().free_producer_budget(now);
+        self.replicas().observe(key, ReplicaEvent::Producing(&ingested.records));
         let produced = partition
             .append_admitted(
                 ingested,
@@ -410,6 +418,7 @@ impl Shard {
                 now,
             )
             .map_err(|error| self.refuse_batch(key, &header, error, now))?;
+        self.replicas().observe(key, ReplicaEvent::Produced(&produced));
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);

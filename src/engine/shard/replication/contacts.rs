@@ -98,7 +98,7 @@ impl Shard {
     }
 
     /// Updates a replica's cut-off state. The next maintenance round then loads or unloads its coordinator.
-    pub(crate) fn update_cut_off(&self, key: PartitionKey, partition: &Partition<ShardDisk>) {
+    pub fn update_cut_off(&self, key: PartitionKey, partition: &Partition<ShardDisk>) {
         if partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key)) {
             self.peers().has_cut_off_changed.set(true);
         }

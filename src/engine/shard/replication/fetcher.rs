@@ -15,15 +15,16 @@ use ringmain_base::log::warn;
 
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, ITEMS_PER_MESSAGE_MAX, PositionUpdate, Purpose};
-use super::throttle::{self, Throttle};
+use super::throttle::Throttle;
 use super::{LogLimit, handshake};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::partition::fetch_plan::{
-    Applied, FetchPlan, FetchSettings, Next, PIPELINED_BYTES_MIN, Update,
+    Applied, FetchPlan, FetchSettings, Next, Update,
 };
 use crate::partition::replica::follower::FetchError;
 use crate::partition::replication::FetchOutcome;
+use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use ringmain_base::id_map::IdMap;
@@ -73,7 +74,7 @@ impl FetcherHandle {
             retries: RefCell::default(),
             throttle: Throttle::new(
                 shard,
-                &throttle::FOLLOWER,
+                &shard.peers().quotas.follower,
                 shard.replicas().config().node_id,
             ),
             truncations: Semaphore::new(TRUNCATIONS_AT_A_TIME),
@@ -134,7 +135,7 @@ impl Fetcher {
     fn settings(&self) -> FetchSettings {
         FetchSettings {
             backoff_max: self.config.replica_fetch_backoff,
-            pipelined_bytes_min: PIPELINED_BYTES_MIN,
+            pipelined_bytes_min: self.shard.replicas().hooks().pipelined_bytes_min(),
         }
     }
 
@@ -225,6 +226,9 @@ impl Fetcher {
         let position = partition.position()?;
         let passes_throttle = || self.throttle.admits(key, &position, &followed.waker);
         let is_fetch = followed.plan.poll(position, passes_throttle)? == Update::Fetch;
+        if is_fetch && position.flushed < position.end.offset {
+            self.shard.replicas().reach("fetch during a flush");
+        }
         Some(PositionUpdate {
             key,
             position,
@@ -295,11 +299,14 @@ impl Fetcher {
         let (result, position) = match self.shard.replicas().get(key) {
             Ok(partition) if partition.leader() == Some(self.leader) => {
                 let known = partition.producer_count();
+                let replicas = self.shard.replicas();
+                replicas.observe(key, ReplicaEvent::Fetched(&response.outcome));
                 let result = partition
                     .apply_fetched(response, batches, TimestampMs::now())
                     .await;
+                replicas.observe(key, ReplicaEvent::FetchApplied(&result));
                 let added = partition.producer_count().saturating_sub(known);
-                self.shard.replicas().producers_added(&partition, added);
+                replicas.producers_added(&partition, added);
                 (result, partition.position())
             }
             _ => (Err(FetchError::Stale), None),
@@ -327,10 +334,12 @@ impl Fetcher {
             match followed.plan.handle_applied(applied, &self.settings()) {
                 Next::Fetch => followed.waker.wake_by_ref(),
                 Next::RetryAfter(pause) => {
+                    self.shard.replicas().reach("fetch backoff");
                     self.retries.borrow_mut().set(key, Instant::now() + pause);
                     followed.waker.wake_by_ref();
                 }
-                Next::AwaitFlush | Next::Ignore => {}
+                Next::AwaitFlush => self.shard.replicas().reach("fetch waits for a flush"),
+ Next::Ignore => {}
             }
         }
     }

@@ -11,6 +11,7 @@ use ringmain_base::log::{info, warn};
 use super::fetcher::FetcherHandle;
 use super::{ClusterLink, live_epoch};
 use crate::partition::Partition;
+use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::core::Shard;
 use crate::shard::messages::ShardDisk;
 use ringmain_base::NodeId;
@@ -44,6 +45,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
         let mut cut_off = 0;
         let visit = |partition: &Rc<Partition<ShardDisk>>, leader: Option<NodeId>| {
             let key = partition.key();
+            shard.replicas().observe(key, ReplicaEvent::Ticked);
             shard.update_cut_off(key, partition);
             cut_off += usize::from(partition.is_cut_off());
             if let Some((leader, dir)) = leader.zip(shard.replicas().dir_with(key)) {
@@ -60,6 +62,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             .replicas()
             .tick_replication(&image, &config, visit)
             .await;
+        shard.replicas().end_round(shard.id(), &image);
         let followed = shard.replicas().followed_leaders();
         fetchers.retain(|(leader, epoch, _), _| {
             followed.contains(leader) && *epoch == live_epoch(&image, *leader)

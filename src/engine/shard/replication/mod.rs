@@ -3,7 +3,7 @@
 //! Reading order: [`messages`], [`handshake`], [`fetcher`] (a follower core's connection to a leader node), [`session`]
 //! (its other end), [`throttle`], [`requests`] (markers and transaction verification), [`maintenance`], [`status`].
 //!
-//! Deliberately absent: decisions. They are in `partition`, where the simulation runs them.
+//! Deliberately absent: decisions. They are in `partition`.
 
 pub(crate) mod contacts;
 mod fetcher;
@@ -35,6 +35,7 @@ use ringmain_observability::rate_limit::RateLimit;
 use ringmain_placement::log_dirs::LogDirs;
 use ringmain_security::node::NodeSecurity;
 
+pub use throttle::ReplicationQuotas;
 pub(super) use handshake::accept_peer;
 pub(super) use maintenance::replicate;
 
@@ -64,6 +65,7 @@ pub struct ClusterLink {
     pub log_dirs: Arc<LogDirs>,
     pub tier: Option<super::tiering::TierLink>,
     pub share_sessions: crate::replica_manager::share::SharedSessions,
+    pub replication_quotas: ReplicationQuotas,
 }
 
 /// One shard's state about other brokers.
@@ -80,6 +82,7 @@ pub(super) struct Peers {
     stopping: Gate,
     /// Also notified when replicas have moved here from another core.
     pub image_changed: Notify,
+    quotas: ReplicationQuotas,
     connection_permits: Semaphore,
     clients: RefCell<BTreeMap<NodeId, Rc<requests::Client>>>,
     refusals: LogLimit,
@@ -91,6 +94,7 @@ impl Peers {
         session_timeout: Duration,
         node_leader_contacts: NodeContacts,
         node_contacts: NodeContacts,
+        quotas: ReplicationQuotas,
     ) -> Self {
         Self {
             registered: Gate::closed(),
@@ -100,6 +104,7 @@ impl Peers {
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),
             image_changed: Notify::new(),
+            quotas,
             connection_permits: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),
             clients: RefCell::default(),
             refusals: LogLimit::default(),

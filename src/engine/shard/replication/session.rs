@@ -11,7 +11,7 @@ use futures_lite::future::or;
 
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, MESSAGE_BYTES_MAX, PositionUpdate};
-use super::throttle::{self, Throttle};
+use super::throttle::Throttle;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::partition::replica::serving::{FollowerMessage, Served};
@@ -59,7 +59,7 @@ pub(super) async fn serve(
         call,
         parked: RefCell::default(),
         due: KeyQueue::new(),
-        throttle: Throttle::new(shard, &throttle::LEADER, call.from.node),
+        throttle: Throttle::new(shard, &shard.peers().quotas.leader, call.from.node),
         pinged: Gate::closed(),
     };
     or(

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound;
 use std::rc::Rc;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -34,11 +34,21 @@ const DEPOSIT_BYTES: f64 = 1_048_576.0;
 /// One grant in this many is round-robin over the waiting partitions, so that a busy partition cannot starve them.
 const ROUND_ROBIN_SHARE: u64 = 4;
 
-/// Static, because a process runs one node.
-pub(super) static LEADER: Quota =
-    Quota::new(|it| it.leader, "leader.replication.throttled.replicas");
-pub(super) static FOLLOWER: Quota =
-    Quota::new(|it| it.follower, "follower.replication.throttled.replicas");
+/// A node's quotas. Clones share them.
+#[derive(Clone)]
+pub struct ReplicationQuotas {
+    pub(super) leader: Arc<Quota>,
+    pub(super) follower: Arc<Quota>,
+}
+
+impl Default for ReplicationQuotas {
+    fn default() -> Self {
+        Self {
+            leader: Quota::new(|it| it.leader, "leader.replication.throttled.replicas"),
+            follower: Quota::new(|it| it.follower, "follower.replication.throttled.replicas"),
+        }
+    }
+}
 
 pub(super) struct Quota {
     rate: fn(&Throttles) -> Option<u64>,
@@ -47,12 +57,12 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    const fn new(rate: fn(&Throttles) -> Option<u64>, replicas_setting: &'static str) -> Self {
-        Self {
+    fn new(rate: fn(&Throttles) -> Option<u64>, replicas_setting: &'static str) -> Arc<Self> {
+        Arc::new(Self {
             rate,
             replicas_setting,
             bucket: Mutex::new(TokenBucket::new(INTERVAL)),
-        }
+        })
     }
 
     fn bucket(&self) -> MutexGuard<'_, TokenBucket> {
@@ -71,7 +81,7 @@ fn take_deposit(bucket: &mut TokenBucket, rate: f64, now: Duration) -> Result<()
 }
 
 /// Refunds the deposit when dropped.
-struct Deposit(&'static Quota);
+struct Deposit(Arc<Quota>);
 
 impl Drop for Deposit {
     fn drop(&mut self) {
@@ -132,7 +142,7 @@ impl Listed {
 
 pub(super) struct Throttle {
     shard: Rc<Shard>,
-    quota: &'static Quota,
+    quota: Arc<Quota>,
     follower: NodeId,
     waiting: RefCell<Queue>,
     /// Parsed from the image of this version.
@@ -143,10 +153,10 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub fn new(shard: &Rc<Shard>, quota: &'static Quota, follower: NodeId) -> Self {
+    pub fn new(shard: &Rc<Shard>, quota: &Arc<Quota>, follower: NodeId) -> Self {
         Self {
             shard: Rc::clone(shard),
-            quota,
+            quota: Arc::clone(quota),
             follower,
             waiting: RefCell::default(),
             lists: RefCell::default(),
@@ -205,7 +215,7 @@ impl Throttle {
             let rate = rates.into_iter().flatten().min().unwrap_or(u64::MAX);
             let taken = take_deposit(&mut self.quota.bucket(), rate as f64, monotonic_now());
             match taken {
-                Ok(()) => self.grant_next(Deposit(self.quota)).await,
+                Ok(()) => self.grant_next(Deposit(Arc::clone(&self.quota))).await,
                 Err(wait) => executor::sleep(wait).await,
             }
         }

@@ -12,7 +12,7 @@ use ringmain_coordinator::{Decision, GroupCoordinator, GroupError, Text};
 
 impl Shard {
     /// Runs `decide` on the group's coordinator, if that is on this node. Resolves when its records are committed.
-    pub(crate) async fn coordinate_share<T: Send + 'static>(
+    pub async fn coordinate_share<T: Send + 'static>(
         &self,
         group: &Text,
         decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,

@@ -1,0 +1,65 @@
+//! What a producer's application is told about its records.
+
+use std::rc::Rc;
+
+use super::plan::Cleanup::Never;
+use super::plan::Plan;
+use super::producer::{Library, Producer};
+use super::records::Batch;
+use super::requests::{Acks, Request};
+use super::script::{Script, assert_caught, plan};
+use super::world::CLIENTS;
+use ringmain_base::NodeId;
+use ringmain_engine::partition::flaws::Flaw;
+
+/// librdkafka gives up when the disk is full. Returns whether one of its failed batches is committed when there is space
+/// again. That depends on whether the batch has found room in the commit log.
+fn give_up_on_a_full_disk(seed: u64) -> bool {
+    let script = Script::start(Plan {
+        seed,
+        ..plan(1, 1, Never)
+    });
+    let (world, key) = (Rc::clone(&script), script.key);
+    script.exhaust_disk(NodeId(1), true);
+    script.block_on(CLIENTS, async move {
+        let mut producer = Producer::start(&world, key, Library::Librdkafka).await.unwrap();
+        while producer.flush(0).await {
+            (0..5).for_each(|_| producer.push(Batch::plain(vec![(1, Some(1)); 60])));
+        }
+    });
+    script.run_for(500);
+    let committed = script.history(key).committed_end();
+    script.exhaust_disk(NodeId(1), false);
+    script.run_for(2_000);
+    let has_grown = script.history(key).committed_end() > committed;
+    script.finish();
+    has_grown
+}
+
+fn commit_a_batch_that_has_failed() {
+    assert!((0..50).any(give_up_on_a_full_disk));
+}
+
+#[test]
+fn a_batch_that_waits_for_disk_space_is_not_reported_as_not_stored() {
+    commit_a_batch_that_has_failed();
+    assert_caught(
+        Flaw::FullDiskReportedAsNotStored,
+        "a record that was reported as not stored is committed",
+        commit_a_batch_that_has_failed,
+    );
+}
+
+/// Without an fsync, a batch counts as flushed when its write completes, which may be inside the append.
+#[test]
+fn a_write_may_complete_before_its_append_returns() {
+    let script = Script::start(Plan {
+        flush_messages: 1_000,
+        ..plan(3, 2, Never)
+    });
+    for _ in 0..50 {
+        (script.send_and_wait(Request::Produce(script.record(), Acks::All))).unwrap();
+    }
+    assert_eq!(script.history(script.key).committed.len(), 51);
+    script.finish();
+}

@@ -1,0 +1,162 @@
+//! An idempotent producer for one partition, which reacts to errors as Java's `Sender` or librdkafka's
+//! `rd_kafka_handle_Produce_error` does.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::InitProducerIdRequest;
+
+use super::records::Batch;
+use super::requests::{Acks, Response};
+use super::wire::{CALL_TIMEOUT_MS, Client, Connection, Outcome, check};
+use super::world::{CLIENTS, World};
+use ringmain_base::{PartitionKey, ProducerEpoch, ProducerId, ProducerSession};
+use ringmain_protocol::batch::Compression;
+
+/// `max.in.flight.requests.per.connection`.
+const IN_FLIGHT_MAX: usize = 5;
+/// `retry.backoff.max.ms`.
+const BACKOFF_MS_MAX: u64 = 400;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Library {
+    /// After an error, it sends only the oldest batch until that succeeds.
+    Java,
+    /// After an error, it sends all batches again. It tells the application which failed records are not stored.
+    Librdkafka,
+}
+
+struct Pending {
+    batch: Batch,
+    has_failed: bool,
+    /// Whether any attempt has ended without proof that it had no effect.
+    may_be_stored: bool,
+}
+
+pub struct Producer {
+    client: Client,
+    key: PartitionKey,
+    library: Library,
+    session: ProducerSession,
+    next_sequence: i32,
+    pending: VecDeque<Pending>,
+}
+
+impl Producer {
+    pub async fn start(world: &Rc<World>, key: PartitionKey, library: Library) -> Outcome<Self> {
+        let mut client = Client::new(world);
+        let request = InitProducerIdRequest::default().with_transactional_id(None);
+        let response = client.call(world.any_node(), 4, &request).await?;
+        check(response.error_code)?;
+        Ok(Self {
+            client,
+            key,
+            library,
+            session: ProducerSession::first(ProducerId(response.producer_id.0)),
+            next_sequence: 0,
+            pending: VecDeque::new(),
+        })
+    }
+
+    pub fn id(&self) -> ProducerId {
+        self.session.id
+    }
+
+    pub fn push(&mut self, batch: Batch) {
+        let world = &self.client.world;
+        let batch = Batch {
+            producer: self.session,
+            sequence: self.next_sequence,
+            created: Some(world.clock.timestamp()),
+            compression: world.pick(&[Compression::None, Compression::None, Compression::Lz4]),
+            ..batch
+        };
+        self.next_sequence += batch.entries.len() as i32;
+        self.pending.push_back(Pending {
+            batch,
+            has_failed: false,
+            may_be_stored: false,
+        });
+    }
+
+    /// Sends the batches until all are acknowledged, or `delivery.timeout.ms` has passed. Returns whether all are.
+    pub async fn flush(&mut self, timeout_ms: u64) -> bool {
+        let world = Rc::clone(&self.client.world);
+        let deadline_ms = world.clock.now_ms() + timeout_ms;
+        while !self.pending.is_empty() {
+            let Err(error) = self.send_pending().await else {
+                continue;
+            };
+            self.client.note_error(self.key, error);
+            if !error.is_retriable() {
+                assert!(
+                    world.plan.allows_unclean_election || world.history(self.key).has_expired(self.id()),
+                    "an idempotent producer gets the fatal error {error:?}: {:?}",
+                    self.pending[0].batch
+                );
+            }
+            if !error.is_retriable() || world.clock.now_ms() > deadline_ms {
+                self.give_up();
+                return false;
+            }
+            world.clients.sleep(world.below(BACKOFF_MS_MAX)).await;
+        }
+        true
+    }
+
+    /// Pipelines one round of requests. Returns the error of the first batch that fails.
+    async fn send_pending(&mut self) -> Outcome<()> {
+        let (world, key) = (Rc::clone(&self.client.world), self.key);
+        let node = self.client.leader(key).await?;
+        let count = match self.library {
+            Library::Java if self.pending[0].has_failed => 1,
+            _ => self.pending.len().min(IN_FLIGHT_MAX),
+        };
+        let gap_ms = world.pick(&[0, 0, 20, 250]);
+        self.client.timeout_ms = CALL_TIMEOUT_MS + gap_ms * (count as u64 - 1);
+        let batches: Vec<_> = self.pending.range(..count).map(|it| &it.batch).collect();
+        let (mut sent_count, mut responses) = (0, Vec::<Response>::new());
+        let exchange = async |connection: &mut Connection| {
+            let mut in_flight = Vec::new();
+            for batch in batches {
+                world.clients.sleep(gap_ms * sent_count.min(1) as u64).await;
+                sent_count += 1;
+                in_flight.push(world.send_batch((connection, node), (key, batch), Acks::All).await?);
+            }
+            for sent in in_flight {
+                responses.push(world.receive_ack(connection, sent).await?);
+            }
+            Ok(())
+        };
+        let exchanged = self.client.with_connection(node, exchange).await;
+        responses.resize(sent_count, Err(ResponseError::RequestTimedOut));
+        for (pending, response) in self.pending.iter_mut().zip(&responses) {
+            pending.has_failed |= response.is_err();
+            pending.may_be_stored |= matches!(
+                response,
+                Ok(_) | Err(ResponseError::RequestTimedOut | ResponseError::NotEnoughReplicasAfterAppend)
+            );
+        }
+        // A batch behind a failed one is sent again, whatever its own response is.
+        for response in responses {
+            response?;
+            self.pending.pop_front();
+        }
+        exchanged
+    }
+
+    /// Fails the batches, and raises the epoch so that their sequence numbers leave no gap (KIP-360).
+    fn give_up(&mut self) {
+        let world = &self.client.world;
+        world.trace.count(CLIENTS, "epoch raised");
+        for pending in self.pending.drain(..) {
+            if self.library == Library::Librdkafka && !pending.may_be_stored {
+                world.trace.count(CLIENTS, "reported as not stored");
+                world.history(self.key).report_as_not_stored(&pending.batch);
+            }
+        }
+        self.session.epoch = ProducerEpoch(self.session.epoch.0 + 1);
+        self.next_sequence = 0;
+    }
+}
