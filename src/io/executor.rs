@@ -28,7 +28,6 @@ use times::TimeAccount;
 use watchdog::{OnStall, WatchdogHandle};
 
 use super::backend;
-use super::runtime::{RealRuntime, Runtime};
 #[cfg(feature = "testing")]
 use super::sim;
 use ringmain_config::io::IoBackend;
@@ -434,7 +433,7 @@ pub fn started_tasks() -> u64 {
 }
 
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.
-pub(crate) async fn run_blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     let output = run_boxed(Box::new(move || Box::new(work()))).await;
@@ -572,7 +571,26 @@ pub async fn timeout<T>(
     duration: Duration,
     future: impl Future<Output = T>,
 ) -> Result<T, TimedOut> {
-    RealRuntime::timeout(duration, future).await
+    futures_lite::future::or(async { Ok(future.await) }, async {
+        sleep(duration).await;
+        Err(TimedOut(duration))
+    })
+    .await
+}
+
+/// Starts detached tasks, also from destructors.
+pub fn spawner() -> crate::disk::Spawn {
+    std::rc::Rc::new(|task| spawn_local(task).detach())
+}
+
+/// Logs a final message and exits the process.
+pub fn exit(message: &str) -> ! {
+    #[cfg(feature = "testing")]
+    if let Some(process) = sim::Process::current() {
+        process.machine().check_exit(message);
+        sim::end_process();
+    }
+    ringmain_observability::logging::exit(1, message)
 }
 
 /// Returns the calling thread's total CPU time.

@@ -29,8 +29,8 @@ pub mod probe;
 pub mod read_only_disk;
 pub mod real_disk;
 pub mod ring;
-pub mod runtime;
 pub mod scheduler;
+pub mod shard_disk;
 pub mod shortage;
 #[cfg(feature = "testing")]
 pub mod sim;

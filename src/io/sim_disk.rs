@@ -191,6 +191,11 @@ impl SimDisk {
         self.lock().free_bytes = bytes;
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub fn forget_fetches(&self) {
+        self.lock().fetched_bytes.clear();
+    }
+
     /// Returns the total size of all files, as counted for [`set_capacity`](Self::set_capacity).
     pub fn used_bytes(&self) -> u64 {
         self.lock().used_bytes()

@@ -30,7 +30,7 @@ use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_engine::shard::{ClusterLink, Shard, Shards, ShardsHandle, ShardsSetup};
 use ringmain_io::local::Semaphore;
 use ringmain_io::open_files::OpenFiles;
-use ringmain_io::runtime::{RealRuntime, Runtime, ShardDisk};
+use ringmain_io::shard_disk::ShardDisk;
 use ringmain_io::sim::{self, end_process};
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::socket::BoundListener;
@@ -232,7 +232,7 @@ impl Broker {
     pub async fn publish(&self, image: &Arc<MetadataImage>) {
         let (former, dirs) = (self.image(), self.dirs());
         if let Err(error) = dirs.place_new(&former, image, &self.config) {
-            RealRuntime::exit(&format!("cannot write metadata/replica-dirs ({error})"));
+            executor::exit(&format!("cannot write metadata/replica-dirs ({error})"));
         }
         self.shards_handle().publish(Arc::clone(image)).await;
         let deleted: Vec<_> = former.topics_gone_in(image).map(|it| it.id).collect();
@@ -252,7 +252,7 @@ impl Broker {
         match self.running.take().expect("the shards run").join_clean() {
             Ok(true) => self.record_clean_stop(epoch),
             Ok(false) => assert!(self.may_have_failed_writes(), "logs did not close"),
-            Err(reason) => RealRuntime::exit(&reason),
+            Err(reason) => executor::exit(&reason),
         }
         end_process();
     }
@@ -289,7 +289,7 @@ impl Broker {
         Rc::clone(&self.shards.borrow()[&id])
     }
 
-    pub fn stores(&self) -> Vec<Rc<Store<RealRuntime>>> {
+    pub fn stores(&self) -> Vec<Rc<Store>> {
         let shards = self.shards.borrow();
         shards.values().flat_map(|it| it.replicas().stores()).cloned().collect()
     }

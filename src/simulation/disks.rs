@@ -18,7 +18,6 @@ use ringmain_engine::replica_manager::startup::sweep;
 use ringmain_engine::replica_manager::startup::unfinished_moves::recover_dirs;
 use ringmain_io::disk::Disk;
 use ringmain_io::folders::Folders;
-use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_placement::log_dirs::binding::bind;
 use ringmain_placement::log_dirs::failure::{is_last_copy, is_released};
@@ -155,7 +154,7 @@ impl Broker {
         let (dirs, first) = (dirs.into(), DATA_DIR.into());
         let (mut dirs, copies) =
             recover_dirs::<SimFolders>(dirs, shard_count, first, replicas, image, node)
-                .unwrap_or_else(|reason| RealRuntime::exit(&reason));
+                .unwrap_or_else(|reason| executor::exit(&reason));
         dirs.write_map = |dir, change| {
             let broker = running_broker();
             let files = broker.world.machine(broker.node).map_files.borrow();

@@ -11,7 +11,6 @@ use bytes::{Bytes, BytesMut};
 
 use super::scheduler::{Clock, Process};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs, TopicId};
-use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_io::sim::Simulation;
 use ringmain_tier::bucket::sim::AnyUpload;
 use ringmain_protocol::batch::{self, Compression};
@@ -85,7 +84,6 @@ impl Source {
 }
 
 impl Host for Source {
-    type Runtime = RealRuntime;
     type Store = Self;
 
     fn store(&self) -> &Self {
@@ -212,7 +210,7 @@ impl<'a> Consumer<'a> {
 }
 
 async fn sleep(ms: u64) {
-    RealRuntime::sleep(Duration::from_millis(ms)).await;
+    executor::sleep(Duration::from_millis(ms)).await;
 }
 
 fn run(scenario: impl Future<Output = ()> + 'static) {
@@ -313,6 +311,6 @@ fn abandoned_loads_delay_others_only_briefly() {
         let cache = Cache::new(Rc::clone(&source), 8 * MIB);
         Consumer::new(&source, &cache, 0..50).fetch().await;
         Consumer::new(&source, &cache, 50..51).fetch().await;
-        assert!(RealRuntime::now() < Duration::from_secs(6));
+        assert!(monotonic_now() < Duration::from_secs(6));
     });
 }

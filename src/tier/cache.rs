@@ -23,15 +23,15 @@ use pool::{Claim, FAILURE_TTL, Id, Item, Pool, QUEUE_POLL, State, Value};
 use readers::Readers;
 pub use reading::{Found, RemoteRead};
 use ringmain_io::local::Notify;
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The maximum number of loads that wait for memory. Further misses start no load, and their fetches retry.
 const QUEUED_MAX: usize = 1024;
 
 /// The executor that a cache runs on: a shard, or the simulation.
 pub trait Host: 'static {
-    type Runtime: Runtime;
     type Store: Store;
 
     fn store(&self) -> &Self::Store;
@@ -98,7 +98,7 @@ impl<H: Host> Cache<H> {
             },
         });
         // The replica keeps the manifest, so the entry can be evicted.
-        self.indexes.set_state(id, State::Passed, H::Runtime::now());
+        self.indexes.set_state(id, State::Passed, monotonic_now());
         found
     }
 
@@ -140,7 +140,7 @@ impl<H: Host> Cache<H> {
     /// Marks the range as evictable, because a reader has passed its end.
     pub fn release(&self, place: &Place, object: &Object, range: &BatchRange) {
         let id = range_id(place, object, range);
-        self.batches.set_state(id, State::Passed, H::Runtime::now());
+        self.batches.set_state(id, State::Passed, monotonic_now());
         if range.end >= object.end {
             self.release_meta(place, object);
         }
@@ -149,7 +149,7 @@ impl<H: Host> Cache<H> {
     /// Marks the `.meta` entry as evictable, because a reader has passed the end of the object.
     fn release_meta(&self, place: &Place, object: &Object) {
         let id = (place.key, object.stamp, Item::Meta);
-        self.indexes.set_state(id, State::Passed, H::Runtime::now());
+        self.indexes.set_state(id, State::Passed, monotonic_now());
     }
 
     /// Repeats a lookup until it succeeds or an object is missing or damaged. During an outage it retries until
@@ -166,11 +166,11 @@ impl<H: Host> Cache<H> {
                 Ok(None) | Err(StoreError::Unavailable(_)) => {}
                 Err(error) => return Err(error),
             }
-            let now = H::Runtime::now();
+            let now = monotonic_now();
             if now >= deadline {
                 return Err(StoreError::Unavailable("it did not respond in time".into()));
             }
-            or(changed, H::Runtime::sleep(deadline - now)).await;
+            or(changed, executor::sleep(deadline - now)).await;
         }
     }
 
@@ -181,7 +181,7 @@ impl<H: Host> Cache<H> {
 
     /// Frees idle entries.
     pub fn trim(&self) {
-        let now = H::Runtime::now();
+        let now = monotonic_now();
         self.indexes.trim(now);
         self.batches.trim(now);
         self.readers.borrow_mut().trim(now);
@@ -198,7 +198,7 @@ impl<H: Host> Cache<H> {
         T: Send + Sync + 'static,
         F: FnOnce(Bytes) -> Result<(T, usize), String> + Send + 'static,
     {
-        let now = H::Runtime::now();
+        let now = monotonic_now();
         if let Some(found) = pool.get(id, now) {
             pool.set_state(id, State::Unread, now);
             return found;
@@ -227,12 +227,12 @@ impl<H: Host> Cache<H> {
             Demand::Now => (Claim::Miss, State::Requested),
             Demand::Ahead => (Claim::ReadAhead, State::Unread),
         };
-        let is_admitted = pool.queued.get() == 0 && pool.admit(id, bytes, claim, H::Runtime::now());
+        let is_admitted = pool.queued.get() == 0 && pool.admit(id, bytes, claim, monotonic_now());
         if !is_admitted && (demand == Demand::Ahead || pool.queued.get() >= QUEUED_MAX) {
             return;
         }
         let (host, pool, changed) = (Rc::clone(&self.host), Rc::clone(pool), self.changed.clone());
-        H::Runtime::spawn(async move {
+        executor::spawn_local(async move {
             let wake = || {
                 changed.notify_all();
                 host.wake_fetches(id.0);
@@ -240,11 +240,11 @@ impl<H: Host> Cache<H> {
             if !is_admitted {
                 let poll_readers = async {
                     loop {
-                        H::Runtime::sleep(QUEUE_POLL).await;
+                        executor::sleep(QUEUE_POLL).await;
                         wake();
                     }
                 };
-                if !or(pool.admit_in_order::<H::Runtime>(id, bytes), poll_readers).await {
+                if !or(pool.admit_in_order(id, bytes), poll_readers).await {
                     return wake();
                 }
             }
@@ -252,11 +252,11 @@ impl<H: Host> Cache<H> {
             let result = host.store().get(load.key, load.range, load.decode).await;
             let has_failed = result.is_err();
             let result = result.map(|(value, bytes)| (Arc::new(value) as Value, bytes));
-            pool.complete(id, result, state, H::Runtime::now());
+            pool.complete(id, result, state, monotonic_now());
             wake();
             drop((host, pool));
             if has_failed {
-                H::Runtime::sleep(FAILURE_TTL).await;
+                executor::sleep(FAILURE_TTL).await;
                 changed.notify_all();
             }
         })

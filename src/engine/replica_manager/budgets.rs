@@ -9,7 +9,8 @@ use super::ReplicaManager;
 use super::store::Store;
 use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
-use ringmain_io::runtime::Runtime;
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
 
 /// A packed core keeps at least its caches divided by this, for coordinators and for partitions that have not moved
 /// yet.
@@ -105,7 +106,7 @@ impl Budgets {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Returns the budgets before lending and borrowing.
     pub(crate) fn own_budgets(&self) -> Budgets {
         let (internal, open_segment_count) = self.0.fixed_budgets.get();
@@ -134,7 +135,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
         (self.stores().iter()).for_each(|it| it.storage.capacity_changed.notify_all());
         if budgets.producer_state != former.producer_state {
-            self.check_producer_budget(R::timestamp());
+            self.check_producer_budget(TimestampMs::now());
         }
         // The budgets may change again during a yield.
         while let Some(tail) = self.stores().iter().map(|it| &it.storage.tail).find(|it| {
@@ -142,13 +143,13 @@ impl<R: Runtime> ReplicaManager<R> {
             it.used_bytes().min(it.budget_bytes()) > share_bytes + EVICTION_STEP_BYTES
         }) {
             tail.resize(tail.used_bytes().min(tail.budget_bytes()) - EVICTION_STEP_BYTES);
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
         self.divide_budgets(self.stores());
     }
 
     /// Divides the budgets equally among the log stores.
-    pub(super) fn divide_budgets(&self, stores: &[Rc<Store<R>>]) {
+    pub(super) fn divide_budgets(&self, stores: &[Rc<Store>]) {
         let budgets = self.budgets();
         for storage in stores.iter().map(|it| &it.storage) {
             storage.tail.resize(budgets.tail_cache / stores.len());

@@ -11,17 +11,16 @@ use crate::partition::tier::{TierHost, Tiering};
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::Runtime;
+use ringmain_io::executor;
 
 /// How long a core waits for the other cores to open their replicas, before it exposes the replicas to clients.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A shard, or a simulated one.
 pub trait Core: Sized + 'static {
-    type Runtime: Runtime;
     type TierHost: TierHost;
 
-    fn replicas(&self) -> &ReplicaManager<Self::Runtime>;
+    fn replicas(&self) -> &ReplicaManager;
     /// `None` on a node without an object store.
     fn tier(&self) -> Option<&Tiering<Self::TierHost>>;
     /// Whether this node is in contact with `leader`, so that its followers here may serve consumers.
@@ -69,7 +68,7 @@ pub trait Core: Sized + 'static {
         let _lock = self.replicas().image_lock().acquire(1).await;
         self.open_partitions(&image).await;
         drop(opened);
-        let _ = Self::Runtime::timeout(OTHERS_TIMEOUT, across_threads(others.recv_async())).await;
+        let _ = executor::timeout(OTHERS_TIMEOUT, across_threads(others.recv_async())).await;
         self.publish_image(&image);
     }
 }

@@ -42,8 +42,9 @@ use ringmain_base::{PartitionKey, ShardId};
 use ringmain_cluster::TopicImage;
 use ringmain_io::local::{Gate, Permit, join_all};
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::moves_of;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The longest that a client's request waits for one step of a move.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -186,14 +187,14 @@ impl MoveStep {
             }
             let _ = done.send_async(replicas.shard()).await;
         };
-        C::Runtime::spawn(step).detach();
+        executor::spawn_local(step).detach();
     }
 }
 
 /// Moves partitions off this core. When it resolves, all cores know the new owners. The caller must hold the image
 /// lock, which includes a wait of up to `maintenance_timeout` if compaction or retention is using all of the partitions.
-pub async fn move_to_cores<R: Runtime>(
-    core: &impl Core<Runtime = R>,
+pub async fn move_to_cores(
+    core: &impl Core,
     mut moves: Owners,
     maintenance_timeout: Duration,
 ) -> Handover {
@@ -213,13 +214,13 @@ pub async fn move_to_cores<R: Runtime>(
         return outcome;
     }
 
-    let begun = R::now();
+    let begun = monotonic_now();
     let mut owners: Owners = moves.keys().map(|key| (*key, replicas.shard())).collect();
     let mut busy = hold_calls(core, moves.keys().copied().collect()).await;
     outcome.refuse(&mut moves, |key, _| busy.remove(&key));
     let detached = moves
         .keys()
-        .map(|key| R::timeout(STEP_TIMEOUT, replicas.detach(*key)));
+        .map(|key| executor::timeout(STEP_TIMEOUT, replicas.detach(*key)));
     let mut by_target = BTreeMap::<ShardId, Vec<Departed>>::new();
     for ((key, to), detached) in moves.iter().zip(join_all(detached).await) {
         match detached.unwrap_or(Err(MoveRefusal::SlowDisk)) {
@@ -237,12 +238,12 @@ pub async fn move_to_cores<R: Runtime>(
     )
     .await;
     release_calls(core, owners).await;
-    outcome.pause = R::now() - begun;
+    outcome.pause = monotonic_now() - begun;
     outcome
 }
 
-fn check_movable<R: Runtime>(
-    replicas: &ReplicaManager<R>,
+fn check_movable(
+    replicas: &ReplicaManager,
     key: PartitionKey,
     to: ShardId,
 ) -> Result<(), MoveRefusal> {
@@ -296,8 +297,8 @@ async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result
 }
 
 /// Locks out compaction and retention for as many of the partitions as possible within the timeout.
-async fn lock_segments<R: Runtime>(
-    replicas: &ReplicaManager<R>,
+async fn lock_segments(
+    replicas: &ReplicaManager,
     moves: &Owners,
     maintenance_timeout: Duration,
 ) -> BTreeMap<PartitionKey, [Permit; 2]> {
@@ -309,8 +310,8 @@ async fn lock_segments<R: Runtime>(
             Some((*key, permits))
         };
         let given_up = async {
-            let _ = R::timeout(maintenance_timeout, is_any_ready.pass()).await;
-            R::sleep(STRAGGLER_TIMEOUT).await;
+            let _ = executor::timeout(maintenance_timeout, is_any_ready.pass()).await;
+            executor::sleep(STRAGGLER_TIMEOUT).await;
             None
         };
         or(kept, given_up).await
@@ -354,8 +355,8 @@ pub(super) async fn send_departed(core: &impl Core, mut departed: Vec<Departed>,
 
 /// Resolves when appends to the partitions have stopped, except for the returned partitions. The caller must release
 /// all.
-pub(super) async fn hold_calls<R: Runtime>(
-    core: &impl Core<Runtime = R>,
+pub(super) async fn hold_calls(
+    core: &impl Core,
     keys: Arc<[PartitionKey]>,
 ) -> Refusals {
     // This shard comes last, so that its hold message is queued behind all calls from the other shards.
@@ -365,7 +366,7 @@ pub(super) async fn hold_calls<R: Runtime>(
             core,
             shards.map(|it| (it, MoveStep::Hold(Arc::clone(&keys)))),
         );
-        if R::timeout(STEP_TIMEOUT, held).await != Ok(true) {
+        if executor::timeout(STEP_TIMEOUT, held).await != Ok(true) {
             return keys
                 .iter()
                 .map(|key| (*key, MoveRefusal::SlowCalls))
@@ -373,13 +374,13 @@ pub(super) async fn hold_calls<R: Runtime>(
         }
     }
     let refusal = async |&key: &PartitionKey| {
-        if R::timeout(VERIFICATION_TIMEOUT, core.verifications_ended(key))
+        if executor::timeout(VERIFICATION_TIMEOUT, core.verifications_ended(key))
             .await
             .is_err()
         {
             return Some((key, MoveRefusal::Verifying));
         }
-        if R::timeout(STEP_TIMEOUT, core.validations_ended(key))
+        if executor::timeout(STEP_TIMEOUT, core.validations_ended(key))
             .await
             .is_err()
         {

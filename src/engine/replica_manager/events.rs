@@ -4,11 +4,10 @@ use ringmain_base::log::info;
 
 use super::ReplicaManager;
 use ringmain_base::{Offset, PartitionKey};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log::Expiry;
 
-pub(crate) fn log_expiry<R: Runtime>(
-    partitions: &ReplicaManager<R>,
+pub(crate) fn log_expiry(
+    partitions: &ReplicaManager,
     key: PartitionKey,
     expiry: &Expiry,
 ) {
@@ -26,8 +25,8 @@ pub(crate) fn log_expiry<R: Runtime>(
     );
 }
 
-pub(crate) fn log_delete_records<R: Runtime>(
-    partitions: &ReplicaManager<R>,
+pub(crate) fn log_delete_records(
+    partitions: &ReplicaManager,
     key: PartitionKey,
     from: Offset,
     below: Offset,
@@ -35,8 +34,8 @@ pub(crate) fn log_delete_records<R: Runtime>(
     log_deletion(partitions, key, (from, below), "DeleteRecords", None);
 }
 
-fn log_deletion<R: Runtime>(
-    partitions: &ReplicaManager<R>,
+fn log_deletion(
+    partitions: &ReplicaManager,
     key: PartitionKey,
     (from, below): (Offset, Offset),
     reason: &str,

@@ -13,7 +13,6 @@ use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
 use crate::partition::replica::follower::FetchError;
 use crate::partition::replication::FetchOutcome;
 use crate::partition::tier::TieringSettings;
-use ringmain_io::runtime::Runtime;
 use ringmain_base::limits::{COMMIT_WAIT_MAX, OFFSETS_LOG_BYTES_MIN};
 use ringmain_base::{Offset, PartitionKey, ShardId};
 use ringmain_cluster::{MetadataImage, TopicImage};
@@ -75,7 +74,7 @@ pub fn default_hooks() -> Rc<dyn Hooks> {
     Rc::new(Defaults)
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     pub(crate) fn hooks(&self) -> &dyn Hooks {
         &*self.0.hooks
     }

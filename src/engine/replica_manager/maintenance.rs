@@ -27,33 +27,34 @@ use retention::run_retention;
 use ringmain_base::TimestampMs;
 use ringmain_config::BrokerConfig;
 use ringmain_io::local::Permit;
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::CommitLogUsage;
+use ringmain_io::executor::Task;
+use ringmain_io::executor;
 
 /// The interval at which shutdown retries the commit log while it waits for an image update to finish.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Must be called once the commit logs have started. `config` is the startup config.
     pub fn start_maintenance(
         &self,
-        core: &Rc<impl Core<Runtime = R>>,
+        core: &Rc<impl Core>,
         config: &Arc<BrokerConfig>,
         compaction: Arc<DiskShare>,
-    ) -> Vec<R::Task<()>> {
+    ) -> Vec<Task<()>> {
         let this = self.clone();
         let mut tasks = vec![
-            R::spawn(self.clone().run_maintenance(Arc::clone(config))),
-            R::spawn(run_catch_up(Rc::clone(core))),
-            R::spawn(async move { this.run_on_each_store(Self::run_space_monitor).await }),
-            R::spawn(run_retention(self.clone())),
+            executor::spawn_local(self.clone().run_maintenance(Arc::clone(config))),
+            executor::spawn_local(run_catch_up(Rc::clone(core))),
+            executor::spawn_local(async move { this.run_on_each_store(Self::run_space_monitor).await }),
+            executor::spawn_local(run_retention(self.clone())),
         ];
         if self.0.dirs.has_map() {
-            tasks.push(R::spawn(run_disk_moves(Rc::clone(core))));
+            tasks.push(executor::spawn_local(run_disk_moves(Rc::clone(core))));
         }
         if config.cleaner_enable {
             let shard_count = self.0.dirs.shard_count().into();
-            tasks.push(R::spawn(run_compaction(
+            tasks.push(executor::spawn_local(run_compaction(
                 self.clone(),
                 shard_count,
                 compaction,
@@ -71,12 +72,12 @@ impl<R: Runtime> ReplicaManager<R> {
         let shared = async {
             let mut since_expiry_ms = 0;
             loop {
-                R::tick(Duration::from_millis(store::TICK_MS)).await;
+                executor::tick(Duration::from_millis(store::TICK_MS)).await;
                 since_expiry_ms += store::TICK_MS;
-                self.tick_shared(R::timestamp());
+                self.tick_shared(TimestampMs::now());
                 if since_expiry_ms >= expiry_interval_ms {
                     since_expiry_ms = 0;
-                    self.expire_producers(R::timestamp());
+                    self.expire_producers(TimestampMs::now());
                 }
             }
         };
@@ -133,7 +134,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let retries = async {
             loop {
                 self.retry_commit_log();
-                R::sleep(RETRY_PAUSE).await;
+                executor::sleep(RETRY_PAUSE).await;
             }
         };
         let settled = async {

@@ -6,18 +6,20 @@ use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::{
     BacklogSnapshot, DirBacklog, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
     SchedulerSnapshot,
 };
 use ringmain_observability::traffic::{Traffic, TrafficTotals};
 use ringmain_storage::changed::Reader;
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The number of partitions handled under one lock, and between two yield points.
 const PARTITIONS_PER_STEP: usize = 256;
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Any core may count for any partition.
     pub(crate) fn count_traffic(&self, key: PartitionKey, add: impl FnOnce(&mut Traffic)) {
         self.0.traffic.count(key.topic_id, key.partition, add);
@@ -29,7 +31,7 @@ impl<R: Runtime> ReplicaManager<R> {
         drop(self.current_totals());
         let mut sum = Traffic::default();
         for step in self.0.traffic.take().chunks(PARTITIONS_PER_STEP) {
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
             let (image, mut totals) = (self.0.image.borrow(), self.current_totals());
             for &((topic_id, partition), traffic) in step {
                 let Some(totals) = &mut totals else {
@@ -66,7 +68,7 @@ impl<R: Runtime> ReplicaManager<R> {
             .take_changed(Reader::Snapshots)
             .chunks(PARTITIONS_PER_STEP)
         {
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
             let traffic: Vec<Traffic> = {
                 let totals = self.0.metrics.node().traffic();
                 step.iter()
@@ -99,7 +101,7 @@ impl<R: Runtime> ReplicaManager<R> {
             traffic,
             size_bytes: partition.size_bytes(),
             start_offset: partition.earliest_offset().0,
-            tier: partition.tier_snapshot(R::now(), R::timestamp()),
+            tier: partition.tier_snapshot(monotonic_now(), TimestampMs::now()),
             end_offset: partition.log_end().0,
             high_watermark: partition.high_watermark().0,
             gaps: (partition.log().gaps().iter())
@@ -120,7 +122,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     pub(crate) fn written_bytes_by_dir(&self) -> Vec<(u16, u64)> {
-        let written = |store: &Store<R>| {
+        let written = |store: &Store| {
             let mut writes = DiskWrites::default();
             store.add_writes(&mut writes);
             (store.dir.0, writes.bytes)
@@ -198,7 +200,7 @@ impl<R: Runtime> ReplicaManager<R> {
     pub fn memory(&self) -> [MemoryUse; 4] {
         let budgets = self.budgets();
         let sum =
-            |of: fn(&Store<R>) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };
+            |of: fn(&Store) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };
         let producer_state_bytes = self.admission().used_bytes();
         [
             MemoryUse::new(
@@ -236,7 +238,7 @@ pub(crate) struct DiskUse {
     pub log_members: usize,
 }
 
-impl<R: Runtime> Store<R> {
+impl Store {
     fn add_writes(&self, writes: &mut DiskWrites) {
         let segments = self.storage.segment_writes();
         writes.bytes += segments.bytes + self.storage.backlog.written_back_bytes.get();

@@ -54,7 +54,6 @@ use ringmain_config::per_core::CoreConfig;
 use ringmain_config::{BrokerConfig, TopicConfig};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::{Notify, Semaphore};
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::ShardMetrics;
 use ringmain_observability::snapshot::PartitionSnapshots;
 use ringmain_observability::traffic::CoreTraffic;
@@ -62,6 +61,8 @@ use ringmain_placement::log_dirs::LogDirs;
 use ringmain_storage::Log;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::{LogOwner, Slot};
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_base::TimestampMs;
 use startup::StoreSetup;
 pub use store::Store;
 use store::StoreList;
@@ -77,12 +78,12 @@ impl<D: Disk> LogOwner<D> for Partition<D> {
     }
 }
 
-pub type Replica<R> = Rc<Partition<<R as Runtime>::Disk>>;
+pub type Replica = Rc<Partition<ShardDisk>>;
 
 /// Cheap to clone; clones share their state.
-pub struct ReplicaManager<R: Runtime>(Rc<Inner<R>>);
+pub struct ReplicaManager(Rc<Inner>);
 
-impl<R: Runtime> Clone for ReplicaManager<R> {
+impl Clone for ReplicaManager {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
@@ -99,14 +100,14 @@ pub struct ManagerParts {
     pub incarnation: Incarnation,
 }
 
-struct Inner<R: Runtime> {
+struct Inner {
     core_config: Cell<CoreConfig>,
     /// The budgets that have no setting, and the limit on open segments.
     fixed_budgets: Cell<(InternalBudgets, usize)>,
     lending: Cell<budgets::Lending>,
     commit_log_bytes: usize,
     dirs: Arc<LogDirs>,
-    stores: StoreList<R>,
+    stores: StoreList,
     /// Notified when a log store was added, or a failed log store has opened a replica.
     stores_changed: Notify,
     /// Notified when a disk move may be ready to run on this core.
@@ -149,9 +150,9 @@ struct Inner<R: Runtime> {
 /// indexes and folders.
 pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Nothing is open yet.
-    pub fn new(parts: ManagerParts, stores: Vec<Rc<Store<R>>>, config: &BrokerConfig) -> Self {
+    pub fn new(parts: ManagerParts, stores: Vec<Rc<Store>>, config: &BrokerConfig) -> Self {
         let ManagerParts {
             shard,
             dirs,
@@ -163,7 +164,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let core_config = config.of_core(metrics.core());
         let open_segment_count = stores.iter().map(|it| it.storage.files.max()).sum();
         let mut admission = Admission::default();
-        admission.update(0, core_config.producer_state_bytes, R::timestamp());
+        admission.update(0, core_config.producer_state_bytes, TimestampMs::now());
         Self(Rc::new(Inner {
             dirs,
             stores: StoreList::new(stores),
@@ -210,7 +211,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// # Errors
     /// The partition is not here, or offline.
-    pub fn get(&self, key: PartitionKey) -> Result<Replica<R>, PartitionError> {
+    pub fn get(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
         match self.slot(key) {
             Some(Slot::Online(partition)) => Ok(partition),
             Some(Slot::Offline(offline)) => Err(PartitionError::Offline {
@@ -230,7 +231,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    fn slot(&self, key: PartitionKey) -> Option<Slot<Replica<R>>> {
+    fn slot(&self, key: PartitionKey) -> Option<Slot<Replica>> {
         self.stores().iter().find_map(|store| store.logs.get(key))
     }
 
@@ -261,7 +262,7 @@ impl<R: Runtime> ReplicaManager<R> {
         &self.0.dirs
     }
 
-    pub fn online(&self) -> Vec<(PartitionKey, Replica<R>)> {
+    pub fn online(&self) -> Vec<(PartitionKey, Replica)> {
         let mut online = self.stores()[0].logs.online();
         for store in &self.stores()[1..] {
             online.extend(store.logs.online());
@@ -286,9 +287,9 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Applies back-pressure: resolves when the logs have memory for more data. Data that the commit log holds may wait
     /// for write-back to its segments; any more means that producers are faster than the device. Waits only for the log
     /// stores for which `is_used` holds.
-    pub(crate) async fn wait_for_capacity(&self, is_used: impl Fn(&Store<R>) -> bool) {
+    pub(crate) async fn wait_for_capacity(&self, is_used: impl Fn(&Store) -> bool) {
         let bytes_max = || self.budgets().requests + self.0.commit_log_bytes;
-        let is_behind = |store: &Rc<Store<R>>| {
+        let is_behind = |store: &Rc<Store>| {
             let storage = &store.storage;
             storage.unwritten_bytes() > bytes_max()
                 && !storage.refuses_appends()

@@ -8,8 +8,8 @@ use crate::partition::replica::{PartitionRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log::FirstBatch;
+use ringmain_io::shard_disk::ShardDisk;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ReadItem {
@@ -21,7 +21,7 @@ pub struct ReadItem {
     pub isolation: Isolation,
 }
 
-type Found<C> = PartitionRead<SharedFile<<<C as Core>::Runtime as Runtime>::Disk>>;
+type Found = PartitionRead<SharedFile<ShardDisk>>;
 
 impl<C: Core> ReadReplicas for C {}
 
@@ -29,12 +29,12 @@ pub trait ReadReplicas: Core {
     /// Reads from this node's replica, whether it leads or follows.
     async fn read_replica(
         &self,
-        partition: &Replica<Self::Runtime>,
+        partition: &Replica,
         item: &ReadItem,
         bytes_max: usize,
         first: FirstBatch,
         is_debugging: bool,
-    ) -> Result<Found<Self>, PartitionError> {
+    ) -> Result<Found, PartitionError> {
         let (epoch, isolation) = (item.leader_epoch, item.isolation);
         let read_local = async |offset| {
             if serves_as_follower(self, partition, is_debugging) {
@@ -61,11 +61,11 @@ pub trait ReadReplicas: Core {
     /// replaces the records.
     fn find_divergence(
         &self,
-        partition: &Replica<Self::Runtime>,
+        partition: &Replica,
         item: &ReadItem,
         last_fetched: LeaderEpoch,
         is_debugging: bool,
-    ) -> Result<Option<Found<Self>>, PartitionError> {
+    ) -> Result<Option<Found>, PartitionError> {
         let served_as = match serves_as_follower(self, partition, is_debugging) {
             true => ServedAs::Follower { is_debugging },
             false => ServedAs::Leader,
@@ -100,7 +100,7 @@ pub trait ReadReplicas: Core {
 
 fn serves_as_follower<C: Core>(
     core: &C,
-    partition: &Replica<C::Runtime>,
+    partition: &Replica,
     is_debugging: bool,
 ) -> bool {
     let has_contact = |leader| core.has_leader_contact(leader);

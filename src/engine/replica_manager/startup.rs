@@ -19,10 +19,11 @@ use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_io::error::with_path;
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::Runtime;
 use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_storage::CoreStorage;
 use ringmain_storage::log_manager::{StartupReader, StartupScan};
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
 
 /// A commit log entry has 24 bits for the generation. A clean shutdown writes its run's generation plus one.
 const GENERATION_MAX: u64 = (1 << 24) - 1;
@@ -60,10 +61,10 @@ impl DirReaders {
     }
 
     /// Returns the shard's log stores, and what each has to recover.
-    async fn open_stores<R: Runtime>(
+    async fn open_stores(
         self,
         setup: StoreSetup,
-    ) -> Result<(Vec<Rc<Store<R>>>, Vec<StartupScan>), String> {
+    ) -> Result<(Vec<Rc<Store>>, Vec<StartupScan>), String> {
         let own = self
             .dirs
             .iter()
@@ -75,7 +76,7 @@ impl DirReaders {
         let (store_count, setup) = (own.len(), Rc::new(setup));
         let start = |(dir, position, reader)| {
             let (dirs, setup) = (Arc::clone(&self.dirs), Rc::clone(&setup));
-            R::spawn(async move { setup.open(&dirs, dir, position, reader, store_count).await })
+            executor::spawn_local(async move { setup.open(&dirs, dir, position, reader, store_count).await })
         };
         let tasks: Vec<_> = own.into_iter().map(start).collect();
         let mut opened = Vec::new();
@@ -87,15 +88,15 @@ impl DirReaders {
 }
 
 impl StoreSetup {
-    async fn open<R: Runtime>(
+    async fn open(
         &self,
         dirs: &Arc<LogDirs>,
         dir: DirIndex,
         position: ShardId,
         reader: Arc<StartupReader>,
         store_count: usize,
-    ) -> Result<(Rc<Store<R>>, StartupScan), String> {
-        let (config, disk) = (&self.config, dirs.disk::<R>(dir));
+    ) -> Result<(Rc<Store>, StartupScan), String> {
+        let (config, disk) = (&self.config, dirs.disk(dir));
         let replicas = config.cluster.is_clustered().then(|| {
             let (homes, mut replicas) = (dirs.homes(), folders_of(&self.image, config.node_id));
             replicas.retain(|(key, _)| homes.dir_of(*key) == Some(dir));
@@ -116,7 +117,7 @@ impl StoreSetup {
         let generation = found.generation() + 1;
         let storage = CoreStorage::new(
             disk,
-            R::spawner(),
+            executor::spawner(),
             self.core_config.tail_cache_bytes / store_count,
             self.budgets.index_cache / store_count,
             (self.open_segments_max / store_count).max(1),
@@ -125,7 +126,7 @@ impl StoreSetup {
         drop(reader);
         storage.set_noted_keys_bytes_max(self.budgets.noted_keys / store_count);
         storage.set_direct_bytes_min(self.core_config.direct_bytes);
-        storage.set_compaction_throttle(self.compaction_share.pace_on::<R>());
+        storage.set_compaction_throttle(self.compaction_share.pace_on());
         let store = Store::new(
             dirs,
             dir,
@@ -140,7 +141,7 @@ impl StoreSetup {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Opens the replicas of the stored image. Commit log entries of `deleted` topics are dropped.
     pub async fn recover(
         parts: ManagerParts,
@@ -184,7 +185,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs `work` for each log store. Returns the first error, which names its directory.
-    pub(crate) async fn try_each_store<F>(&self, work: impl Fn(Rc<Store<R>>) -> F) -> io::Result<()>
+    pub(crate) async fn try_each_store<F>(&self, work: impl Fn(Rc<Store>) -> F) -> io::Result<()>
     where
         F: Future<Output = io::Result<()>> + 'static,
     {
@@ -207,7 +208,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Starts this run's commit log. Must be called once all shards have saved their first checkpoint, because
     /// afterwards those checkpoints are the only record of partitions that another core owned before.
     pub async fn start_commit_log(&self) -> io::Result<()> {
-        self.check_producer_budget(R::timestamp());
+        self.check_producer_budget(TimestampMs::now());
         self.try_each_store(|store| async move {
             store.or_fail(store.logs.start_commit_log().await)?;
             store.report_need();
@@ -236,7 +237,7 @@ impl<R: Runtime> ReplicaManager<R> {
         };
         let count = 1 + self.stores().iter().filter(|it| it.dir != dir).count();
         let started = async {
-            let (store, found) = setup.open::<R>(dirs, dir, position, reader, count).await?;
+            let (store, found) = setup.open(dirs, dir, position, reader, count).await?;
             store.logs.finish_recovery(found).await?;
             let logs = &store.logs;
             logs.save_first_checkpoint()

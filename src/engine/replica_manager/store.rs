@@ -25,7 +25,6 @@ use ringmain_io::ballast::Ballast;
 use ringmain_io::device::{Device, is_device_error};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Gate;
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::DiskSpace;
 use ringmain_placement::log_dirs::{DirIndex, DirSpace, LogDirs};
 use ringmain_storage::CoreStorage;
@@ -33,20 +32,22 @@ use ringmain_storage::backlog::BacklogSetup;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use ringmain_storage::log_manager::{LogManager, ManagerSetup};
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_io::executor;
 
 pub(crate) const TICK_MS: u64 = 1000;
 
 /// [`BacklogSetup::new`], except in the simulation.
 pub(crate) type BacklogRule = fn(u64, u64, u16, fn(&Path) -> io::Result<()>) -> BacklogSetup;
 
-pub struct Store<R: Runtime> {
+pub struct Store {
     pub dir: DirIndex,
     pub path: PathBuf,
     /// The shard's index among the directory's shards. Its files are numbered with it.
     pub position: ShardId,
-    pub storage: Rc<CoreStorage<R::Disk>>,
-    pub logs: Rc<LogManager<R::Disk, Replica<R>>>,
-    pub repairs: Repairs<R::Disk>,
+    pub storage: Rc<CoreStorage<ShardDisk>>,
+    pub logs: Rc<LogManager<ShardDisk, Replica>>,
+    pub repairs: Repairs<ShardDisk>,
     /// `None` with one data directory.
     pub(super) device: Option<Arc<Device>>,
     pub(super) pending_deletions: PendingDeletions,
@@ -54,7 +55,7 @@ pub struct Store<R: Runtime> {
     pub(super) stalled: Gate,
     /// Opens when the shard has dropped the log store's partitions.
     pub(super) failed: Gate,
-    pub(super) postponed: Postponed<R>,
+    pub(super) postponed: Postponed,
     /// The reserve before it is capped to a fraction of the file system.
     pub(super) reserve_bytes: u64,
     pub(super) ballast: Arc<Ballast>,
@@ -67,13 +68,13 @@ pub struct Store<R: Runtime> {
 
 /// A shard's log stores. A list is never modified, only linked to its successor, so that it can be borrowed across an
 /// await.
-pub(super) struct StoreList<R: Runtime> {
-    stores: Vec<Rc<Store<R>>>,
-    next: OnceCell<Box<StoreList<R>>>,
+pub(super) struct StoreList {
+    stores: Vec<Rc<Store>>,
+    next: OnceCell<Box<StoreList>>,
 }
 
-impl<R: Runtime> StoreList<R> {
-    pub fn new(stores: Vec<Rc<Store<R>>>) -> Self {
+impl StoreList {
+    pub fn new(stores: Vec<Rc<Store>>) -> Self {
         let next = OnceCell::new();
         Self { stores, next }
     }
@@ -83,13 +84,13 @@ impl<R: Runtime> StoreList<R> {
     }
 }
 
-impl<R: Runtime> Store<R> {
+impl Store {
     /// Opens nothing yet. `generation` is this run's generation in the directory, greater than any before.
     pub fn new(
         dirs: &LogDirs,
         dir: DirIndex,
         position: ShardId,
-        storage: Rc<CoreStorage<R::Disk>>,
+        storage: Rc<CoreStorage<ShardDisk>>,
         config: &BrokerConfig,
         generation: u64,
         backlog: BacklogRule,
@@ -110,7 +111,7 @@ impl<R: Runtime> Store<R> {
                 shard_count,
                 raise_format_for_backlog,
             ),
-            yield_point: || Box::pin(R::yield_if_needed()),
+            yield_point: || Box::pin(executor::yield_if_needed()),
         };
         let reserve_bytes = setup.reserve_bytes;
         if position == ShardId(0) {
@@ -148,7 +149,7 @@ impl<R: Runtime> Store<R> {
         self.saved_expiry.replace(saved);
     }
 
-    pub fn disk(&self) -> &R::Disk {
+    pub fn disk(&self) -> &ShardDisk {
         &self.storage.disk
     }
 
@@ -193,14 +194,14 @@ impl<R: Runtime> Store<R> {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Never empty.
-    pub fn stores(&self) -> &[Rc<Store<R>>] {
+    pub fn stores(&self) -> &[Rc<Store>] {
         &self.0.stores.latest().stores
     }
 
     /// Adds a started log store, replacing a failed one of the same directory.
-    pub(crate) fn insert_store(&self, store: Rc<Store<R>>) {
+    pub(crate) fn insert_store(&self, store: Rc<Store>) {
         self.close_failed_stores();
         let list = self.0.stores.latest();
         (list.stores.iter()).for_each(|it| store.logs.inherit_former(&it.logs));
@@ -216,7 +217,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Returns the log store that has the partition, open or offline.
-    pub fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
+    pub fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store>> {
         self.stores().iter().find(|it| it.logs.get(key).is_some())
     }
 
@@ -229,7 +230,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Returns this shard's log store in the directory that the map assigns to the partition.
-    pub(crate) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
+    pub(crate) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store>> {
         let dir = self.0.routes.dir_of(key)?;
         self.stores().iter().find(|it| it.dir == dir)
     }
@@ -237,7 +238,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Runs `work` concurrently for each log store and its index, so that no disk waits for another.
     pub(crate) async fn for_each_store<T: 'static, F>(
         &self,
-        mut work: impl FnMut(Self, Rc<Store<R>>, usize) -> F,
+        mut work: impl FnMut(Self, Rc<Store>, usize) -> F,
     ) -> Vec<T>
     where
         F: Future<Output = T> + 'static,
@@ -246,7 +247,7 @@ impl<R: Runtime> ReplicaManager<R> {
             return vec![work(self.clone(), Rc::clone(only), 0).await];
         }
         let stores = self.stores().iter().enumerate();
-        let start = |(index, store)| R::spawn(work(self.clone(), Rc::clone(store), index));
+        let start = |(index, store)| executor::spawn_local(work(self.clone(), Rc::clone(store), index));
         let tasks: Vec<_> = stores.map(start).collect();
         let mut results = Vec::with_capacity(tasks.len());
         for task in tasks {
@@ -258,13 +259,13 @@ impl<R: Runtime> ReplicaManager<R> {
     /// One log store's part of [`Self::run_maintenance`].
     pub(super) async fn run_store_maintenance(
         self,
-        store: Rc<Store<R>>,
+        store: Rc<Store>,
         checkpoint_interval_ms: u64,
     ) {
         let mut since_checkpoint_ms = 0;
         let mut unrefreshed = Vec::new();
         loop {
-            R::tick(Duration::from_millis(TICK_MS)).await;
+            executor::tick(Duration::from_millis(TICK_MS)).await;
             since_checkpoint_ms += TICK_MS;
             if unrefreshed.is_empty() {
                 unrefreshed = store.logs.keys();
@@ -289,7 +290,7 @@ impl<R: Runtime> ReplicaManager<R> {
             {
                 storage.check_space(&store.path, 0).await;
             }
-            store.tick(R::timestamp());
+            store.tick(TimestampMs::now());
             self.start_saving_producer_expiry(&store);
             if since_checkpoint_ms >= checkpoint_interval_ms {
                 since_checkpoint_ms = 0;
@@ -301,7 +302,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Publishes the free space of a log store's directory until the task is dropped.
-    pub(crate) async fn run_space_monitor(self, store: Rc<Store<R>>) {
+    pub(crate) async fn run_space_monitor(self, store: Rc<Store>) {
         let dirs = self.log_dirs();
         while store.is_first() {
             store.check_presence().await;
@@ -315,7 +316,7 @@ impl<R: Runtime> ReplicaManager<R> {
             let free_share = |it: &DiskSpace| it.free_bytes as f64 / it.total_bytes.max(1) as f64;
             let fullest = spaces.min_by(|one, other| free_share(one).total_cmp(&free_share(other)));
             self.0.metrics.node().set_disk_space(fullest);
-            R::tick(Duration::from_millis(TICK_MS)).await;
+            executor::tick(Duration::from_millis(TICK_MS)).await;
         }
     }
 }

@@ -13,7 +13,7 @@ use super::coordinators::{
 };
 use super::layout::Layout;
 use super::mailbox::Router;
-use super::messages::{PartitionKey, Replicas, ShardCosts};
+use super::messages::{PartitionKey, ShardCosts};
 use super::produce::Produces;
 use super::produce::appends::AppendQueues;
 use super::produce::pending_verifications::PendingVerifications;
@@ -39,6 +39,7 @@ use ringmain_observability::request_trace::RequestObserver;
 use ringmain_security::image::SecurityImage;
 use ringmain_security::node::NodeSecurity;
 use ringmain_storage::log_manager::StartupScan;
+use crate::replica_manager::ReplicaManager;
 
 /// Passes a request to its coordinator, on the coordinator's core.
 pub(super) type TakeRequest = fn(&GroupCoordinators, PartitionKey, Caller, Request);
@@ -50,7 +51,7 @@ pub struct Shard {
     /// See [`own_copy`].
     image: RefCell<Arc<MetadataImage>>,
     recent_changes: RefCell<RecentChanges>,
-    replicas: Replicas,
+    replicas: ReplicaManager,
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
     pending_verifications: PendingVerifications,
@@ -79,7 +80,7 @@ impl Shard {
     pub(super) fn new(
         router: Rc<Router>,
         image: Arc<MetadataImage>,
-        replicas: Replicas,
+        replicas: ReplicaManager,
         metrics: Arc<ShardMetrics>,
         security: Arc<NodeSecurity>,
         peers: Peers,
@@ -235,7 +236,7 @@ impl Shard {
         }
     }
 
-    pub fn replicas(&self) -> &Replicas {
+    pub fn replicas(&self) -> &ReplicaManager {
         &self.replicas
     }
 

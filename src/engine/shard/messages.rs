@@ -5,23 +5,20 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::partition::tier::remote_reads::OffsetRequest;
-use crate::replica_manager::ReplicaManager;
 use ringmain_base::{LeaderEpoch, ShardId};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::Reply;
 use ringmain_io::disk::{Disk, DiskFile, Extent};
-use ringmain_io::runtime::RealRuntime;
 
 pub use crate::partition::Cost;
 pub use crate::replica_manager::reads::ReadItem;
 pub use ringmain_storage::log_manager::PartitionKey;
 
 /// The disk that shards run on.
-pub use ringmain_io::runtime::ShardDisk;
+pub use ringmain_io::shard_disk::ShardDisk;
 /// A segment file handle that can be sent between cores.
 pub type SharedFile = <<ShardDisk as Disk>::File as DiskFile>::Shared;
 pub(crate) type SharedExtent = Extent<SharedFile>;
-pub type Replicas = ReplicaManager<RealRuntime>;
 
 /// One partition's records of a Produce request.
 #[derive(Debug)]

@@ -35,7 +35,6 @@ use ringmain_coordinator::Text;
 use ringmain_io::executor;
 use ringmain_io::future_set::FutureSet;
 use ringmain_io::local::Permit;
-use ringmain_io::runtime::RealRuntime;
 use ringmain_observability::request_trace::{AppendTimes, now_ns};
 
 pub(crate) type ProduceResult = Result<Produced, AppendFailure>;
@@ -355,7 +354,7 @@ impl Started {
         // Delaying the response applies back-pressure: the producer can send no more than its part of the request
         // budget. With several disks, a slow disk delays only the requests that write to it.
         let is_used =
-            |store: &Store<RealRuntime>| part.keys.iter().any(|it| store.logs.get(it.0).is_some());
+            |store: &Store| part.keys.iter().any(|it| store.logs.get(it.0).is_some());
         shard.replicas().wait_for_capacity(is_used).await;
         part.times = has_appended.then(|| AppendTimes {
             started_ns: self.at_ns,

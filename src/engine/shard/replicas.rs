@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::core::Shard;
-use super::messages::Replicas;
 use super::replication::messages::{PeerRequest, PeerResponse};
 use super::tiering::ShardHost;
 use crate::partition::gap_copy::{GapRequest, GapResponse};
@@ -13,10 +12,9 @@ use crate::replica_manager::core::Core;
 use crate::replica_manager::share::ShareHost;
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
-use ringmain_io::runtime::RealRuntime;
+use crate::replica_manager::ReplicaManager;
 
 impl Core for Shard {
-    type Runtime = RealRuntime;
     type TierHost = ShardHost;
 
     fn tier(&self) -> Option<&Tiering<ShardHost>> {
@@ -27,7 +25,7 @@ impl Core for Shard {
         self.has_leader_contact(leader)
     }
 
-    fn replicas(&self) -> &Replicas {
+    fn replicas(&self) -> &ReplicaManager {
         self.replicas()
     }
 

@@ -15,7 +15,7 @@ use super::coordinators::{publish_lag, run_rewinds};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
-use super::messages::{CoordinatorReply, Replicas, Request, ShardDisk};
+use super::messages::{CoordinatorReply, Request, ShardDisk};
 use super::replication::{ClusterLink, Peers, replicate};
 use super::snapshots::publish_snapshots;
 use super::tiering::run_shard_tiering;
@@ -39,6 +39,7 @@ use ringmain_io::socket::BoundListener;
 use ringmain_observability::{CoreTime, ShardMetrics};
 use ringmain_placement::log_dirs::LogDirs;
 use ringmain_storage::backlog::BacklogSetup;
+use crate::replica_manager::ReplicaManager;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -260,7 +261,7 @@ impl ShardParams {
         };
         let link = &self.link;
         let partitions =
-            Replicas::recover(parts, self.readers, setup, &link.deleted_topics).await?;
+            ReplicaManager::recover(parts, self.readers, setup, &link.deleted_topics).await?;
         executor::set_polling_time(partitions.core_config().poll);
         let security = Arc::clone(&link.security);
         let peers = Peers::new(

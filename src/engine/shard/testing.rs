@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::core::Shard;
 use super::handle::ShardsHandle;
 use super::mailbox::{Router, mailboxes};
-use super::messages::{PartitionKey, Replicas, ShardDisk};
+use super::messages::{PartitionKey, ShardDisk};
 use super::replication::Peers;
 use crate::partition::Partition;
 use crate::partition::cut_off::Contacts;
@@ -27,6 +27,7 @@ use ringmain_placement::log_dirs::LogDirs;
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::backlog::BacklogSetup;
+use crate::replica_manager::ReplicaManager;
 
 pub(crate) const TOPIC: &str = "orders";
 const INCARNATION: Incarnation = Incarnation(1);
@@ -97,7 +98,7 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         config,
     };
     let deleted = Default::default();
-    let replicas = Replicas::recover(parts, DirReaders::new(dirs), setup, &deleted).await;
+    let replicas = ReplicaManager::recover(parts, DirReaders::new(dirs), setup, &deleted).await;
     let shard = Shard::new(
         router,
         image,

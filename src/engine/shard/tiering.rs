@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_lite::future::zip;
 
 use super::core::Shard;
-use super::messages::{PartitionKey, Replicas};
+use super::messages::{PartitionKey, };
 use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::events;
@@ -20,7 +20,6 @@ use ringmain_config::tier::is_tiered;
 use ringmain_io::executor;
 use ringmain_io::local::{Notify, OneshotSender, oneshot};
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::RealRuntime;
 use ringmain_observability::tier::Scope;
 use ringmain_storage::log::Expiry;
 use ringmain_tier::bucket::{Bucket, ShardStore};
@@ -29,6 +28,7 @@ use ringmain_tier::catalog::{self, Progress, SavedOffsets, SavedTier};
 use ringmain_tier::rotation::Rotation;
 use ringmain_tier::store::StoreError;
 use ringmain_tier::writers::Access;
+use crate::replica_manager::ReplicaManager;
 
 const RANGE_BYTES: u64 = 4 << 20;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ type Committed = OneshotSender<Result<(), String>>;
 pub struct ShardHost {
     store: ShardStore,
     control: ControlHandle,
-    partitions: Replicas,
+    partitions: ReplicaManager,
     /// Commits that arrive during one request are batched into the next.
     commits: RefCell<Vec<(TierCommit, Committed)>>,
     commit_added: Notify,
@@ -98,7 +98,6 @@ impl ShardHost {
 }
 
 impl Host for ShardHost {
-    type Runtime = RealRuntime;
     type Store = ShardStore;
 
     fn store(&self) -> &ShardStore {

@@ -48,11 +48,12 @@ use ringmain_config::BrokerConfig;
 use ringmain_config::dir_moves::CordonedDirs;
 use ringmain_io::ballast::Ballast;
 use ringmain_io::device::Device;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::core_folders::BALLAST;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_io::shard_disk;
 
 /// A directory by its position in `log.dirs` in this run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -226,8 +227,8 @@ impl LogDirs {
     }
 
     /// For all I/O of a shard in a directory.
-    pub fn disk<R: Runtime>(&self, dir: DirIndex) -> R::Disk {
-        R::disk(&self.get(dir).path, self.device(dir))
+    pub fn disk(&self, dir: DirIndex) -> ShardDisk {
+        shard_disk::at(&self.get(dir).path, self.device(dir))
     }
 
     /// `None` with one directory, whose failure ends the process.

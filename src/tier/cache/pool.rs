@@ -13,8 +13,9 @@ use super::Lookup;
 use crate::keys::Stamp;
 use crate::store::StoreError;
 use ringmain_io::local::{Notify, Semaphore};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// An unread entry stays cached for at least this long after its load, so that readers alternate if memory cannot serve
 /// them all.
@@ -201,14 +202,14 @@ impl Pool {
 
     /// Admits loads in the order of their misses. Returns false if the reader has stopped its lookups, because a slow
     /// consumer's loads would evict entries that it has yet to read.
-    pub async fn admit_in_order<R: Runtime>(&self, id: Id, bytes: usize) -> bool {
-        let queued_at = R::now();
+    pub async fn admit_in_order(&self, id: Id, bytes: usize) -> bool {
+        let queued_at = monotonic_now();
         self.insert(id, None, State::Queued, 0, queued_at);
         self.queued.update(|it| it + 1);
         let _permit = self.queue.acquire(1).await;
-        let overdue_at = R::now() + RESIDENCY_MIN;
+        let overdue_at = monotonic_now() + RESIDENCY_MIN;
         let is_admitted = loop {
-            let now = R::now();
+            let now = monotonic_now();
             let looked_up_at = self.entries.borrow().get(&id).map_or(now, |it| it.used_at);
             let claim = match looked_up_at >= overdue_at {
                 true => Claim::Overdue,
@@ -222,7 +223,7 @@ impl Pool {
                 self.entries.borrow_mut().remove(&id);
                 break false;
             }
-            or(self.released.notified(), R::sleep(QUEUE_POLL)).await;
+            or(self.released.notified(), executor::sleep(QUEUE_POLL)).await;
         };
         self.queued.update(|it| it - 1);
         is_admitted

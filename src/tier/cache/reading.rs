@@ -13,7 +13,7 @@ use crate::keys::Place;
 use crate::manifest::{BatchRange, Batches, Cursor, Manifest, Meta, Object};
 use crate::store::StoreError;
 use ringmain_base::Offset;
-use ringmain_io::runtime::Runtime;
+use ringmain_base::time::monotonic_now;
 
 /// Per reader, however small the ranges are.
 const RANGES_AHEAD_MAX: usize = 16;
@@ -72,7 +72,7 @@ impl<H: Host> Cache<H> {
         manifest: Option<&Arc<Manifest>>,
         request: RemoteRead,
     ) -> Result<Found, StoreError> {
-        let now = H::Runtime::now();
+        let now = monotonic_now();
         let active = self.readers.borrow_mut().active_count(now);
         let reader = self.readers.borrow_mut().take(place.key, request.offset);
         let mut reading = Reading {

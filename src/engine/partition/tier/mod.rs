@@ -36,7 +36,6 @@ use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::TierCommit;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Semaphore;
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Expiry;
@@ -46,6 +45,8 @@ use ringmain_tier::keys::{MANIFEST, Stamp};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::store::StoreError;
 use ringmain_tier::writers::Access;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The most concurrent uploads per core.
 const UPLOADS_MAX: usize = 4;
@@ -116,8 +117,8 @@ impl<H: TierHost> Tiering<H> {
         access: Access,
         on_end: impl FnOnce() + 'static,
     ) -> Option<Duration> {
-        let (key, now) = (replica.key(), H::Runtime::now());
-        let due = replica.tier_work_at(now, H::Runtime::timestamp(), access)?;
+        let (key, now) = (replica.key(), monotonic_now());
+        let due = replica.tier_work_at(now, TimestampMs::now(), access)?;
         if due > now {
             return Some(due - now);
         }
@@ -125,21 +126,21 @@ impl<H: TierHost> Tiering<H> {
             return None;
         }
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
-        H::Runtime::spawn(async move {
+        executor::spawn_local(async move {
             loop {
                 let result = replica.do_tier_work(&this).await;
-                let now = H::Runtime::now();
+                let now = monotonic_now();
                 replica.end_tier_work(result.is_ok(), now, &this.settings);
                 if let Err(reason) = &result
                     && this.failures.admit_at(now).is_some()
                 {
                     warn!(dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
                 }
-                let due = || replica.tier_work_at(now, H::Runtime::timestamp(), this.host.access());
+                let due = || replica.tier_work_at(now, TimestampMs::now(), this.host.access());
                 if result != Ok(true) || due().is_none_or(|due| due > now) {
                     break;
                 }
-                H::Runtime::yield_to_ring().await;
+                executor::yield_to_ring().await;
             }
             this.running.borrow_mut().remove(&key);
             on_end();

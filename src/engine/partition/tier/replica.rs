@@ -15,7 +15,6 @@ use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::reports::LogEnd;
 use ringmain_config::tier::TierConfig;
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::TierSnapshot;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Age;
@@ -338,7 +337,7 @@ impl<D: Disk> Partition<D> {
                 warn!(dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
                     "the new leader lacks tiered records; its log begins again behind them");
             }
-            self.reset_to_boundary(start, producers, H::Runtime::timestamp())
+            self.reset_to_boundary(start, producers, TimestampMs::now())
                 .await?;
         }
         drop(lock);
@@ -365,7 +364,7 @@ impl<D: Disk> Partition<D> {
         if self.restart() == Some(restart) && self.leader_epoch() == epoch {
             info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
                 "earlier records are in the object store; copying the leader's log from there on");
-            self.reset_to_boundary(start, producers, H::Runtime::timestamp())
+            self.reset_to_boundary(start, producers, TimestampMs::now())
                 .await?;
             self.restarted(restart);
         }

@@ -22,11 +22,12 @@ use ringmain_cluster::reports::LogEnd;
 use ringmain_config::tier::TierConfig;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::Permit;
-use ringmain_io::runtime::Runtime;
 use ringmain_tier::keys::{Place, Stamp};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::store::{Store, StoreError};
 use ringmain_tier::writers::Access;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// One tiering step of a leader, within one epoch.
 struct Step<'a, D: Disk, H> {
@@ -148,7 +149,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     }
 
     async fn run(&self) -> Result<bool, String> {
-        let (replica, now) = (self.replica, H::Runtime::now());
+        let (replica, now) = (self.replica, monotonic_now());
         // Records may have been deleted while the first commit was under way.
         let local_start = replica.log_start();
         let Some(tier) = replica.tier().filter(|it| it.end.offset >= local_start) else {
@@ -198,7 +199,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
 
     /// Returns true if it closed the active segment.
     async fn roll_if_due(&self, tier: TierState) -> bool {
-        let (replica, now) = (self.replica, H::Runtime::timestamp());
+        let (replica, now) = (self.replica, TimestampMs::now());
         replica.time_to_roll(now) == Some(Duration::ZERO)
             && replica.log.close_segment(tier.end.offset, now).await
     }
@@ -265,7 +266,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         if self.is_upload_due(tier).await? {
             // Retention must not wait for the uploads of other partitions.
             let check_is_due = async {
-                H::Runtime::sleep(self.tiering.settings.task_interval).await;
+                executor::sleep(self.tiering.settings.task_interval).await;
                 None
             };
             let acquired = async { Some(self.tiering.uploads.acquire(1).await) };
@@ -338,7 +339,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         self.commit(stamp, update, |it| it.manifest == Some(stamp))
             .await?;
         replica.cache_manifest(next);
-        let spared_until = H::Runtime::now() + self.tiering.settings.sweep_delay;
+        let spared_until = monotonic_now() + self.tiering.settings.sweep_delay;
         replica.with_tiered(|it| {
             (it.needs_manifest, it.lagging_since) = (false, None);
             it.replaced = previous.map(|stamp| (stamp, spared_until));
@@ -359,7 +360,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             let newest = log.segment_time(tier.end.offset).await;
             let newest = newest.map_err(|error| error.to_string())?;
             // A timestamp in the future delays nothing.
-            let age_ms = H::Runtime::timestamp().0.saturating_sub(newest.0);
+            let age_ms = TimestampMs::now().0.saturating_sub(newest.0);
             is_due = age_ms < 0 || age_ms.unsigned_abs() >= lag_ms;
         }
         is_due |= self.replica.is_upload_urgent();

@@ -22,7 +22,6 @@ use ringmain_coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Record, Reply, Request, Text, Timer,
 };
-use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_observability::ShardMetrics;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
@@ -31,7 +30,7 @@ use ringmain_storage::log_manager::PartitionKey;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The group coordinators of this shard.
-pub type GroupCoordinators<R = RealRuntime> = Coordinators<Groups, R>;
+pub type GroupCoordinators = Coordinators<Groups>;
 
 /// Sends a reply to its caller.
 pub(crate) type Respond = Box<dyn Fn(Caller, Reply)>;
@@ -160,7 +159,7 @@ impl Kind for Groups {
         machine.group_count()
     }
 
-    fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>) {
+    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
         host.handle(hosted, Event::Loaded);
         host.check_offsets(hosted);
     }
@@ -173,7 +172,7 @@ impl Kind for Groups {
         (self.expiry_interval, Event::ExpireOffsets)
     }
 
-    fn catch_up<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>) {
+    fn catch_up(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
         host.check_offsets(hosted);
     }
 
@@ -181,8 +180,8 @@ impl Kind for Groups {
         reply.can_skip_commit()
     }
 
-    fn deliver<R: Runtime>(
-        host: &Coordinators<Self, R>,
+    fn deliver(
+        host: &Coordinators<Self>,
         _: &Rc<Hosted<Self>>,
         (caller, reply): Self::Output,
     ) {
@@ -198,16 +197,16 @@ impl Kind for Groups {
         }
     }
 
-    fn note_usage<R: Runtime>(host: &Coordinators<Self, R>) {
+    fn note_usage(host: &Coordinators<Self>) {
         let used_bytes = host.kind().budget.used_bytes() as u64;
         host.kind().metrics.set_coordinator_bytes(used_bytes);
     }
 }
 
-impl<R: Runtime> Coordinators<Groups, R> {
+impl Coordinators<Groups> {
     /// Hosts nothing before [`Coordinators::start`].
     pub fn of_groups(
-        replicas: ReplicaManager<R>,
+        replicas: ReplicaManager,
         respond: Respond,
         metrics: Arc<ShardMetrics>,
         config: &GroupsConfig,

@@ -24,9 +24,9 @@ use crate::partition::{PartitionError, flaw};
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_coordinator::Text;
-use ringmain_io::runtime::Runtime;
 use ringmain_protocol::contents::BatchContents;
 use ringmain_protocol::marker::EndMarker;
+use ringmain_io::executor;
 
 /// The largest read while a partition is loaded, in bytes, whatever the load buffer size.
 const LOAD_BYTES: usize = 1 << 20;
@@ -58,13 +58,13 @@ impl Length {
     }
 }
 
-impl<K: Kind, R: Runtime> Coordinators<K, R> {
+impl<K: Kind> Coordinators<K> {
     /// Appends in memory, and returns the offset after the batch.
     pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
         let replica = self.0.replicas.get(key)?;
         // A shared batch has to be copied, and only the simulation uses this clone.
         let observed = cfg!(feature = "testing").then(|| (replica.log_end(), batch.clone()));
-        let end = replica.append_internal(batch.into(), R::timestamp())?;
+        let end = replica.append_internal(batch.into(), TimestampMs::now())?;
         if let Some((base, batch)) = observed {
             let event = ReplicaEvent::Appended(base, &batch);
             self.0.replicas.observe(key, event);
@@ -105,7 +105,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             }
             record_count += count;
             offset = next;
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
     }
 
@@ -147,7 +147,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let start = partition.log_end();
         let mut last = None;
         loop {
-            let is_complete = push_snapshot_batch(hosted, &mut last, R::timestamp());
+            let is_complete = push_snapshot_batch(hosted, &mut last, TimestampMs::now());
             if self.expect_commit(hosted).await.is_err() {
                 return Err("the log takes no records".to_owned());
             }

@@ -22,7 +22,6 @@ use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
 use ringmain_base::{NodeId, TopicPartition};
 use ringmain_cluster::MetadataImage;
-use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -34,10 +33,9 @@ const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 
 /// A core with transaction coordinators, and its connections to the leaders.
 pub trait MarkerSender: 'static {
-    type Runtime: Runtime;
     const MARKERS_PER_MESSAGE_MAX: usize;
 
-    fn transactions(&self) -> &TransactionCoordinators<Self::Runtime>;
+    fn transactions(&self) -> &TransactionCoordinators;
     fn image(&self) -> Arc<MetadataImage>;
     fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial;
     /// Returns the outcomes in the markers' order. Markers without an outcome are retried.
@@ -72,7 +70,7 @@ async fn send_all<S: MarkerSender>(sender: Rc<S>, mut endings: Vec<HostedPending
         if endings.is_empty() {
             return;
         }
-        S::Runtime::sleep(pause).await;
+        executor::sleep(pause).await;
         pause = (2 * pause).min(RETRY_PAUSE_MAX);
     }
 }

@@ -49,10 +49,11 @@ use ringmain_coordinator::Text;
 use ringmain_coordinator::records::Encoded;
 use ringmain_io::disk::local_task;
 use ringmain_io::local::{Notify, OneshotReceiver};
-use ringmain_io::runtime::{RealRuntime, Runtime, Task};
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 use outbox::Outbox;
 
@@ -105,24 +106,24 @@ pub trait Kind: Sized + 'static {
     fn count(machine: &Self::Machine) -> usize;
 
     /// Called when all records of the partition have been replayed.
-    fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>);
+    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>);
     /// Returns the event for an expired timer.
     fn timeout(timer: Self::Timer) -> Self::Event;
     /// Returns the interval and event of the periodic tick, which only a non-empty machine gets.
     fn tick(&self) -> (Duration, Self::Event);
     /// Called on each tick, to retry deferred work.
-    fn catch_up<R: Runtime>(_: &Coordinators<Self, R>, _: &Rc<Hosted<Self>>) {}
+    fn catch_up(_: &Coordinators<Self>, _: &Rc<Hosted<Self>>) {}
     /// Whether the output reveals nothing that a crash could undo, and so need not wait for the commit.
     fn can_skip_commit(output: &Self::Output) -> bool;
-    fn deliver<R: Runtime>(
-        host: &Coordinators<Self, R>,
+    fn deliver(
+        host: &Coordinators<Self>,
         hosted: &Rc<Hosted<Self>>,
         output: Self::Output,
     );
     /// Called when the machine is unloaded. Fails its pending requests and those in `outputs`.
     fn abandon(&self, machine: &mut Self::Machine, outputs: Vec<Self::Output>);
     /// Updates the usage metrics after an event.
-    fn note_usage<R: Runtime>(host: &Coordinators<Self, R>);
+    fn note_usage(host: &Coordinators<Self>);
 }
 
 /// The result of an event.
@@ -155,17 +156,17 @@ pub(crate) fn partition_of_group(group: &str, partition_count: usize) -> Partiti
 }
 
 /// Cheap to clone; clones share their state.
-pub struct Coordinators<K: Kind, R: Runtime = RealRuntime>(pub(crate) Rc<Inner<K, R>>);
+pub struct Coordinators<K: Kind>(pub(crate) Rc<Inner<K>>);
 
-impl<K: Kind, R: Runtime> Clone for Coordinators<K, R> {
+impl<K: Kind> Clone for Coordinators<K> {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-pub struct Inner<K: Kind, R: Runtime> {
+pub struct Inner<K: Kind> {
     kind: K,
-    replicas: ReplicaManager<R>,
+    replicas: ReplicaManager,
     write_linger: WriteLinger,
     hosted: RefCell<BTreeMap<PartitionKey, Rc<Hosted<K>>>>,
     timers: RefCell<Timers<TimerKey<K>>>,
@@ -233,23 +234,23 @@ impl WriteLinger {
         }
     }
 
-    async fn next<R: Runtime>(&self) {
-        let now = R::instant();
+    async fn next(&self) {
+        let now = Instant::now();
         let due = self
             .last
             .get()
             .map_or(now, |last| now.max(last + self.pause));
         if due > now {
-            R::sleep(due - now).await;
+            executor::sleep(due - now).await;
         }
         self.last.set(self.last.get().max(Some(due)));
     }
 }
 
-impl<K: Kind, R: Runtime> Coordinators<K, R> {
+impl<K: Kind> Coordinators<K> {
     /// Hosts nothing before [`Coordinators::start`]. `pause` is the minimum interval between writes of this kind of
     /// coordinator.
-    pub(crate) fn of_kind(kind: K, replicas: ReplicaManager<R>, pause: Duration) -> Self {
+    pub(crate) fn of_kind(kind: K, replicas: ReplicaManager, pause: Duration) -> Self {
         Self(Rc::new(Inner {
             kind,
             replicas,
@@ -266,7 +267,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         &self.0.kind
     }
 
-    fn replica(&self, key: PartitionKey) -> Result<Replica<R>, PartitionError> {
+    fn replica(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
         // A moving partition accepts no appends.
         if self.0.replicas.is_moving(key) {
             return Err(PartitionError::NotLeader);
@@ -276,7 +277,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
 
     /// The task may run before this returns.
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        R::spawn(local_task(task)).detach();
+        executor::spawn_local(local_task(task)).detach();
     }
 
     /// Loads the coordinators that the image assigns to this core, and follows changes from now on.
@@ -350,7 +351,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 
     /// Returns the coordinator's log, if this node still leads it in the coordinator's epoch.
-    fn log_of(&self, hosted: &Hosted<K>) -> Result<Replica<R>, PartitionError> {
+    fn log_of(&self, hosted: &Hosted<K>) -> Result<Replica, PartitionError> {
         let partition = self.replica(hosted.key)?;
         partition
             .check_leadership(hosted.leader_epoch)
@@ -365,7 +366,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let hosted = Rc::new(Hosted {
             key,
             leader_epoch,
-            opened_at: R::instant(),
+            opened_at: Instant::now(),
             condition: Cell::new(Condition::Loading),
             machine: RefCell::new(self.0.kind.new_machine(self.0.image.borrow().as_ref())),
             outbox: RefCell::default(),
@@ -400,7 +401,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 
     async fn load(self, hosted: Rc<Hosted<K>>) {
-        let started = R::instant();
+        let started = Instant::now();
         match self.replay_log(&hosted).await {
             Ok(record_count) => {
                 if hosted.condition.get() != Condition::Loading {
@@ -411,7 +412,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
                     K::loaded(&self, &hosted);
                 }
                 debug!(partition = hosted.key.partition, record_count,
-                    known = K::count(&hosted.machine.borrow()), elapsed = ?(R::instant() - started),
+                    known = K::count(&hosted.machine.borrow()), elapsed = ?(Instant::now() - started),
                     "loaded a partition of {}", K::TOPIC);
             }
             Err(_) if self.0.is_stopped.get() || self.log_of(&hosted).is_err() => {}
@@ -461,9 +462,9 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         hosted: &Rc<Hosted<K>>,
         decide: impl FnOnce(&mut K::Machine, TimestampMs, Duration) -> Decided<K>,
     ) {
-        let now = R::timestamp();
+        let now = TimestampMs::now();
         let mut machine = hosted.machine.borrow_mut();
-        let age = R::instant() - hosted.opened_at;
+        let age = Instant::now() - hosted.opened_at;
         let decided = decide(&mut machine, now, age);
         let mut outbox = hosted.outbox.borrow_mut();
         for record in &decided.records {
@@ -520,7 +521,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             }
             // Commit waiters alone need no flush, so lingering gains nothing.
             if !hosted.is_urgent.take() && !hosted.outbox.borrow().has_only_marks() {
-                self.0.write_linger.next::<R>().await;
+                self.0.write_linger.next().await;
             }
             if hosted.outbox.borrow().is_empty() {
                 continue; // all pending requests have failed meanwhile
@@ -529,7 +530,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
                 return;
             };
             let outbox = std::mem::take(&mut *hosted.outbox.borrow_mut());
-            let deadline = R::now() + self.0.replicas.0.hooks.commit_timeout();
+            let deadline = monotonic_now() + self.0.replicas.0.hooks.commit_timeout();
             let wait =
                 partition.commit_wait(CommitTarget::SyncedRecords(outbox.end), Some(deadline));
             if let Err(error) = partition.wait_for(wait).await {
@@ -548,7 +549,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     }
 
     /// Appends the outbox's batches to the log in memory. If the log rejects them, all pending requests fail.
-    fn append_outbox(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
+    fn append_outbox(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica, PartitionError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
             let partition = self.log_of(hosted)?;
@@ -588,7 +589,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         let (key, leader_epoch) = (hosted.key, hosted.leader_epoch);
         let this = self.clone();
         self.spawn(async move {
-            R::sleep(pause).await;
+            executor::sleep(pause).await;
             let is_gone = |it: &Rc<Hosted<K>>| {
                 it.condition.get() == Condition::Gone && it.leader_epoch == leader_epoch
             };
@@ -606,7 +607,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
             timers.cancel(&key);
             return;
         };
-        let due = R::instant() + after;
+        let due = Instant::now() + after;
         let is_earliest = timers.next().is_none_or(|next| due < next);
         timers.set(key, due);
         drop(timers);
@@ -618,20 +619,20 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
     async fn run_timers(self) {
         loop {
             let changed = self.0.timers_changed.notified();
-            let now = R::instant();
+            let now = Instant::now();
             loop {
                 let due = self.0.timers.borrow_mut().pop_due(now);
                 let Some((partition, timer)) = due else { break };
                 self.fire(partition, timer);
-                R::yield_if_needed().await;
+                executor::yield_if_needed().await;
             }
             let next = self.0.timers.borrow().next();
             match next {
                 Some(at) => {
-                    let pause = at.saturating_duration_since(R::instant());
-                    futures_lite::future::or(changed, R::sleep(pause)).await;
-                    if R::instant() > at + STALL {
-                        R::sleep(STALL).await;
+                    let pause = at.saturating_duration_since(Instant::now());
+                    futures_lite::future::or(changed, executor::sleep(pause)).await;
+                    if Instant::now() > at + STALL {
+                        executor::sleep(STALL).await;
                     }
                 }
                 None => changed.await,

@@ -7,18 +7,18 @@ use super::{Condition, Coordinators, Hosted, Kind};
 use crate::partition::PartitionError;
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_io::local::OneshotReceiver;
-use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::{EndMarker, MARKER_BYTES};
 use ringmain_storage::log_manager::PartitionKey;
+use ringmain_base::TimestampMs;
 
-impl<R: Runtime> Coordinators<Groups, R> {
+impl Coordinators<Groups> {
     /// Ends a transaction after all earlier decisions: its offsets take effect or are discarded. The returned future
     /// resolves when the marker is committed. Returns `None` if the partition has no coordinator on this core.
     pub fn end_transaction(
         &self,
         key: PartitionKey,
         marker: &EndMarker,
-    ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<R>> {
+    ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<>> {
         let hosted = self.0.hosted.borrow().get(&key).cloned()?;
         let appended = match hosted.condition.get() {
             Condition::Active => self.append_marker(&hosted, marker),
@@ -37,7 +37,7 @@ impl<R: Runtime> Coordinators<Groups, R> {
     ) -> Result<OneshotReceiver<()>, PartitionError> {
         self.append_outbox(hosted)?;
         let replica = self.0.replicas.get(hosted.key)?;
-        let end = replica.place_marker(marker, R::timestamp())?;
+        let end = replica.place_marker(marker, TimestampMs::now())?;
         let event = ReplicaEvent::MarkerAppended(marker);
         self.0.replicas.observe(hosted.key, event);
         self.note_growth(hosted, MARKER_BYTES);

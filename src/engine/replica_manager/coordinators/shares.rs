@@ -7,10 +7,9 @@ use super::{Condition, Hosted};
 use crate::replica_manager::coordinators::groups::Groups;
 use ringmain_coordinator::share::messages::Outcome;
 use ringmain_coordinator::{Decision, GroupCoordinator, GroupError, Text};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::PartitionKey;
 
-impl<R: Runtime> GroupCoordinators<R> {
+impl GroupCoordinators {
     /// Runs `decide` on the machine immediately. The future resolves when this and all earlier decisions are committed.
     /// The write does not linger, because members fetch their next records only after it.
     pub fn decide_share<T, F>(
@@ -18,7 +17,7 @@ impl<R: Runtime> GroupCoordinators<R> {
         key: PartitionKey,
         may_write: bool,
         decide: F,
-    ) -> impl Future<Output = Outcome<T>> + use<T, F, R>
+    ) -> impl Future<Output = Outcome<T>> + use<T, F>
     where
         F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
     {

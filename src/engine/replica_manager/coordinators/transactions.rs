@@ -22,7 +22,6 @@ use ringmain_coordinator::transaction::{
 };
 use ringmain_coordinator::{MemoryBudget, Text};
 use ringmain_io::local::{Notify, OneshotSender, oneshot};
-use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_observability::ShardMetrics;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -30,7 +29,7 @@ use ringmain_storage::log_manager::PartitionKey;
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The transaction coordinators of this shard.
-pub type TransactionCoordinators<R = RealRuntime> = Coordinators<Transactions, R>;
+pub type TransactionCoordinators = Coordinators<Transactions>;
 
 pub struct Transactions {
     metrics: Arc<ShardMetrics>,
@@ -116,7 +115,7 @@ impl Kind for Transactions {
         machine.id_count()
     }
 
-    fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>) {
+    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
         host.handle(hosted, Event::Loaded);
         // Otherwise the first tick does it.
         if !host.refuses_appends(hosted.key) {
@@ -139,8 +138,8 @@ impl Kind for Transactions {
         false
     }
 
-    fn deliver<R: Runtime>(
-        host: &Coordinators<Self, R>,
+    fn deliver(
+        host: &Coordinators<Self>,
         hosted: &Rc<Hosted<Self>>,
         output: Output,
     ) {
@@ -169,7 +168,7 @@ impl Kind for Transactions {
         }
     }
 
-    fn note_usage<R: Runtime>(host: &Coordinators<Self, R>) {
+    fn note_usage(host: &Coordinators<Self>) {
         let metrics = &host.kind().metrics;
         metrics.set_coordinator_bytes(host.kind().budget.used_bytes() as u64);
         let (mut count, mut oldest) = (0, None);
@@ -182,10 +181,10 @@ impl Kind for Transactions {
     }
 }
 
-impl<R: Runtime> Coordinators<Transactions, R> {
+impl Coordinators<Transactions> {
     /// Hosts nothing before [`Coordinators::start`].
     pub fn of_transactions(
-        replicas: ReplicaManager<R>,
+        replicas: ReplicaManager,
         metrics: Arc<ShardMetrics>,
         config: &TransactionsConfig,
         budget: Rc<MemoryBudget>,
@@ -212,7 +211,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
         &self,
         key: PartitionKey,
         request: Request,
-    ) -> impl Future<Output = Reply> + use<R> {
+    ) -> impl Future<Output = Reply> + use<> {
         let refusal = request.refuse(TransactionError::NotCoordinator);
         let (sender, reply) = oneshot();
         let hosted = self.hosted(key);
@@ -262,7 +261,7 @@ impl<R: Runtime> Coordinators<Transactions, R> {
                     transactional_id: "".into(),
                     value: None,
                 };
-                let now = R::timestamp();
+                let now = TimestampMs::now();
                 hosted
                     .outbox
                     .borrow_mut()

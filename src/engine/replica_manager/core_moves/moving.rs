@@ -9,10 +9,9 @@ use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_io::local::join_all;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::{FormerLog, Slot, moves_of};
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Records in the checkpoint that the commit log may hold partitions whose home is one of the `from` shards.
     /// Resolves when crash recovery would find them.
     pub(crate) async fn expect_partitions_from(&self, from: &[ShardId]) -> std::io::Result<()> {
@@ -53,7 +52,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Removes a partition that has moved to another disk.
-    pub(crate) fn vacate(&self, store: &Store<R>, key: PartitionKey) {
+    pub(crate) fn vacate(&self, store: &Store, key: PartitionKey) {
         self.notify_consumers(key);
         store.logs.remove(key);
     }

@@ -21,18 +21,20 @@ use crate::replica_manager::core_moves::{
 use ringmain_base::ShardId;
 use ringmain_io::local::{Permit, oneshot};
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_placement::log_dirs::DirIndex;
 use ringmain_placement::log_dirs::file::is_in_doubt;
 use ringmain_storage::log::copy::CopyError;
 use ringmain_storage::log_manager::{FormerLog, moves_of};
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The timeout for each disk's part while calls are held. It doubles with each attempt, so that a slow disk eventually
 /// succeeds.
 const DISK_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 const DISK_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
-impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
+impl<C: Core> Job<'_, C> {
     /// Returns the longest time that the replica's clients waited.
     pub(super) async fn hand_over(
         &mut self,
@@ -58,17 +60,17 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         if self.copy.missing_bytes() > 2 * STEP_BYTES_MAX {
             return Ok(Err(MoveRefusal::CopyBehind));
         }
-        let Ok(segments) = R::timeout(RETRY_PAUSE, partition.lock_segments()).await else {
+        let Ok(segments) = executor::timeout(RETRY_PAUSE, partition.lock_segments()).await else {
             return Ok(Err(MoveRefusal::SegmentsInUse));
         };
 
-        let (begun, disk_timeout) = (R::now(), DISK_TIMEOUT_MIN * (1 << attempts.min(8)));
+        let (begun, disk_timeout) = (monotonic_now(), DISK_TIMEOUT_MIN * (1 << attempts.min(8)));
         let disk_timeout = disk_timeout.min(DISK_TIMEOUT_MAX);
         let frozen = async {
             if let Some(refusal) = hold_calls(shard, [key].into()).await.remove(&key) {
                 return Err(refusal);
             }
-            let frozen = R::timeout(disk_timeout, partition.freeze(segments)).await;
+            let frozen = executor::timeout(disk_timeout, partition.freeze(segments)).await;
             let frozen = frozen.map_err(|_| MoveRefusal::SlowSource)?;
             frozen.map_err(|error| MoveRefusal::Log(error.to_string()))
         };
@@ -82,7 +84,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let sealed = {
             let dirs = [self.source.dir, self.target];
             let mut sealing = pin!(self.copy.seal(&seal));
-            match R::timeout(disk_timeout, &mut sealing).await {
+            match executor::timeout(disk_timeout, &mut sealing).await {
                 Ok(sealed) => sealed,
                 Err(_) => {
                     drop(frozen);
@@ -114,7 +116,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         }
 
         let former = FormerLog::of(partition.log());
-        let parts = frozen.into_parts(seal, R::timestamp());
+        let parts = frozen.into_parts(seal, TimestampMs::now());
         shard.replicas().vacate(&self.source, key);
         self.claim.complete();
         let departed = Departed {
@@ -125,7 +127,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         };
         send_departed(shard, vec![departed], owner).await;
         release_calls(shard, [(key, owner)]).await;
-        let pause = R::now() - begun;
+        let pause = monotonic_now() - begun;
         drop(turn);
         self.notify_shards(Some(former));
         self.drop_original(image_permit).await;
@@ -160,8 +162,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         if flaw!(HandoverWithoutInstall) {
             return Ok(());
         }
-        let disk = self.mover.dirs.disk::<R>(target);
-        let installed = R::timeout(DISK_TIMEOUT_MAX, self.paths.install(&disk));
+        let disk = self.mover.dirs.disk(target);
+        let installed = executor::timeout(DISK_TIMEOUT_MAX, self.paths.install(&disk));
         let reason = match installed.await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => CopyError::Target(error).to_string(),
@@ -172,7 +174,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
             let message = format!(
                 "a move between data directories can be neither finished ({reason}) nor undone ({error}); check the disks, then start the broker again"
             );
-            R::exit(&message);
+            executor::exit(&message);
         }
         Err(Stop::Failed(reason))
     }
@@ -186,12 +188,12 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                 is_due.then(|| replicas.set(key, to))
             })
         };
-        match R::run_blocking(remap).await {
+        match executor::run_blocking(remap).await {
             Ok(remapped) => remapped.ok_or_else(|| "a data directory has failed".to_owned()),
             Err(error) if !is_in_doubt(&error) => Err(format!(
                 "cannot write metadata/replica-dirs: {error}; check that disk"
             )),
-            Err(error) => R::exit(&format!(
+            Err(error) => executor::exit(&format!(
                 "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
             )),
         }
@@ -202,7 +204,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
         let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());
         let may_be_last_copy = self.mover.dirs.get(self.target).failure().is_some();
-        R::spawn(async move {
+        executor::spawn_local(async move {
             let retired = async {
                 if may_be_last_copy {
                     partition.log().abandon().await;
@@ -210,14 +212,14 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                 } else {
                     let folder = source.using_ballast(|| partition.log().retire()).await?;
                     (source.pending_deletions)
-                        .add_folder::<R>(folder, partition.file_delete_delay_ms());
+                        .add_folder(folder, partition.file_delete_delay_ms());
                 }
                 paths.unmark_source(source.disk()).await
             };
             let _ = done.send(retired.await);
         })
         .detach();
-        let early = R::timeout(DISK_TIMEOUT_MAX, &mut deleted).await;
+        let early = executor::timeout(DISK_TIMEOUT_MAX, &mut deleted).await;
         drop(image_permit);
         let deleted = async {
             match early {

@@ -25,13 +25,15 @@ use ringmain_base::PartitionKey;
 use ringmain_io::disk::Disk;
 use ringmain_io::local::join_all;
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::Runtime;
 use ringmain_placement::log_dirs::failure::is_last_copy;
 use ringmain_placement::log_dirs::moves::{Claim, Move, Progress};
 use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_storage::dir_moves::MovePaths;
 use ringmain_storage::log::RESERVE_PART;
 use ringmain_storage::log::copy::{CopyError, LogCopy};
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The number of replicas that a core copies concurrently. Each uses two steps' worth of memory.
 const COPIES_AT_A_TIME: usize = 2;
@@ -84,20 +86,20 @@ struct Mover<C> {
 }
 
 /// A move that is being copied.
-struct Job<'a, R: Runtime, C> {
+struct Job<'a, C> {
     mover: &'a Mover<C>,
     claim: &'a Claim<'a>,
-    partition: Replica<R>,
-    source: Rc<Store<R>>,
+    partition: Replica,
+    source: Rc<Store>,
     target: DirIndex,
     paths: MovePaths,
-    copy: LogCopy<R::Disk, Replayed>,
+    copy: LogCopy<ShardDisk, Replayed>,
     /// The bytes that may be copied unthrottled, and the log's size when that credit was last raised.
     credit_bytes: u64,
     size_bytes: u64,
 }
 
-impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
+impl<C: Core> Mover<C> {
     /// Resolves when a move, a replica of this shard or a setting may have changed since this call.
     fn changed(&self) -> impl Future<Output = ()> {
         let changed_here = self.shard.replicas().0.disk_moves_changed.notified();
@@ -157,7 +159,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
             let (known, current) = (claim.get(), self.dir_of(claim.key));
             match (known.future_in, known.destination(current)) {
                 (Some(dir), destination) if destination != Some(dir) => {
-                    let (paths, disk) = (self.paths(&claim, dir), self.dirs.disk::<R>(dir));
+                    let (paths, disk) = (self.paths(&claim, dir), self.dirs.disk(dir));
                     let ended = match self.is_failed_last_copy(claim.key) {
                         true => paths.keep_future(&disk).await,
                         false => paths.discard_future(&disk).await,
@@ -170,14 +172,14 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
                 (None, Some(target)) => {
                     let paths = self.paths(&claim, target);
                     claim.set_future_in(Some(target));
-                    if let Err(error) = paths.announce(&self.dirs.disk::<R>(target)).await {
+                    if let Err(error) = paths.announce(&self.dirs.disk(target)).await {
                         self.give_up(&claim, target, CopyError::Target(error).to_string());
                     }
                 }
                 _ => {}
             }
             self.finish(claim, current);
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
     }
 
@@ -205,7 +207,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
     /// because releasing it wakes the other copy tasks.
     async fn await_replica(&self, claim: &Claim<'_>, target: DirIndex) {
         let (key, replicas) = (claim.key, self.shard.replicas());
-        R::yield_to_ring().await;
+        executor::yield_to_ring().await;
         loop {
             let changed = self.changed();
             let is_awaited = replicas.routes().owner_of(key) == replicas.shard()
@@ -234,7 +236,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
             claim,
             copy: LogCopy::new(
                 partition.log(),
-                self.dirs.disk::<R>(target),
+                self.dirs.disk(target),
                 paths.future.clone(),
             ),
             credit_bytes: 0,
@@ -254,7 +256,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
     }
 
     /// Returns the replica if its move should continue.
-    fn replica(&self, claim: &Claim<'_>, target: DirIndex) -> Result<Replica<R>, Stop> {
+    fn replica(&self, claim: &Claim<'_>, target: DirIndex) -> Result<Replica, Stop> {
         let (key, partitions) = (claim.key, self.shard.replicas());
         let image = partitions.image();
         let assigned = image.partition(key);
@@ -292,7 +294,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
     }
 }
 
-impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
+impl<C: Core> Job<'_, C> {
     async fn run(&mut self) -> Result<(), Stop> {
         let (mover, dirs) = (self.mover, [self.source.dir, self.target]);
         let failure = async || Err(Stop::Failed(mover.failure_of(&dirs).await));
@@ -326,12 +328,12 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                     debug!(partition, %to, obstacle, "a copied replica cannot take over yet")
                 }
             }
-            R::sleep(RETRY_PAUSE * attempts.min(10)).await;
+            executor::sleep(RETRY_PAUSE * attempts.min(10)).await;
         }
     }
 
     async fn prepare(&self) -> Result<(), Stop> {
-        let disk = &self.mover.dirs.disk::<R>(self.target);
+        let disk = &self.mover.dirs.disk(self.target);
         (self.paths.prepare_target(disk).await).map_err(CopyError::Target)?;
         let marked = self.paths.mark_source(self.source.disk()).await;
         marked.map_err(|error| Stop::Failed(format!("cannot write beside the replica: {error}")))
@@ -351,7 +353,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         loop {
             while !self.step().await? {}
             self.copy.flush().await?;
-            let idle = R::timeout(RETRY_PAUSE, self.partition.lock_segments());
+            let idle = executor::timeout(RETRY_PAUSE, self.partition.lock_segments());
             if idle.await.is_ok() && self.copy.missing_bytes() <= STEP_BYTES_MAX {
                 return Ok(());
             }
@@ -393,13 +395,13 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     async fn throttle(&self, mut bytes: u64) -> Result<(), Stop> {
         loop {
             let moves = &self.mover.dirs.moves;
-            let wait = moves.charge(std::mem::take(&mut bytes), self.rate(), R::now());
+            let wait = moves.charge(std::mem::take(&mut bytes), self.rate(), monotonic_now());
             if wait.is_zero() {
-                R::yield_if_needed().await;
+                executor::yield_if_needed().await;
                 return Ok(());
             }
             let wait = wait.clamp(Duration::from_millis(1), THROTTLE_WAIT_MAX);
-            or(self.mover.changed(), R::sleep(wait)).await;
+            or(self.mover.changed(), executor::sleep(wait)).await;
             self.check()?;
         }
     }
@@ -410,7 +412,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let Ok(space) = self
             .mover
             .dirs
-            .disk::<R>(self.target)
+            .disk(self.target)
             .space(&target.path)
             .await
         else {

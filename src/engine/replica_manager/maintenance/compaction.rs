@@ -13,8 +13,11 @@ use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::sync::lock;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_io::ring::across_threads;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::{CompactionThrottle, KEY_BYTES};
+use ringmain_io::executor::Task;
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// How often a throttled compaction checks whether it has been cancelled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -28,18 +31,18 @@ const BUFFER_PARTS: u32 = 1 << 16;
 
 /// Runs compaction periodically until the task is dropped. Each pass covers all partitions, and up to
 /// `log.cleaner.threads` passes run at a time.
-pub(crate) async fn run_compaction<R: Runtime>(
-    partitions: ReplicaManager<R>,
+pub(crate) async fn run_compaction(
+    partitions: ReplicaManager,
     shard_count: usize,
     share: Arc<DiskShare>,
 ) {
     let mut passes = Vec::new();
     loop {
         let config = partitions.config();
-        R::sleep(Duration::from_millis(config.cleaner_backoff_ms.max(1))).await;
+        executor::sleep(Duration::from_millis(config.cleaner_backoff_ms.max(1))).await;
         let config = partitions.config();
-        share.set_rate_at(config.cleaner_io_max_bytes_per_second, R::now());
-        passes.retain(|pass: &Pass<R>| !pass.has_ended.get());
+        share.set_rate_at(config.cleaner_io_max_bytes_per_second, monotonic_now());
+        passes.retain(|pass: &Pass| !pass.has_ended.get());
         if passes.len() >= config.cleaner_threads {
             continue;
         }
@@ -54,7 +57,7 @@ pub(crate) async fn run_compaction<R: Runtime>(
         let pass = compact_all(partitions.clone(), table, Rc::clone(&has_ended));
         passes.push(Pass {
             has_ended,
-            _task: R::spawn(pass),
+            _task: executor::spawn_local(pass),
         });
     }
 }
@@ -73,14 +76,14 @@ struct Table {
 }
 
 /// A task that compacts all partitions once. Dropping this cancels it.
-struct Pass<R: Runtime> {
+struct Pass {
     has_ended: Rc<Cell<bool>>,
-    _task: R::Task<()>,
+    _task: Task<()>,
 }
 
 /// Skips partitions that another pass is compacting.
-async fn compact_all<R: Runtime>(
-    partitions: ReplicaManager<R>,
+async fn compact_all(
+    partitions: ReplicaManager,
     table: Table,
     has_ended: Rc<Cell<bool>>,
 ) {
@@ -91,7 +94,7 @@ async fn compact_all<R: Runtime>(
             0
         };
         let _memory = across_threads(table.share.buffer.acquire_many(parts)).await;
-        let compacted = partition.compact(table.keys_max, R::timestamp()).await;
+        let compacted = partition.compact(table.keys_max, TimestampMs::now()).await;
         if let Ok(Some(_)) = compacted {
             partitions.observe(key, ReplicaEvent::Compacted);
         }
@@ -107,7 +110,7 @@ async fn compact_all<R: Runtime>(
                     "cannot compact a partition; it is tried again later")
             }
         }
-        R::yield_if_needed().await;
+        executor::yield_if_needed().await;
     }
     has_ended.set(true);
 }
@@ -140,14 +143,14 @@ impl DiskShare {
         bucket.charge(bytes, Some(*rate), now)
     }
 
-    pub(crate) fn pace_on<R: Runtime>(self: &Arc<Self>) -> CompactionThrottle {
+    pub(crate) fn pace_on(self: &Arc<Self>) -> CompactionThrottle {
         let share = Arc::clone(self);
         Rc::new(move |bytes| {
-            let wait = share.charge(bytes, R::now());
+            let wait = share.charge(bytes, monotonic_now());
             Box::pin(async move {
                 // A wait too short for a timer is carried over as debt.
                 if wait >= Duration::from_millis(1) {
-                    R::sleep(wait.min(PAUSE_MAX)).await;
+                    executor::sleep(wait.min(PAUSE_MAX)).await;
                 }
                 wait <= PAUSE_MAX
             })

@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use crate::replica_manager::{Replica, ReplicaManager, Store};
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::Slot;
+use ringmain_io::executor;
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Called at startup, when the partitions are open and have no roles yet.
-    pub(crate) async fn restore_high_watermarks(&self, store: &Store<R>) {
+    pub(crate) async fn restore_high_watermarks(&self, store: &Store) {
         for (key, saved) in store.high_watermarks.read(store).await {
             if let Some(Slot::Online(partition)) = store.logs.get(key) {
                 partition.restore_high_watermark(saved);
@@ -21,7 +21,7 @@ impl<R: Runtime> ReplicaManager<R> {
     pub async fn run_high_watermark_checkpoints(&self) {
         let interval = self.config().cluster.high_watermark_checkpoint_interval;
         loop {
-            R::sleep(interval).await;
+            executor::sleep(interval).await;
             for store in self
                 .stores()
                 .iter()
@@ -29,13 +29,13 @@ impl<R: Runtime> ReplicaManager<R> {
             {
                 // Detached, so that a write in progress ends before the one at shutdown begins.
                 let (this, store) = (self.clone(), Rc::clone(store));
-                R::spawn(async move { this.save_high_watermarks(&store).await }).detach();
+                executor::spawn_local(async move { this.save_high_watermarks(&store).await }).detach();
             }
         }
     }
 
-    pub(crate) async fn save_high_watermarks(&self, store: &Store<R>) {
-        let offset_of = |replica: &Replica<R>| {
+    pub(crate) async fn save_high_watermarks(&self, store: &Store) {
+        let offset_of = |replica: &Replica| {
             let image = self.0.image.borrow();
             let (_, partition) = image.partition(replica.key())?;
             (partition.replicas.len() > 1).then(|| replica.high_watermark_to_save())

@@ -8,7 +8,6 @@ use ringmain_base::log::warn;
 use crate::replica_manager::{Replica, Store};
 use ringmain_base::PartitionKey;
 use ringmain_io::local::Semaphore;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::high_watermarks::{self, SavedOffset, SavedOffsets};
 use ringmain_storage::log_manager::Slot;
@@ -34,7 +33,7 @@ impl OffsetsFile {
     }
 
     /// Reads the offsets that all cores saved in the last run.
-    pub async fn read<R: Runtime>(&self, store: &Store<R>) -> SavedOffsets {
+    pub async fn read(&self, store: &Store) -> SavedOffsets {
         let saved = high_watermarks::read_all(store.disk(), &store.path, self.name).await;
         if !saved.is_empty() {
             self.is_stale.set(true);
@@ -46,10 +45,10 @@ impl OffsetsFile {
         self.writing.free() == 0
     }
 
-    pub async fn save<R: Runtime>(
+    pub async fn save(
         &self,
-        store: &Store<R>,
-        offset_of: impl Fn(&Replica<R>) -> Option<SavedOffset>,
+        store: &Store,
+        offset_of: impl Fn(&Replica) -> Option<SavedOffset>,
     ) {
         let _permit = self.writing.acquire(1).await;
         for key in store.logs.take_changed(self.reader) {

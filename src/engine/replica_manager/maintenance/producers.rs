@@ -14,8 +14,9 @@ use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::id_map::IdMap;
 use ringmain_base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
 use ringmain_base::{PartitionKey, TimestampMs};
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::changed::Reader;
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_io::executor;
 
 /// Evicting recovered producers frees the budget divided by this, so that not every new producer triggers an eviction.
 const HEADROOM_DIVISOR: usize = 8;
@@ -27,7 +28,7 @@ pub(crate) struct ProducerCounts {
     total: usize,
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     pub fn admission(&self) -> RefMut<'_, Admission> {
         self.0.admission.borrow_mut()
     }
@@ -47,11 +48,11 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Counts the producers that a replay, a copy or a move has added to a partition.
-    pub(crate) fn producers_added(&self, partition: &Partition<R::Disk>, count: usize) {
+    pub(crate) fn producers_added(&self, partition: &Partition<ShardDisk>, count: usize) {
         if count == 0 {
             return;
         }
-        let now = R::timestamp();
+        let now = TimestampMs::now();
         let is_evictable = partition.has_evictable_producer(now, self.producer_budget().idle_ms);
         self.admission().added(count, is_evictable);
         self.free_producer_budget(now);
@@ -137,7 +138,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Called for a partition whose log was just replayed.
-    pub(crate) fn producers_recovered(&self, store: &Store<R>, partition: &Partition<R::Disk>) {
+    pub(crate) fn producers_recovered(&self, store: &Store, partition: &Partition<ShardDisk>) {
         if let Some(saved) = store.saved_expiry.borrow_mut().remove(&partition.key()) {
             partition.restore_producer_expiry(saved);
         }
@@ -145,14 +146,14 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Detached, so that a write in progress ends before the one at shutdown begins.
-    pub(crate) fn start_saving_producer_expiry(&self, store: &Rc<Store<R>>) {
+    pub(crate) fn start_saving_producer_expiry(&self, store: &Rc<Store>) {
         if !store.expired_producers.is_busy() {
             let (this, store) = (self.clone(), Rc::clone(store));
-            R::spawn(async move { this.save_producer_expiry(&store).await }).detach();
+            executor::spawn_local(async move { this.save_producer_expiry(&store).await }).detach();
         }
     }
 
-    pub(crate) async fn save_producer_expiry(&self, store: &Store<R>) {
+    pub(crate) async fn save_producer_expiry(&self, store: &Store) {
         store
             .expired_producers
             .save(store, |it| it.producer_expiry_to_save())

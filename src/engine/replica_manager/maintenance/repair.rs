@@ -15,9 +15,11 @@ use ringmain_cluster::PartitionImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::local_task;
 use ringmain_io::local::Notify;
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_placement::log_dirs::LogDir;
 use ringmain_storage::log_manager::Slot;
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const SINGLE_NODE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +32,7 @@ const FILL_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause after reading a segment's end offset.
 const SEGMENT_END_PAUSE: Duration = Duration::from_millis(10);
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Updates the metrics of repairs.
     pub fn report(&self) -> ReplicaReport {
         let (dirs, failed) = (&self.0.dirs, self.0.failed.borrow());
@@ -47,7 +49,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let mut unrepaired = 0;
         for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
             let mut own = ReplicaReport::default();
-            store.repairs.report(&mut own, R::now());
+            store.repairs.report(&mut own, monotonic_now());
             unrepaired += store.repairs.unrepaired_count(&own);
             report.offline.extend(own.offline);
             report.damaged.extend(own.damaged);
@@ -72,18 +74,18 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Checks once, after the first retention interval, for gaps that startup does not detect. Runs until it is
     /// dropped.
     pub(crate) async fn find_gaps(&self) {
-        R::sleep(Duration::from_millis(
+        executor::sleep(Duration::from_millis(
             self.config().retention_check_interval_ms,
         ))
         .await;
-        self.run_on_each_store(async |_, store: Rc<Store<R>>| {
+        self.run_on_each_store(async |_, store: Rc<Store>| {
             let keys: Vec<_> = store.logs.online().into_iter().map(|it| it.0).collect();
             for key in keys {
                 if let Some(Slot::Online(replica)) = store.logs.get(key) {
-                    let pause = async || R::sleep(SEGMENT_END_PAUSE).await;
+                    let pause = async || executor::sleep(SEGMENT_END_PAUSE).await;
                     replica.log().check_segment_ends(pause).await;
                 }
-                R::yield_if_needed().await;
+                executor::yield_if_needed().await;
             }
         })
         .await;
@@ -91,14 +93,14 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Runs on a standalone node, which can only detect damage and hide it from readers. Runs until it is dropped.
     pub(crate) async fn run_verification(&self) {
-        self.run_on_each_store(async |this: Self, store: Rc<Store<R>>| {
+        self.run_on_each_store(async |this: Self, store: Rc<Store>| {
             let verifying = async {
                 loop {
-                    let pace = paced::<R>(SUSPECT_BYTES_PER_SECOND);
+                    let pace = paced(SUSPECT_BYTES_PER_SECOND);
                     store.repairs.verify_suspects(pace).await;
                     // A standalone node has no heartbeats that would update the metrics.
                     this.report();
-                    R::tick(SINGLE_NODE_INTERVAL).await;
+                    executor::tick(SINGLE_NODE_INTERVAL).await;
                 }
             };
             zip(verifying, this.run_scrubber(&store)).await;
@@ -112,21 +114,21 @@ impl<R: Runtime> ReplicaManager<R> {
             .await;
     }
 
-    async fn run_store_repairs<C: Core>(self, store: Rc<Store<R>>, core: Rc<C>) {
+    async fn run_store_repairs<C: Core>(self, store: Rc<Store>, core: Rc<C>) {
         let (repairs, gaps_found) = (&store.repairs, Notify::new());
         repairs.resume().await;
         let repairing = async {
             loop {
-                if repairs.find_gaps(R::timestamp()).await {
+                if repairs.find_gaps(TimestampMs::now()).await {
                     gaps_found.notify_all();
                 }
                 repairs
-                    .verify_suspects(paced::<R>(SUSPECT_BYTES_PER_SECOND))
+                    .verify_suspects(paced(SUSPECT_BYTES_PER_SECOND))
                     .await;
                 let repaired = repairs.release_copies(&self.image()).await;
                 self.0.metrics.count_repairs(repaired);
                 if !self.start_rebuilds(&store).await {
-                    R::tick(INTERVAL).await;
+                    executor::tick(INTERVAL).await;
                 }
             }
         };
@@ -134,28 +136,28 @@ impl<R: Runtime> ReplicaManager<R> {
             let query_peer = async |peer, request| core.query_gap(peer, request).await;
             loop {
                 gaps_found.notified().await;
-                let began_at = R::now();
+                let began_at = monotonic_now();
                 let repaired = Box::pin(repairs.fill_gaps(&query_peer)).await;
                 self.0.metrics.count_repairs(repaired);
-                R::sleep(R::now().saturating_sub(began_at).min(FILL_PAUSE_MAX)).await;
+                executor::sleep(monotonic_now().saturating_sub(began_at).min(FILL_PAUSE_MAX)).await;
             }
         };
         zip(filling, zip(repairing, self.run_scrubber(&store))).await;
     }
 
-    async fn run_scrubber(&self, store: &Store<R>) {
+    async fn run_scrubber(&self, store: &Store) {
         let config = self.config();
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
         let rate = config.disks.scrub_bytes_per_second as f64 / stores as f64;
         if rate > 0.0 {
             let cores = || 1.0 + self.lending().with_partitions as f64;
-            let pace = async |bytes| paced::<R>(rate * cores())(bytes).await;
+            let pace = async |bytes| paced(rate * cores())(bytes).await;
             loop {
                 store.repairs.scrub(&pace).await;
-                let next_at = R::now().saturating_add(config.disks.scrub_interval);
+                let next_at = monotonic_now().saturating_add(config.disks.scrub_interval);
                 loop {
-                    R::sleep(next_at.saturating_sub(R::now()).min(ARRIVALS_INTERVAL)).await;
-                    if R::now() >= next_at {
+                    executor::sleep(next_at.saturating_sub(monotonic_now()).min(ARRIVALS_INTERVAL)).await;
+                    if monotonic_now() >= next_at {
                         break;
                     }
                     store.repairs.finish_scrub(&pace).await;
@@ -165,15 +167,15 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Starts only a few rebuilds at a time, because elections wait meanwhile. Returns false if no rebuild is needed.
-    async fn start_rebuilds(&self, store: &Rc<Store<R>>) -> bool {
+    async fn start_rebuilds(&self, store: &Rc<Store>) -> bool {
         let lock = Rc::new(self.0.image_lock.acquire(1).await);
         if !store.is_ready() || store.postponed.is_behind.get() {
             return false;
         }
-        let due = store.repairs.due(&self.image(), R::now());
+        let due = store.repairs.due(&self.image(), monotonic_now());
         for &key in due.iter().take(PARTITIONS_OPENED_AT_A_TIME) {
             let (this, store, lock) = (self.clone(), Rc::clone(store), lock.clone());
-            R::spawn(async move {
+            executor::spawn_local(async move {
                 let own = Rc::clone(&store);
                 let rebuild = local_task(async move { this.rebuild(&own, key).await });
                 store.change_folders(rebuild).await;
@@ -184,10 +186,10 @@ impl<R: Runtime> ReplicaManager<R> {
         !due.is_empty()
     }
 
-    async fn rebuild(&self, store: &Store<R>, key: PartitionKey) {
+    async fn rebuild(&self, store: &Store, key: PartitionKey) {
         self.observe(key, ReplicaEvent::Rebuilding);
         if let Some(topic) = self.image().topic_by_id(key.topic_id)
-            && store.repairs.set_aside(key, &topic.name, R::now()).await
+            && store.repairs.set_aside(key, &topic.name, monotonic_now()).await
         {
             self.0
                 .metrics
@@ -203,6 +205,6 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 }
 
-fn paced<R: Runtime>(bytes_per_second: f64) -> impl AsyncFn(u64) {
-    async move |bytes| R::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
+fn paced(bytes_per_second: f64) -> impl AsyncFn(u64) {
+    async move |bytes| executor::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
 }

@@ -13,9 +13,10 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::IsrChange;
 use ringmain_config::cluster::ClusterConfig;
 use ringmain_io::local::Permit;
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::Slot;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -42,14 +43,14 @@ impl LastRound {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Returns the changes that the leaders propose. First calls `visit` with each replicated partition of the round,
     /// and the node that it should fetch from. After a change of the brokers, the round covers all partitions.
     pub async fn tick_replication(
         &self,
         image: &MetadataImage,
         config: &ClusterConfig,
-        mut visit: impl FnMut(&Replica<R>, Option<NodeId>),
+        mut visit: impl FnMut(&Replica, Option<NodeId>),
     ) -> Vec<IsrChange> {
         let (mut isr_changes, mut log_starts) = (Vec::new(), Vec::new());
         let former = self.0.last_round.borrow_mut().image.replace(image.clone());
@@ -57,7 +58,7 @@ impl<R: Runtime> ReplicaManager<R> {
             self.tick_all_next();
         }
         for key in self.take_changed(Reader::Replication) {
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
             let replica = self.get(key).ok().filter(|it| !it.is_sole_replica());
             let leader = replica
                 .as_ref()
@@ -67,7 +68,7 @@ impl<R: Runtime> ReplicaManager<R> {
             let Some(replica) = replica else { continue };
             replica.set_announces_commits(config.has_rack_selector);
             visit(&replica, leader);
-            isr_changes.extend(replica.tick(image, config.replica_lag_max, R::now()));
+            isr_changes.extend(replica.tick(image, config.replica_lag_max, monotonic_now()));
             match replica.is_idle(image) {
                 true => replica.pause_ticks(),
                 false => self.mark_changed(Reader::Replication, key),
@@ -79,7 +80,7 @@ impl<R: Runtime> ReplicaManager<R> {
         if !log_starts.is_empty()
             && let Some(permit) = self.0.saving_log_starts.try_acquire(1)
         {
-            R::spawn(self.clone().save_log_starts(log_starts, permit)).detach();
+            executor::spawn_local(self.clone().save_log_starts(log_starts, permit)).detach();
         }
         isr_changes
     }
@@ -105,8 +106,8 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// The replicas with records that they or their followers have not flushed.
-    pub(crate) fn lagging(&self) -> Vec<Replica<R>> {
-        let lags = |slot: &Slot<Replica<R>>| match slot {
+    pub(crate) fn lagging(&self) -> Vec<Replica> {
+        let lags = |slot: &Slot<Replica>| match slot {
             Slot::Online(it) => it.is_flushing() || it.follower_lags().iter().any(|lag| lag.1 > 0),
             Slot::Offline(_) => false,
         };
@@ -117,7 +118,7 @@ impl<R: Runtime> ReplicaManager<R> {
         found.filter_map(|(key, _)| self.get(key).ok()).collect()
     }
 
-    async fn save_log_starts(self, starts: Vec<(Replica<R>, Offset)>, _permit: Permit) {
+    async fn save_log_starts(self, starts: Vec<(Replica, Offset)>, _permit: Permit) {
         let keys: Vec<_> = starts
             .iter()
             .map(|(partition, _)| partition.key())
@@ -128,7 +129,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 .for_each(|(partition, start)| partition.log_start_saved(*start)),
             Err(error) => {
                 warn!(%error, "cannot write the checkpoint with the followers' log starts; retrying");
-                R::sleep(CHECKPOINT_RETRY_PAUSE).await;
+                executor::sleep(CHECKPOINT_RETRY_PAUSE).await;
             }
         }
     }

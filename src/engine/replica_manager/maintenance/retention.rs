@@ -13,8 +13,9 @@ use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::{ReplicaManager, Store, events};
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// Kafka runs the first retention check this long after startup, whatever the interval.
 const INITIAL_DELAY_MS: u64 = 30_000;
@@ -36,13 +37,13 @@ enum PendingDeletion {
 }
 
 impl PendingDeletions {
-    fn add<R: Runtime>(&self, remains: PendingDeletion, delay_ms: u64) {
-        let due = R::now().saturating_add(Duration::from_millis(delay_ms));
+    fn add(&self, remains: PendingDeletion, delay_ms: u64) {
+        let due = monotonic_now().saturating_add(Duration::from_millis(delay_ms));
         self.0.borrow_mut().push((due, remains));
     }
 
-    pub fn add_folder<R: Runtime>(&self, dir: PathBuf, delay_ms: u64) {
-        self.add::<R>(PendingDeletion::Folder(dir), delay_ms);
+    pub fn add_folder(&self, dir: PathBuf, delay_ms: u64) {
+        self.add(PendingDeletion::Folder(dir), delay_ms);
     }
 
     /// Returns, for each partition, the offset below which segments are pending deletion.
@@ -66,17 +67,17 @@ impl PendingDeletions {
 
 /// Applies retention periodically until the task is dropped. It may wait for writes, which [`ReplicaManager::run_maintenance`]
 /// drives.
-pub(crate) async fn run_retention<R: Runtime>(partitions: ReplicaManager<R>) {
+pub(crate) async fn run_retention(partitions: ReplicaManager) {
     partitions.run_on_each_store(run_store_retention).await;
 }
 
-async fn run_store_retention<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<Store<R>>) {
+async fn run_store_retention(partitions: ReplicaManager, store: Rc<Store>) {
     let interval_ms = partitions.config().retention_check_interval_ms;
     let mut wait_ms = interval_ms.min(INITIAL_DELAY_MS);
     let mut files_due_ms: u64 = 0;
     loop {
         let step_ms = wait_ms.min(STEP_MS);
-        R::tick(Duration::from_millis(step_ms)).await;
+        executor::tick(Duration::from_millis(step_ms)).await;
         wait_ms -= step_ms;
         let is_urgent = store.storage.is_short_of_space();
         let is_due = wait_ms == 0 || is_urgent;
@@ -89,28 +90,28 @@ async fn run_store_retention<R: Runtime>(partitions: ReplicaManager<R>, store: R
         if is_due && files_due_ms == 0 {
             files_due_ms = URGENT_FILE_CHECK_MS;
             for (_, partition) in store.logs.online() {
-                partition.log().check_files(R::timestamp()).await;
-                R::yield_if_needed().await;
+                partition.log().check_files(TimestampMs::now()).await;
+                executor::yield_if_needed().await;
             }
         }
         // A tiered replica deletes up to its gap, and then reads that from the object store.
         if (store.storage.has_new_gap.take() || is_due)
-            && let Err(error) = partitions.apply_retention(&store, R::timestamp()).await
+            && let Err(error) = partitions.apply_retention(&store, TimestampMs::now()).await
         {
             warn!(%error, "cannot write the checkpoint; old segments stay for now");
         }
         let now = match is_urgent {
             true => Duration::MAX,
-            false => R::now(),
+            false => monotonic_now(),
         };
         partitions.delete_pending_files(&store, now).await;
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// # Errors
     /// The checkpoint could not be written, so no file may be deleted.
-    async fn apply_retention(&self, store: &Store<R>, now: TimestampMs) -> io::Result<()> {
+    async fn apply_retention(&self, store: &Store, now: TimestampMs) -> io::Result<()> {
         let known = store.pending_deletions.segments();
         let (mut due, access) = (Vec::new(), self.0.tiered.access());
         for (key, partition) in store.logs.online() {
@@ -135,7 +136,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if partition.has_old_segments() && !is_known {
                 due.push(key);
             }
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
         store.schedule_segment_deletion(&due).await
     }
@@ -154,7 +155,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Deletes the files whose delay has expired at `now`, by the monotonic clock.
-    async fn delete_pending_files(&self, store: &Store<R>, now: Duration) {
+    async fn delete_pending_files(&self, store: &Store, now: Duration) {
         for remains in store.pending_deletions.take_due(now) {
             match remains {
                 PendingDeletion::Segments { key, below } => self.remove_segments(key, below).await,
@@ -165,7 +166,7 @@ impl<R: Runtime> ReplicaManager<R> {
                     }
                 }
             }
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
     }
 
@@ -188,7 +189,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 }
 
-impl<R: Runtime> Store<R> {
+impl Store {
     /// [`ReplicaManager::schedule_segment_deletion`] for the partitions in this log store.
     async fn schedule_segment_deletion(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let (mut is_any_here, mut starts) = (false, Vec::new());
@@ -218,7 +219,7 @@ impl<R: Runtime> Store<R> {
         }
         for (key, below, delay_ms) in starts {
             self.pending_deletions
-                .add::<R>(PendingDeletion::Segments { key, below }, delay_ms);
+                .add(PendingDeletion::Segments { key, below }, delay_ms);
         }
         Ok(())
     }

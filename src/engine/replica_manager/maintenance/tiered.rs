@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
+use std::time::Instant;
 
 use futures_lite::future::or;
 use ringmain_base::log::error;
@@ -17,9 +18,9 @@ use ringmain_base::timers::Timers;
 use ringmain_cluster::TopicImage;
 use ringmain_config::BrokerConfig;
 use ringmain_config::tier::is_tiered;
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_tier::writers::Access;
+use ringmain_io::executor;
 
 /// Changes are batched for this long, so that not every commit wakes the task.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
@@ -63,7 +64,7 @@ impl TieredKeys {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Some replicas may have left this shard; [`Self::get_tiered`] returns `None` for those.
     pub(crate) fn tiered_keys(&self) -> Vec<PartitionKey> {
         self.0.tiered.slots.borrow().keys().copied().collect()
@@ -82,7 +83,7 @@ impl<R: Runtime> ReplicaManager<R> {
             if !keys.is_empty() {
                 tiering.cache.repeat_lookups();
             }
-            keys.extend(std::iter::from_fn(|| timers.pop_due(R::instant())));
+            keys.extend(std::iter::from_fn(|| timers.pop_due(Instant::now())));
             if tiering.host.access() > Access::Read {
                 keys.append(&mut blocked);
             }
@@ -94,13 +95,13 @@ impl<R: Runtime> ReplicaManager<R> {
                     if let Some(wait) =
                         tiering.start_work(&replica, access, move || this.0.tiered.add(key))
                     {
-                        timers.set(key, R::instant() + wait.min(TIMER_MAX));
+                        timers.set(key, Instant::now() + wait.min(TIMER_MAX));
                     }
                 }
-                R::yield_if_needed().await;
+                executor::yield_if_needed().await;
             }
             tiering.cache.trim();
-            R::sleep(ROUND_PAUSE).await;
+            executor::sleep(ROUND_PAUSE).await;
             let changed = or(tiered.subscriber.changed(), async {
                 match blocked.is_empty() {
                     true => std::future::pending().await,
@@ -111,13 +112,13 @@ impl<R: Runtime> ReplicaManager<R> {
             if tiered.slots.borrow().is_empty() && tiering.cache.used_bytes() == 0 {
                 changed.await;
             } else {
-                let wait = (timers.next()).map_or(TIMER_MAX, |at| at - R::instant());
-                let _ = R::timeout(wait.min(CACHE_TRIM_INTERVAL), changed).await;
+                let wait = (timers.next()).map_or(TIMER_MAX, |at| at - Instant::now());
+                let _ = executor::timeout(wait.min(CACHE_TRIM_INTERVAL), changed).await;
             }
         }
     }
 
-    pub(crate) fn get_tiered(&self, key: PartitionKey) -> Option<Replica<R>> {
+    pub(crate) fn get_tiered(&self, key: PartitionKey) -> Option<Replica> {
         let partition = self.get(key).ok().filter(|it| it.is_tiered());
         if partition.is_none()
             && let Some(slot) = self.0.tiered.slots.borrow_mut().remove(&key)

@@ -14,11 +14,12 @@ use ringmain_base::{PartitionKey, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::disk::{Disk, LocalTask, local_task};
 use ringmain_io::local::{Semaphore, join_all};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_io::executor;
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     pub(crate) async fn drop_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         let keys = former.topics_gone_in(image).flat_map(|topic| topic.keys());
         self.drop_all(keys.inspect(|key| {
@@ -65,12 +66,12 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Removes the given replicas from the log store, and returns the remaining disk work.
     pub(crate) fn drop_from(
         &self,
-        store: &Rc<Store<R>>,
+        store: &Rc<Store>,
         keys: &[PartitionKey],
     ) -> Option<LocalTask> {
         let (mut tasks, mut slots) = (Vec::new(), Vec::new());
         for &key in keys {
-            tasks.extend(store.logs.forget_departed(key).map(R::spawn));
+            tasks.extend(store.logs.forget_departed(key).map(executor::spawn_local));
             self.observe(key, ReplicaEvent::Changing);
             self.notify_consumers(key);
             slots.extend(store.logs.remove(key).map(|slot| (key, slot)));
@@ -84,7 +85,7 @@ impl<R: Runtime> ReplicaManager<R> {
             for (key, slot) in slots {
                 let permit = permits.acquire(1).await;
                 let (this, store) = (this.clone(), Rc::clone(&store));
-                tasks.push(R::spawn(async move {
+                tasks.push(executor::spawn_local(async move {
                     this.drop_slot(&store, key, slot).await;
                     drop(permit);
                 }));
@@ -97,9 +98,9 @@ impl<R: Runtime> ReplicaManager<R> {
 
     pub(crate) async fn drop_slot(
         &self,
-        store: &Store<R>,
+        store: &Store,
         key: PartitionKey,
-        slot: Slot<Replica<R>>,
+        slot: Slot<Replica>,
     ) {
         match &slot {
             Slot::Online(partition) => self.retire(store, partition, key).await,
@@ -116,7 +117,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Frees the folder name of a partition that was offline. Its files are kept, because an operator may want to
     /// repair them.
-    async fn put_aside(&self, store: &Store<R>, folder: &str, topic_id: TopicId) {
+    async fn put_aside(&self, store: &Store, folder: &str, topic_id: TopicId) {
         let data_dir = &store.path;
         let (dir, aside) = (data_dir.join(folder), data_dir.join(stray_name(folder)));
         let disk = store.disk();
@@ -145,11 +146,11 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Frees the partition's folder name, and schedules its files for deletion.
-    async fn retire(&self, store: &Store<R>, partition: &Partition<R::Disk>, key: PartitionKey) {
+    async fn retire(&self, store: &Store, partition: &Partition<ShardDisk>, key: PartitionKey) {
         match store.using_ballast(|| partition.retire()).await {
             Ok(dir) => store
                 .pending_deletions
-                .add_folder::<R>(dir, partition.file_delete_delay_ms()),
+                .add_folder(dir, partition.file_delete_delay_ms()),
             Err(error) => {
                 warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                 "cannot remove the files of a deleted partition; the next start puts them aside")

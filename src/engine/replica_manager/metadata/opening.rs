@@ -13,13 +13,14 @@ use ringmain_base::{LeaderEpoch, PartitionKey};
 use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::TopicConfig;
 use ringmain_io::disk::{Disk, local_task};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::{Slot, StartupScan};
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
 
 /// A replica that is to be opened.
 type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Opens the replicas that the image adds to this core, drops those that it lacks, and applies settings. `found` is
     /// the startup scan of each log store; replicas that are opened here are removed from it. Files of dropped replicas
     /// are removed in the background.
@@ -53,7 +54,7 @@ impl<R: Runtime> ReplicaManager<R> {
             tiered::log_missing_store(&broker, topic);
             let mut config = None;
             for key in partitions.keys() {
-                R::yield_if_needed().await;
+                executor::yield_if_needed().await;
                 if self.0.routes.owner_of(key) != self.0.shard
                     || image.is_assigned_elsewhere(key, broker.node_id)
                 {
@@ -112,7 +113,7 @@ impl<R: Runtime> ReplicaManager<R> {
             .for_each(|(it, rest)| *it = rest);
     }
 
-    async fn open_unless_stalled(&self, store: &Rc<Store<R>>, missing: Vec<Missing>) {
+    async fn open_unless_stalled(&self, store: &Rc<Store>, missing: Vec<Missing>) {
         let wanted: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
         let mut keys = wanted.clone();
         let (this, own) = (self.clone(), Rc::clone(store));
@@ -134,7 +135,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    async fn open_in(&self, store: &Rc<Store<R>>, missing: Vec<Missing>, found: &mut StartupScan) {
+    async fn open_in(&self, store: &Rc<Store>, missing: Vec<Missing>, found: &mut StartupScan) {
         let is_unknown = |key: &PartitionKey| {
             let id = (key.topic_id, key.partition);
             !found.checkpoints.partitions.contains_key(&id)
@@ -197,7 +198,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Returns the setup for opening a partition, given the number of its moves since startup.
     pub(crate) fn setup(
         &self,
-        store: &Store<R>,
+        store: &Store,
         key: PartitionKey,
         topic: &TopicImage,
         config: TopicConfig,
@@ -216,7 +217,7 @@ impl<R: Runtime> ReplicaManager<R> {
             logged: Vec::new(),
             on_commit: Box::new(move || metrics.count_commit()),
             on_failed: store.on_failed(),
-            now: R::timestamp(),
+            now: TimestampMs::now(),
         }
     }
 }

@@ -15,11 +15,12 @@ use futures_lite::future::or;
 
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::{PartitionKey, ShardId};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::Slot;
+use ringmain_io::executor::Task;
+use ringmain_io::executor;
 
 /// The postponed work of one log store.
-pub(crate) struct Postponed<R: Runtime> {
+pub(crate) struct Postponed {
     /// Replicas may be unopened, or lack their roles.
     pub is_behind: Cell<bool>,
     /// Replicas whose opening was postponed. Some may be open or deleted by now.
@@ -27,12 +28,12 @@ pub(crate) struct Postponed<R: Runtime> {
     /// New replicas that are offline for lack of space.
     pub uncreated: RefCell<BTreeSet<PartitionKey>>,
     /// Folder changes that are still running after their image was applied.
-    late: RefCell<Vec<R::Task<()>>>,
+    late: RefCell<Vec<Task<()>>>,
     /// The number of late changes on all cores of the directory.
     late_count: Arc<AtomicUsize>,
 }
 
-impl<R: Runtime> Postponed<R> {
+impl Postponed {
     pub fn new(late_count: Arc<AtomicUsize>) -> Self {
         Self {
             is_behind: Cell::new(false),
@@ -44,7 +45,7 @@ impl<R: Runtime> Postponed<R> {
     }
 }
 
-impl<R: Runtime> Store<R> {
+impl Store {
     /// Whether replicas may be opened now.
     pub(crate) fn is_ready(&self) -> bool {
         !self.stalled.is_open() && self.postponed.late_count.load(SeqCst) == 0
@@ -62,13 +63,13 @@ impl<R: Runtime> Store<R> {
     /// Resolves when `change` has finished or the disk is stalled. In the latter case, `change` continues in the
     /// background.
     pub(crate) async fn change_folders(&self, change: impl Future<Output = ()> + 'static) {
-        let mut task = R::spawn(change);
+        let mut task = executor::spawn_local(change);
         if self.until_stalled(&mut task).await.is_some() {
             return;
         }
         let late_count = Arc::clone(&self.postponed.late_count);
         late_count.fetch_add(1, SeqCst);
-        let late = R::spawn(async move {
+        let late = executor::spawn_local(async move {
             task.await;
             late_count.fetch_sub(1, SeqCst);
         });
@@ -83,7 +84,7 @@ impl<R: Runtime> Store<R> {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Returns the replicas that wait for a stalled disk or for an entry in the directory map. Other nodes should lead
     /// them.
     pub(crate) fn unopened(&self) -> Vec<PartitionKey> {
@@ -103,7 +104,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Whether the image should be reapplied now for this log store.
-    pub(crate) async fn can_catch_up(&self, store: &Store<R>) -> bool {
+    pub(crate) async fn can_catch_up(&self, store: &Store) -> bool {
         let count = {
             let mut uncreated = store.postponed.uncreated.borrow_mut();
             uncreated.retain(|key| matches!(store.logs.get(*key), Some(Slot::Offline(_))));
@@ -117,7 +118,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Makes the next image update visit all topics. The caller must hold the image lock, and apply an image
     /// immediately.
-    pub(crate) async fn begin_catching_up(&self, store: &Rc<Store<R>>) {
+    pub(crate) async fn begin_catching_up(&self, store: &Rc<Store>) {
         if !store.is_ready() {
             return;
         }

@@ -6,7 +6,6 @@ use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
 use ringmain_cluster::reports::BrokerEpoch;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::lost;
 
 use ringmain_cluster::MetadataImage;
@@ -14,8 +13,11 @@ use ringmain_cluster::MetadataImage;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::{MarkerSerial, ReplicaId};
 use crate::partition::{Partition, PartitionSetup};
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// `None` until this process has registered.
     pub fn own_id(&self) -> Option<ReplicaId> {
         let (node, image) = (self.0.config.borrow().node_id, self.0.image.borrow());
@@ -57,10 +59,10 @@ impl<R: Runtime> ReplicaManager<R> {
 
     pub(crate) async fn open(
         &self,
-        store: &Store<R>,
+        store: &Store,
         key: PartitionKey,
         setup: PartitionSetup,
-    ) -> Result<Partition<R::Disk>, String> {
+    ) -> Result<Partition<ShardDisk>, String> {
         let is_replicated = self
             .0
             .image
@@ -124,14 +126,14 @@ impl<R: Runtime> ReplicaManager<R> {
             }
             self.observe(key, ReplicaEvent::Changing);
             // A truncation holds up a new leader epoch until its disk responds.
-            let following = partition.follow_image(&image, config.node_id, incarnation, R::now());
+            let following = partition.follow_image(&image, config.node_id, incarnation, monotonic_now());
             let has_changed = store.until_stalled(following).await;
             store
                 .postponed
                 .is_behind
                 .update(|it| it || has_changed.is_none());
             self.observe(key, ReplicaEvent::Changing);
-            R::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
     }
 }

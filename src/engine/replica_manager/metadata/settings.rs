@@ -9,9 +9,8 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::image::ELECTION_SETTINGS;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
-use ringmain_io::runtime::Runtime;
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Returns this core's effective settings.
     pub(crate) fn core_config(&self) -> CoreConfig {
         self.0.core_config.get()

@@ -18,9 +18,10 @@ use ringmain_base::{NodeId, Offset, PartitionKey};
 use ringmain_cluster::controller::NewTopic;
 use ringmain_config::TopicConfig;
 use ringmain_config::share::DeadLetterConfig;
-use ringmain_io::runtime::Runtime;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_observability::share::Counts;
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -89,7 +90,7 @@ impl Hosted {
                         partition, reason, "cannot write to the dead-letter topic; retrying"
                     );
                 }
-                C::Runtime::sleep(RETRY_PAUSE).await;
+                executor::sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -136,9 +137,9 @@ impl Hosted {
                 Appended::Committed => self.settle(shard, round, &batch.offsets, None),
                 Appended::Retry(reason) => return Err(reason),
                 Appended::Refused(reason) => {
-                    let now = C::Runtime::timestamp();
+                    let now = TimestampMs::now();
                     let split = move || (batch.fallbacks(now), batch.offsets);
-                    let (fallbacks, offsets) = C::Runtime::run_blocking(split).await;
+                    let (fallbacks, offsets) = executor::run_blocking(split).await;
                     if fallbacks.is_empty() {
                         self.settle(
                             shard,
@@ -223,9 +224,9 @@ impl Hosted {
         let broker = shard.replicas().config();
         let bytes_max =
             TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides).max_message_bytes;
-        let now = C::Runtime::timestamp();
+        let now = TimestampMs::now();
         let build = move || letters.build((bytes_max as usize).min(C::DEAD_LETTER_BYTES_MAX), now);
-        let batch = C::Runtime::run_blocking(build).await;
+        let batch = executor::run_blocking(build).await;
         let index = self.key.partition % topic.partitions.len().max(1) as i32;
         let leader = topic
             .partition(index)

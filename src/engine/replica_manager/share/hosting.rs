@@ -30,8 +30,10 @@ use ringmain_coordinator::memory::Charge;
 use ringmain_coordinator::share::state::{Fence, StateRequest, StateResponse};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::{Notify, Semaphore};
-use ringmain_io::runtime::{Runtime, Task};
 use ringmain_observability::share::{Counts, GroupCounters};
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The bytes charged to the coordinators' budget for a share-partition and its task, excluding its runs of record
 /// states.
@@ -94,7 +96,7 @@ async fn await_current_image<C: ShareHost>(shard: &C) {
         && let Some(control) = shard.shares().control.get()
     {
         while Box::pin(control.await_current_image()).await.is_err() {
-            C::Runtime::sleep(RETRY_PAUSE).await;
+            executor::sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -118,8 +120,8 @@ impl Hosted {
             has_departed: Cell::new(false),
             reading: Semaphore::new(1),
             reads: Reads::default(),
-            started_at: C::Runtime::now(),
-            used_at: Cell::new(C::Runtime::now()),
+            started_at: monotonic_now(),
+            used_at: Cell::new(monotonic_now()),
             write_time: Cell::default(),
             waiting: Subscriptions::default(),
             committed: Notify::new(),
@@ -140,7 +142,7 @@ impl Hosted {
             .hosted
             .borrow_mut()
             .insert((group, key), Rc::clone(&this));
-        C::Runtime::spawn(Rc::clone(&this).run(Rc::clone(shard))).detach();
+        executor::spawn_local(Rc::clone(&this).run(Rc::clone(shard))).detach();
         this
     }
 
@@ -148,7 +150,7 @@ impl Hosted {
     pub(crate) fn replica<C: ShareHost>(
         &self,
         shard: &C,
-    ) -> Result<Replica<C::Runtime>, PartitionError> {
+    ) -> Result<Replica, PartitionError> {
         let replica = shard.leading(self.key)?;
         let is_current = replica.leading_since() == self.leading_since && !self.has_departed.get();
         is_current
@@ -192,13 +194,13 @@ impl Hosted {
     pub(crate) fn expire<C: ShareHost>(
         &self,
         shard: &C,
-        replica: &Replica<C::Runtime>,
+        replica: &Replica,
         config: &ShareConfig,
     ) {
         self.with(shard, |it| {
             if it
                 .window
-                .expire(C::Runtime::now(), replica.earliest_offset(), config)
+                .expire(monotonic_now(), replica.earliest_offset(), config)
             {
                 it.request_write();
             }
@@ -241,7 +243,7 @@ impl Hosted {
     /// Whether a share-partition that waits for the coordinator may deliver records as soon as the coordinator
     /// responds.
     pub(crate) fn is_about_to_deliver<C: ShareHost>(&self, shard: &C) -> bool {
-        let now = C::Runtime::now();
+        let now = monotonic_now();
         match &*self.state.borrow() {
             Some(leased) => now >= leased.usable_at() && self.has_records(shard),
             None => now < self.started_at + LOAD_TIME_EXPECTED,
@@ -272,7 +274,7 @@ impl Hosted {
         self.waiting.notify_all();
         if is_refusal {
             // Stay registered briefly, so that woken members see the stop reason and do not reload immediately.
-            C::Runtime::sleep(RETRY_PAUSE).await;
+            executor::sleep(RETRY_PAUSE).await;
         }
         let (id, mut hosted) = (
             (self.group.clone(), self.key),
@@ -310,7 +312,7 @@ impl Hosted {
                 StateResponse::Fenced => return Err(PartitionError::NotLeader.into()),
                 StateResponse::UnknownGroup => return Err(ShareError::UnknownGroup),
                 StateResponse::Written | StateResponse::Unavailable => {
-                    C::Runtime::sleep(RETRY_PAUSE).await
+                    executor::sleep(RETRY_PAUSE).await
                 }
             }
         };
@@ -330,7 +332,7 @@ impl Hosted {
             };
             match found {
                 Some(offset) => break offset,
-                None => C::Runtime::sleep(RETRY_PAUSE).await,
+                None => executor::sleep(RETRY_PAUSE).await,
             }
         };
         // State that a former leader stored above this leader's first offset refers to lost records, whose offsets may
@@ -348,7 +350,7 @@ impl Hosted {
             &stored,
             first_start,
             log_end,
-            C::Runtime::now(),
+            monotonic_now(),
         ));
         Ok(())
     }
@@ -371,12 +373,12 @@ impl Hosted {
             OffsetReset::ByDurationMs(age_ms) => age_ms,
         };
         let request = OffsetRequest {
-            timestamp: C::Runtime::timestamp().0.saturating_sub(age_ms).max(0),
+            timestamp: TimestampMs::now().0.saturating_sub(age_ms).max(0),
             version: VERSION,
             leader_epoch: LeaderEpoch::UNKNOWN,
             isolation: isolation(config),
         };
-        let (tiering, deadline) = (shard.tier(), C::Runtime::now() + 10 * TICK);
+        let (tiering, deadline) = (shard.tier(), monotonic_now() + 10 * TICK);
         match replica.search_tiers(tiering, request, deadline).await {
             Ok(Some(found)) if found.offset >= Offset::ZERO => Ok(Some(found.offset)),
             Ok(Some(_)) => Ok(known_end),
@@ -402,7 +404,7 @@ impl Hosted {
                 .borrow_mut()
                 .as_mut()
                 .filter(|it| is_retry || it.has_unsent())
-                .and_then(|it| it.begin_write(C::Runtime::now()));
+                .and_then(|it| it.begin_write(monotonic_now()));
             let Some((write, request)) = due else {
                 let is_clean = self.state.borrow().as_ref().is_none_or(Leased::is_clean);
                 if self.has_departed.get() && is_clean {
@@ -415,12 +417,12 @@ impl Hosted {
                 let event = ReplicaEvent::ShareStartSaving(snapshot.start);
                 shard.replicas().observe(self.key, event);
             }
-            let sent_at = C::Runtime::now();
+            let sent_at = monotonic_now();
             // Boxed, so that an idle share-partition uses no memory for this future.
             match Box::pin(shard.access_state(&self.group, self.key, request)).await {
                 StateResponse::Written => {
                     self.write_time
-                        .set(C::Runtime::now().saturating_sub(sent_at));
+                        .set(monotonic_now().saturating_sub(sent_at));
                     self.state
                         .borrow_mut()
                         .iter_mut()
@@ -433,7 +435,7 @@ impl Hosted {
                 }
                 StateResponse::Loaded(_) | StateResponse::Unavailable => {
                     has_failed = true;
-                    C::Runtime::sleep(RETRY_PAUSE).await
+                    executor::sleep(RETRY_PAUSE).await
                 }
             }
         }
@@ -445,7 +447,7 @@ impl Hosted {
             let mut has_changed = false;
             self.subscriber.take_changes(|_| has_changed = true);
             self.subscription.borrow_mut().take_if(|_| has_changed);
-            let now = C::Runtime::now();
+            let now = monotonic_now();
             match self.replica(shard) {
                 Ok(replica) => self.expire(shard, &replica, &shard.share_config(&self.group)),
                 Err(_) if self.has_departed.get() || shard.replicas().is_moving(self.key) => {
@@ -479,7 +481,7 @@ impl Hosted {
                 .min();
             let pause = due.map_or(TICK, |due| (due - now + Duration::from_millis(1)).min(TICK));
             // Check again after either a change or the timeout.
-            let _ = C::Runtime::timeout(pause, self.subscriber.changed()).await;
+            let _ = executor::timeout(pause, self.subscriber.changed()).await;
         }
     }
 }

@@ -15,8 +15,9 @@ use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspe
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::Text;
-use ringmain_io::runtime::Runtime;
 use ringmain_protocol::share::{Acknowledgement, AcquiredRange};
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 /// The limit on reads of one partition in one call. If they only skip aborted records, a wakeup continues the scan.
 const READS_MAX: usize = 8;
@@ -94,7 +95,7 @@ impl Acquire {
             };
             reply.iter().for_each(|it| self.deduct(it));
             replies.push(reply);
-            C::Runtime::yield_if_needed().await;
+            executor::yield_if_needed().await;
         }
         replies
     }
@@ -139,7 +140,7 @@ impl Acquire {
             }
             None => Hosted::start(host, (self.group.clone(), key), leading_since, None),
         };
-        hosted.used_at.set(C::Runtime::now());
+        hosted.used_at.set(monotonic_now());
         let mut acquired = Acquired::default();
         let outcome = self
             .acquire_from(shard, &hosted, &notifier, config, &mut acquired)
@@ -245,12 +246,12 @@ impl Acquire {
                     Box::pin(hosted.measure(shard, from, isolation(config), enough)).await;
                 return Ok(());
             }
-            if hosted.with(shard, |it| it.may_deliver(self.asked_at, C::Runtime::now()))
+            if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now()))
                 != Some(true)
             {
                 acquired.lease_wait = hosted.write_time.get().min(config.write_timeout);
                 acquired.keeps_position =
-                    C::Runtime::now() < self.asked_at + acquired.lease_wait + LEASE_WAIT_MARGIN;
+                    monotonic_now() < self.asked_at + acquired.lease_wait + LEASE_WAIT_MARGIN;
                 acquired.is_imminent = hosted.is_about_to_deliver(shard);
                 acquired.is_pending = true;
                 return Ok(());
@@ -286,7 +287,7 @@ impl Acquire {
                 let start = it.window.start();
                 let ranges = it
                     .window
-                    .acquire(from, spans, demand, C::Runtime::now(), config);
+                    .acquire(from, spans, demand, monotonic_now(), config);
                 if it.window.start() != start {
                     it.request_write();
                 }
@@ -323,7 +324,7 @@ impl Acknowledge {
         shard: &C,
         items: Vec<(PartitionKey, Vec<Acknowledgement>)>,
     ) -> impl Future<Output = Vec<Result<(), ShareError>>> + use<C> {
-        let (config, now) = (shard.share_config(&self.0), C::Runtime::now());
+        let (config, now) = (shard.share_config(&self.0), monotonic_now());
         let apply = |(key, ranges): (PartitionKey, Vec<Acknowledgement>)| -> Result<_, ShareError> {
             let replica = shard.leading(key)?;
             let hosted = shard.shares().get(&self.0, key);
@@ -345,8 +346,8 @@ impl Acknowledge {
             for applied in applied {
                 replies.push(match applied {
                     Ok((hosted, serial)) => {
-                        let left = deadline.saturating_sub(C::Runtime::now());
-                        let committed = C::Runtime::timeout(left, hosted.wait_committed(serial));
+                        let left = deadline.saturating_sub(monotonic_now());
+                        let committed = executor::timeout(left, hosted.wait_committed(serial));
                         committed.await.unwrap_or(Err(ShareError::TimedOut))
                     }
                     Err(error) => Err(error),

@@ -94,7 +94,7 @@ pub trait ShareHost: Core {
 
     fn shares(&self) -> &Shares;
     /// Returns the replica, if it leads and is not cut off.
-    fn leading(&self, key: PartitionKey) -> Result<Replica<Self::Runtime>, PartitionError>;
+    fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError>;
     /// Loads or writes the state at the group's coordinator.
     async fn access_state(
         &self,

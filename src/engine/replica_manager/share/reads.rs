@@ -16,8 +16,8 @@ use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::memory::{Charge, MemoryBudget};
 use ringmain_io::disk::{Disk, Extent};
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::{AbortedTransaction, BatchView};
+use ringmain_io::shard_disk::ShardDisk;
 
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -171,7 +171,7 @@ impl Hosted {
             let mut parts = Vec::with_capacity(read.extents.len());
             for extent in read.extents {
                 let bytes = extent
-                    .bytes::<<<C::Runtime as Runtime>::Disk as Disk>::File>()
+                    .bytes::<<ShardDisk as Disk>::File>()
                     .await;
                 parts.push(bytes.map_err(|error| StorageError::Read(error.to_string()))?);
             }

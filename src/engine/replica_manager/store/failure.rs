@@ -12,10 +12,10 @@ use futures_lite::future::or;
 use crate::partition::{PartitionError, StorageError};
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::{PartitionKey, TopicId};
-use ringmain_io::runtime::Runtime;
 use ringmain_placement::log_dirs::DirIndex;
 use ringmain_placement::log_dirs::assignment::Assignment;
 use ringmain_placement::log_dirs::failure::{name_of, or_disk_change};
+use ringmain_io::executor;
 
 /// The replicas in failed directories that a shard is responsible for, with their names.
 pub(crate) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
@@ -28,7 +28,7 @@ pub(crate) struct FailureScan {
     assignment: Assignment,
 }
 
-impl<R: Runtime> Store<R> {
+impl Store {
     /// True even before the shard has handled the failure.
     pub(crate) fn has_failed(&self) -> bool {
         let device = self.device.as_ref();
@@ -49,7 +49,7 @@ impl<R: Runtime> Store<R> {
     /// Returns the callback that a log invokes when a write or a flush has failed.
     pub(crate) fn on_failed(&self) -> Box<dyn Fn(&str)> {
         match self.device.clone() {
-            None => Box::new(end_process::<R>),
+            None => Box::new(end_process),
             Some(device) => Box::new(move |reason| {
                 device.fail(reason);
             }),
@@ -57,7 +57,7 @@ impl<R: Runtime> Store<R> {
     }
 }
 
-impl<R: Runtime> ReplicaManager<R> {
+impl ReplicaManager {
     /// Runs until it is dropped. `on_offline` is called when partitions have gone offline.
     pub async fn watch_disks(&self, on_offline: impl Fn()) {
         while self.0.dirs.has_map() {
@@ -82,7 +82,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Must be called when a log store has gained a replica, because its disk may have failed meanwhile.
-    pub(crate) fn recheck_failure(&self, store: &Store<R>) {
+    pub(crate) fn recheck_failure(&self, store: &Store) {
         if store.has_failed() {
             self.0.stores_changed.notify_all();
         }
@@ -197,7 +197,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let failing = async {
             let mut was_stalled = vec![false; devices.len()];
             loop {
-                R::sleep(stall_time).await;
+                executor::sleep(stall_time).await;
                 for (device, was_stalled) in devices.iter().zip(&mut was_stalled) {
                     if std::mem::replace(was_stalled, device.is_stalled()) && *was_stalled {
                         device.fail("it did not respond, and the shutdown had to wait for it");
@@ -209,18 +209,18 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs `work` for each log store, including those added later, until that log store fails. Never resolves.
-    pub(crate) async fn run_on_each_store<F>(&self, work: impl Fn(Self, Rc<Store<R>>) -> F)
+    pub(crate) async fn run_on_each_store<F>(&self, work: impl Fn(Self, Rc<Store>) -> F)
     where
         F: Future<Output = ()> + 'static,
     {
-        let mut running: Vec<(Rc<Store<R>>, _)> = Vec::new();
+        let mut running: Vec<(Rc<Store>, _)> = Vec::new();
         loop {
             let added = self.0.stores_changed.notified();
             for store in self.stores() {
                 if !running.iter().any(|(known, _)| Rc::ptr_eq(known, store)) {
                     let (failed, work) =
                         (store.failed.clone(), work(self.clone(), Rc::clone(store)));
-                    let task = R::spawn(async move { or(failed.pass(), work).await });
+                    let task = executor::spawn_local(async move { or(failed.pass(), work).await });
                     running.push((Rc::clone(store), task));
                 }
             }
@@ -231,7 +231,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
 /// Exits the process immediately after a failed write or flush. The device's contents are unknown, so nothing more may
 /// be acknowledged, and recovery at the next startup decides.
-fn end_process<R: Runtime>(reason: &str) {
+fn end_process(reason: &str) {
     ringmain_base::log::error!(
         reason,
         "a write or flush failed; the broker ends so that recovery can decide what is on the disk"
@@ -239,5 +239,5 @@ fn end_process<R: Runtime>(reason: &str) {
     let message = format!(
         "a write or flush to the data directory failed ({reason}); check the disk, then start the broker again"
     );
-    R::exit(&message);
+    executor::exit(&message);
 }

@@ -9,9 +9,10 @@ use ringmain_base::log::warn;
 use crate::replica_manager::Store;
 use ringmain_io::ballast::{Need, STEP_BYTES};
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log::RESERVE_PART;
+use ringmain_base::TimestampMs;
+use ringmain_io::shard_disk;
 
 /// The space for a replica's folder and small files; also what a startup adds to those and to the checkpoints.
 const REPLICA_BYTES: u64 = 16 << 10;
@@ -22,7 +23,7 @@ const GROWTH_BYTES_MAX: u64 = 32 << 20;
 /// XFS creates no file unless it has space for a whole chunk of inodes.
 const SMALL_FILES_BYTES: u64 = 2 * STEP_BYTES;
 
-impl<R: Runtime> Store<R> {
+impl Store {
     /// Reports to the ballast how much space this core would need if the disk were full now.
     pub(crate) fn report_need(&self) {
         let (storage, backlog) = (&self.storage, &self.storage.backlog);
@@ -50,7 +51,7 @@ impl<R: Runtime> Store<R> {
 
     pub(crate) async fn adjust_ballast(&self) {
         let ballast = Arc::clone(&self.ballast);
-        let adjusted = R::resize_ballast(self.disk(), move || ballast.adjust()).await;
+        let adjusted = shard_disk::resize_ballast(self.disk(), move || ballast.adjust()).await;
         let error = adjusted
             .err()
             .filter(|it| !is_full(it) && !self.has_failed());
@@ -73,7 +74,7 @@ impl<R: Runtime> Store<R> {
                 result => return result,
             }
             let ballast = Arc::clone(&self.ballast);
-            if !R::resize_ballast(self.disk(), move || ballast.release(bytes)).await? {
+            if !shard_disk::resize_ballast(self.disk(), move || ballast.release(bytes)).await? {
                 // Another deletion may have released the rest of the ballast.
                 return Box::pin(step()).await;
             }
@@ -85,9 +86,9 @@ impl<R: Runtime> Store<R> {
     pub(crate) async fn free_space_for_pending(&self, pending_bytes: u64) -> io::Result<()> {
         let ballast = Arc::clone(&self.ballast);
         let release = move || ballast.release(pending_bytes + SMALL_FILES_BYTES);
-        R::resize_ballast(self.disk(), release).await?;
+        shard_disk::resize_ballast(self.disk(), release).await?;
         // The writers retry before the ballast grows back.
-        self.storage.tick(R::timestamp());
+        self.storage.tick(TimestampMs::now());
         Ok(())
     }
 

@@ -19,7 +19,6 @@ use ringmain_base::time::monotonic_now;
 use ringmain_base::{NodeId, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::executor;
-use ringmain_io::runtime::RealRuntime;
 use ringmain_protocol::marker::EndMarker;
 
 /// Runs as long as the shard does.
@@ -28,7 +27,6 @@ pub(crate) async fn send_markers(shard: Rc<Shard>) {
 }
 
 impl MarkerSender for Shard {
-    type Runtime = RealRuntime;
     const MARKERS_PER_MESSAGE_MAX: usize = ITEMS_PER_MESSAGE_MAX;
 
     fn transactions(&self) -> &TransactionCoordinators {

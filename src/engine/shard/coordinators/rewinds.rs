@@ -20,7 +20,7 @@ use ringmain_cluster::image::NO_LEADER;
 use ringmain_coordinator::Text;
 use ringmain_coordinator::machine::Takeover;
 use ringmain_io::executor;
-use ringmain_io::runtime::{RealRuntime, Runtime};
+use ringmain_base::time::monotonic_now;
 
 /// The pause after a round that had work.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ impl PartitionCall for ReadLeaderStarts {
             Some(LeaderStart {
                 leader_epoch: replica.leading_since(),
                 log_end,
-                age: RealRuntime::now().saturating_sub(began_at),
+                age: monotonic_now().saturating_sub(began_at),
             })
         }))
     }
@@ -141,7 +141,7 @@ async fn query_leader(
     leader: NodeId,
     items: &[(PartitionKey, LeaderEpoch)],
 ) -> Option<Vec<Takeover>> {
-    let asked_at = RealRuntime::timestamp();
+    let asked_at = TimestampMs::now();
     let starts = if leader == shard.replicas().config().node_id {
         shard.fan_out(ReadLeaderStarts, items.to_vec()).await.await
     } else {

@@ -30,7 +30,7 @@ impl ShareHost for Shard {
         self.shares()
     }
 
-    fn leading(&self, key: PartitionKey) -> Result<Replica<Self::Runtime>, PartitionError> {
+    fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
         self.writable(key, false)
     }
 

@@ -13,12 +13,12 @@ use super::Step;
 use crate::partition::tier::TierHost;
 use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_tier::inspect::{Listing, newest_manifest};
 use ringmain_tier::keys::{CLAIMED, Stamp};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::rebuild::Rebuild;
 use ringmain_tier::writers::Access;
+use ringmain_base::TimestampMs;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// Returns true if it committed something, or if the check must be repeated.
@@ -40,7 +40,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 store,
                 place: &self.place,
                 listing: &listing,
-                untimed_from: H::Runtime::timestamp().0,
+                untimed_from: TimestampMs::now().0,
             };
             let found = rebuild.newest(self.named()).await?;
             found.map_or((None, false), |it| {

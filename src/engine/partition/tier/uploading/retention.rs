@@ -4,10 +4,10 @@ use super::Step;
 use crate::partition::tier::{self, Span, TierHost};
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Age;
 use ringmain_tier::manifest::Manifest;
+use ringmain_base::TimestampMs;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// Applies `retention.*` to both tiers, and closes an idle segment. Without its manifest, the tier expires as a whole.
@@ -16,7 +16,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         tier: TierState,
         manifest: Option<&Manifest>,
     ) -> Result<(), String> {
-        let (replica, log, now) = (self.replica, &self.replica.log, H::Runtime::timestamp());
+        let (replica, log, now) = (self.replica, &self.replica.log, TimestampMs::now());
         let segment_ms = log.config().segment_ms.unsigned_abs();
         let idle = Retention {
             ms: Some(segment_ms.min(self.config.local_retention_ms.unwrap_or(u64::MAX))),

@@ -11,12 +11,13 @@ use crate::partition::tier::replica::producers_after;
 use ringmain_base::Offset;
 use ringmain_base::compact::SortCompact;
 use ringmain_io::disk::{Disk, Extent};
-use ringmain_io::runtime::Runtime;
 use ringmain_io::scheduler::IoClass;
 use ringmain_storage::{BatchView, DerivedState};
 use ringmain_tier::keys::Stamp;
 use ringmain_tier::manifest::{Meta, Object};
 use ringmain_tier::store::{Store, Upload};
+use ringmain_base::TimestampMs;
+use ringmain_io::executor;
 
 /// The bytes that the core reads and validates between two yields.
 const READ_BYTES: u64 = 256 << 10;
@@ -41,7 +42,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         last: Option<&Object>,
         epochs: &mut LeaderEpochs,
     ) -> Result<Object, String> {
-        let (replica, store, now) = (self.replica, self.host.store(), H::Runtime::timestamp());
+        let (replica, store, now) = (self.replica, self.host.store(), TimestampMs::now());
         let mut object = Object {
             end,
             end_epoch: replica.epoch_before(end),
@@ -68,7 +69,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 object.bytes += piece.len() as u64;
                 upload.write(piece).await?;
             }
-            H::Runtime::yield_to_ring().await;
+            executor::yield_to_ring().await;
         }
         if scan.next < end && replica.log.gaps_below() < end {
             return Err(format!("the log has no batch at offset {}", scan.next));
@@ -103,7 +104,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 producers: Vec::new(),
             },
             // The snapshot keeps only the producers that have not expired.
-            producers: replayed.without_producers(H::Runtime::timestamp()),
+            producers: replayed.without_producers(TimestampMs::now()),
             epochs,
             has_untimed: false,
         }

@@ -5,26 +5,27 @@ use ringmain_base::log::warn;
 use super::Step;
 use crate::partition::tier::{Garbage, TierHost};
 use ringmain_io::disk::Disk;
-use ringmain_io::runtime::Runtime;
 use ringmain_tier::catalog::load_restored_end;
 use ringmain_tier::inspect::Listing;
 use ringmain_tier::keys::{CLAIMED, base_of_key};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::store::{Store, StoreError};
 use ringmain_tier::writers::Access;
+use ringmain_io::executor;
+use ringmain_base::time::monotonic_now;
 
 const KEYS_PER_PAUSE: usize = 1024;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     pub(super) fn sweep_soon(&self) {
-        let at = H::Runtime::now() + self.tiering.settings.sweep_delay;
+        let at = monotonic_now() + self.tiering.settings.sweep_delay;
         self.replica
             .with_tiered(|it| it.sweep_at = it.sweep_at.min(at));
     }
 
     /// Deletes the partition's garbage, if it is time to look for any.
     pub(super) async fn sweep(&self) -> Result<(), String> {
-        let (replica, store, now) = (self.replica, self.host.store(), H::Runtime::now());
+        let (replica, store, now) = (self.replica, self.host.store(), monotonic_now());
         if replica.with_tiered(|it| now >= it.sweep_at) != Some(true) {
             return Ok(());
         }
@@ -55,7 +56,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         for (count, it) in listed.into_iter().enumerate() {
             garbage.consider(it.key);
             if (count + 1).is_multiple_of(KEYS_PER_PAUSE) {
-                H::Runtime::yield_to_ring().await;
+                executor::yield_to_ring().await;
             }
         }
         let other_writer = Box::pin(self.spare_later_uploads(&mut garbage.deletable)).await?;
