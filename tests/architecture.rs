@@ -13,18 +13,16 @@ const LAYERS: [(&str, &[&str]); 2] = [
 ];
 
 /// Folders, and the parts of their crate's dependencies that they must not name.
-const FORBIDDEN: [(&str, &[&str]); 1] = [
-    (
-        "engine/net",
-        &[
-            "ringmain_storage",
-            "ringmain_cluster",
-            "ringmain_coordinator",
-            "ringmain_placement",
-            "ringmain_tier",
-        ],
-    ),
-];
+const FORBIDDEN: [(&str, &[&str]); 1] = [(
+    "engine/net",
+    &[
+        "ringmain_storage",
+        "ringmain_cluster",
+        "ringmain_coordinator",
+        "ringmain_placement",
+        "ringmain_tier",
+    ],
+)];
 
 fn is_separator(letter: char) -> bool {
     !letter.is_alphanumeric() && letter != '_'

@@ -146,7 +146,11 @@ where
         let main = Box::pin(async move { drop(sender.send(make().await)) });
         process.add_executor().start(main);
         let (name, thread) = (settings.name, None);
-        return Ok(ExecutorHandle { name, thread, output });
+        return Ok(ExecutorHandle {
+            name,
+            thread,
+            output,
+        });
     }
     spawn_with(
         settings,
@@ -433,9 +437,7 @@ pub fn started_tasks() -> u64 {
 }
 
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.
-pub async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let output = run_boxed(Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("the output of this work")
 }

@@ -24,8 +24,8 @@ use slab::Slab;
 
 use crate::sim_disk::SimRandom;
 pub use disk::{AnyBuffer, AnyBytes, AnyDisk, AnyFile, AnyShared};
-pub(crate) use executor::{current, is_active};
 pub use executor::{Executor, Machine, Process, end_process};
+pub(crate) use executor::{current, is_active};
 use network::Network;
 pub use network::{Link, LinkState, Links, Transfer};
 pub(crate) use network::{SimListener, SimStream};

@@ -503,7 +503,8 @@ mod tests {
             ..NetworkLimits::from_settings(&Default::default())
         };
         let bound = BoundListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let listener = std::net::TcpListener::from(descriptor_of(bound.limited(&limits, 1).unwrap()));
+        let listener =
+            std::net::TcpListener::from(descriptor_of(bound.limited(&limits, 1).unwrap()));
         listener.set_nonblocking(false).unwrap();
         let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();

@@ -33,7 +33,6 @@ use ringmain_control::tiering;
 use ringmain_engine::broker::admin::links::LinkCall;
 use ringmain_engine::broker::spawn_shards;
 use ringmain_engine::net::connection_quotas::ConnectionQuotas;
-use ringmain_engine::partition::cut_off::Contacts;
 use ringmain_engine::replica_manager::hooks::default_hooks;
 use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_engine::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
@@ -197,7 +196,7 @@ impl Lifecycle {
         mirrors.stop();
         // A partition in the middle of a core move would not be closed.
         let _no_moves = timeout(MOVE_WAIT_MAX, moving.lock()).await;
-        handle.stop().await;
+        handle.stop();
         let ended = spawn_blocking(move || shards.join_clean())
             .await
             .map_err(NodeError::run)?;
@@ -240,8 +239,6 @@ impl Lifecycle {
             incarnation: self.incarnation,
             isr_changes: self.quorum.isr_changes.clone(),
             quorum_contact: Arc::clone(&self.quorum.contact),
-            follower_contacts: Arc::new(Contacts::new(self.cluster.session_timeout).into()),
-            leader_contacts: Arc::new(Contacts::new(self.cluster.session_timeout).into()),
             peer_listener: self
                 .cluster
                 .is_clustered()
@@ -252,7 +249,6 @@ impl Lifecycle {
             log_dirs: Arc::clone(log_dirs),
             tier: self.state.tier_link(),
             share_sessions: Arc::default(),
-            replication_quotas: Default::default(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
         spawn_shards(setup, link, control, link_calls, names).map_err(NodeError::run)

@@ -28,13 +28,20 @@ fn batch(sequence: i32) -> Batch {
 fn pipeline(world: &Rc<World>, node: i32, gap_ms: u64) -> Response {
     let (caller, key) = (Rc::clone(world), world.keys()[0]);
     let request = Request::Pipeline(vec![batch(0), batch(1)], gap_ms);
-    world.block_on(CLIENTS, async move { caller.call(NodeId(node), key, request).await })
+    world.block_on(CLIENTS, async move {
+        caller.call(NodeId(node), key, request).await
+    })
 }
 
 /// Leaves the partition's core without memory for another producer, until its next tick in 200 ms.
 fn fill_producer_state(script: &Script) {
     let owner = script.broker(NodeId(1)).unwrap().owner(script.key);
-    let fill = || owner.replicas().admission().update(0, 0, script.clock.timestamp());
+    let fill = || {
+        owner
+            .replicas()
+            .admission()
+            .update(0, 0, script.clock.timestamp())
+    };
     fill();
     while owner.replicas().admission().is_full() {
         script.run_for(1);

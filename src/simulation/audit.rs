@@ -95,7 +95,7 @@ impl World {
             let leader = self.broker(self.partition(key).leader);
             let hosted = leader.and_then(|it| {
                 it.replica(key)
-                    .and_then(|_| it.owner(key).transaction_coordinators().hosted(key))
+                    .and_then(|_| it.owner(key).coordinators().transactions().hosted(key))
             });
             hosted
                 .is_some_and(|it| it.is_active() && it.machine.borrow().open_transactions().0 == 0)

@@ -23,11 +23,11 @@ use ringmain_cluster::reports::{BrokerEpoch, Incarnation};
 use ringmain_config::BrokerConfig;
 use ringmain_engine::broker::spawn_shards;
 use ringmain_engine::partition::Partition;
-use ringmain_engine::partition::cut_off::Contacts;
 use ringmain_engine::partition::replication::ReplicaId;
 use ringmain_engine::replica_manager::Store;
 use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_engine::shard::{ClusterLink, Shard, Shards, ShardsHandle, ShardsSetup};
+use ringmain_io::executor;
 use ringmain_io::local::Semaphore;
 use ringmain_io::open_files::OpenFiles;
 use ringmain_io::shard_disk::ShardDisk;
@@ -136,7 +136,9 @@ impl Broker {
     /// Must follow the end of its process.
     pub fn free(&self) {
         self.closing.take();
-        self.stores().iter().for_each(|it| it.storage.drop_commit_log());
+        self.stores()
+            .iter()
+            .for_each(|it| it.storage.drop_commit_log());
     }
 
     pub fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
@@ -150,7 +152,8 @@ impl Broker {
             return;
         }
         for flush in self.disks.iter().flat_map(SimDisk::take_held_flushes) {
-            let time = Duration::from_micros(self.world.below(1_000 * self.world.plan.flush_ms_max));
+            let time =
+                Duration::from_micros(self.world.below(1_000 * self.world.plan.flush_ms_max));
             self.world.clock.0.after(time, || drop(flush));
         }
     }
@@ -165,8 +168,10 @@ impl Broker {
             return self.close(None).await;
         }
         for id in (0..self.dirs().shard_count()).map(ShardId) {
-            let register = move |shard| drop(running_broker().shards.borrow_mut().insert(id, shard));
-            let registered = handle.spawn_on(id, move |it| Box::pin(std::future::ready(register(it))));
+            let register =
+                move |shard| drop(running_broker().shards.borrow_mut().insert(id, shard));
+            let registered =
+                handle.spawn_on(id, move |it| Box::pin(std::future::ready(register(it))));
             registered.recv_async().await.unwrap();
         }
         for (key, replica) in self.stores().iter().flat_map(|it| it.logs.online()) {
@@ -190,26 +195,31 @@ impl Broker {
     fn spawn_shards(&self, image: &Arc<MetadataImage>) -> Shards {
         let (control, deleted) = (&self.control, &self.control.deleted_topics);
         let dirs = self.dirs.get_or_init(|| self.prepare_dirs(image, deleted));
-        let (ids, address) = (0..dirs.shard_count(), SocketAddr::new(ip_of(self.node), PORT));
+        let (ids, address) = (
+            0..dirs.shard_count(),
+            SocketAddr::new(ip_of(self.node), PORT),
+        );
         let setup = ShardsSetup {
             config: Arc::clone(&self.config),
             cores: ids.clone().map(usize::from).collect(),
             image: Arc::clone(image),
-            listeners: ids.clone().map(|_| BoundListener::bind(address).unwrap()).collect(),
+            listeners: ids
+                .clone()
+                .map(|_| BoundListener::bind(address).unwrap())
+                .collect(),
             open_files: OpenFiles {
                 segments_max: 8 * ids.len(),
                 connections_max: 1_000,
             },
-            metrics: ids.map(|it| Arc::new(ShardMetrics::new(it, it.into()))).collect(),
+            metrics: ids
+                .map(|it| Arc::new(ShardMetrics::new(it, it.into())))
+                .collect(),
             hooks: || Rc::new(SimHooks::new(&running_broker())),
         };
-        let contacts = || Arc::new(Contacts::new(self.config.cluster.session_timeout).into());
         let link = ClusterLink {
             incarnation: self.incarnation,
             isr_changes: control.isr_changes.0.clone(),
             quorum_contact: Arc::clone(&control.contact),
-            follower_contacts: contacts(),
-            leader_contacts: contacts(),
             peer_listener: Some(0),
             security: Arc::clone(&self.security),
             console: ConsoleLink {
@@ -222,7 +232,6 @@ impl Broker {
             log_dirs: Arc::clone(dirs),
             tier: self.world.plan.is_tiered.then(|| self.tier_link()),
             share_sessions: Arc::default(),
-            replication_quotas: Default::default(),
         };
         let (links, names) = (flume::unbounded().0, vec![LISTENER.to_owned()]);
         spawn_shards(setup, link, control.handle.clone(), links, names).unwrap()
@@ -245,7 +254,7 @@ impl Broker {
     pub async fn close(&self, epoch: Option<BrokerEpoch>) {
         let _moves = self.dirs().moves.turn.lock().await;
         self.is_closing.set(true);
-        self.shards_handle().stop().await;
+        self.shards_handle().stop();
         while !self.process.spawned_executors().is_empty() {
             self.process.sleep(1).await;
         }
@@ -291,13 +300,19 @@ impl Broker {
 
     pub fn stores(&self) -> Vec<Rc<Store>> {
         let shards = self.shards.borrow();
-        shards.values().flat_map(|it| it.replicas().stores()).cloned().collect()
+        shards
+            .values()
+            .flat_map(|it| it.replicas().stores())
+            .cloned()
+            .collect()
     }
 
     /// Returns the core that has the replica, or else the core that it is routed to.
     pub fn owner(&self, key: PartitionKey) -> Rc<Shard> {
         let shards = self.shards.borrow();
-        let found = shards.values().find(|it| it.replicas().store_with(key).is_some());
+        let found = shards
+            .values()
+            .find(|it| it.replicas().store_with(key).is_some());
         Rc::clone(found.unwrap_or_else(|| &shards[&shards[&ShardId(0)].owner_of(key)]))
     }
 
@@ -306,7 +321,8 @@ impl Broker {
     }
 
     pub fn replica(&self, key: PartitionKey) -> Option<Replica> {
-        self.is_open(key).then(|| self.owner(key).replicas().get(key).ok())?
+        self.is_open(key)
+            .then(|| self.owner(key).replicas().get(key).ok())?
     }
 
     /// Finds the replica for work that bypasses the mailboxes. Waits if the replica is moving.
@@ -325,6 +341,9 @@ impl Broker {
     pub fn replicas(&self) -> Vec<Replica> {
         let stores = self.stores();
         let online = stores.iter().flat_map(|it| it.logs.online());
-        online.filter(|it| self.is_open(it.0)).map(|it| it.1).collect()
+        online
+            .filter(|it| self.is_open(it.0))
+            .map(|it| it.1)
+            .collect()
     }
 }

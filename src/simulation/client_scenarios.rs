@@ -22,7 +22,9 @@ fn give_up_on_a_full_disk(seed: u64) -> bool {
     let (world, key) = (Rc::clone(&script), script.key);
     script.exhaust_disk(NodeId(1), true);
     script.block_on(CLIENTS, async move {
-        let mut producer = Producer::start(&world, key, Library::Librdkafka).await.unwrap();
+        let mut producer = Producer::start(&world, key, Library::Librdkafka)
+            .await
+            .unwrap();
         while producer.flush(0).await {
             (0..5).for_each(|_| producer.push(Batch::plain(vec![(1, Some(1)); 60])));
         }

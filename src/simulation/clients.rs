@@ -102,7 +102,9 @@ impl Load {
                 let library = world.pick(&[Library::Java, Library::Librdkafka]);
                 running = Producer::start(world, key, library).await.ok();
             }
-            let Some(producer) = &mut running else { continue };
+            let Some(producer) = &mut running else {
+                continue;
+            };
             (0..=world.below(3)).for_each(|_| producer.push(world.random_batch()));
             producer.flush(world.pick(&[0, 1_000, 5_000])).await;
             if world.history(key).has_expired(producer.id()) || world.percent(15) {
@@ -118,7 +120,10 @@ impl Load {
         while self.pause(600).await && world.exists(key) {
             let node = world.pick(&world.partition(key).replicas);
             let from = position.plus(-world.pick(&[0, 0, 5, 50]));
-            position = client.request(node, key, Request::Consume(from)).await.unwrap_or(position);
+            position = client
+                .request(node, key, Request::Consume(from))
+                .await
+                .unwrap_or(position);
         }
     }
 
@@ -126,11 +131,13 @@ impl Load {
     async fn consume(self: Rc<Self>, key: PartitionKey) {
         let (world, mut consumer) = (&self.world, Consumer::new(&self.world, key));
         // DeleteRecords names its topic, so it might reach a successor.
-        let deletes = world.history(key).cleanup == Cleanup::Delete && world.topic_name(key) != CHANGING;
+        let deletes =
+            world.history(key).cleanup == Cleanup::Delete && world.topic_name(key) != CHANGING;
         while self.pause(600).await && world.exists(key) {
             let _ = consumer.poll().await;
             if deletes && world.percent(15) {
-                let request = Request::DeleteRecords(consumer.position.plus(-world.pick(&[0, 1, 5])));
+                let request =
+                    Request::DeleteRecords(consumer.position.plus(-world.pick(&[0, 1, 5])));
                 let _ = consumer.client.request_leader(key, request).await;
             }
             if world.percent(20) {
@@ -145,14 +152,23 @@ impl Load {
         while self.pause(5_000).await && world.exists(key) {
             let mut client = Client::new(world);
             client.timeout_ms = world.pick(&[5, 50, 4_000, 4_000]);
-            let Ok(node) = client.leader(key).await else { continue };
+            let Ok(node) = client.leader(key).await else {
+                continue;
+            };
             let exchange = async |connection: &mut Connection| -> Outcome<()> {
-                let (from, was_damaged) = (world.history(key).log_start, world.may_serve_damage(node, key));
+                let (from, was_damaged) = (
+                    world.history(key).log_start,
+                    world.may_serve_damage(node, key),
+                );
                 let (fetches, batch) = (1 + world.below(4), world.random_batch());
                 for _ in 0..fetches {
-                    connection.send(FETCH_VERSION, &fetch_request(&[(key, from)])).await?;
+                    connection
+                        .send(FETCH_VERSION, &fetch_request(&[(key, from)]))
+                        .await?;
                 }
-                let sent = world.send_batch((connection, node), (key, &batch), Acks::All).await?;
+                let sent = world
+                    .send_batch((connection, node), (key, &batch), Acks::All)
+                    .await?;
                 let event = match world.percent(50) {
                     true => {
                         connection.socket.half_close();

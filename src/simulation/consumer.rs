@@ -57,7 +57,10 @@ impl Consumer {
         let (world, key, from) = (Rc::clone(&self.client.world), self.key, self.position);
         // After any error, the next fetch opens a new session.
         let session = self.session.take().filter(|it| it.node == node);
-        let changed = session.as_ref().is_none_or(|it| it.offset != from).then_some((key, from));
+        let changed = session
+            .as_ref()
+            .is_none_or(|it| it.offset != from)
+            .then_some((key, from));
         let (id, epoch) = session.map_or((0, 0), |it| (it.id, it.epoch));
         let request = fetch_request(changed.as_slice())
             .with_session_id(id)
@@ -86,7 +89,12 @@ impl Consumer {
 }
 
 impl Client {
-    pub async fn list_offset(&mut self, node: NodeId, key: PartitionKey, timestamp: i64) -> Outcome<Offset> {
+    pub async fn list_offset(
+        &mut self,
+        node: NodeId,
+        key: PartitionKey,
+        timestamp: i64,
+    ) -> Outcome<Offset> {
         let partition = ListOffsetsPartition::default()
             .with_partition_index(key.partition)
             .with_timestamp(timestamp);

@@ -126,7 +126,8 @@ impl Broker {
         });
         self.spawn(async |this| {
             while let Ok(changes) = this.control.isr_changes.1.recv_async().await {
-                this.world.send(this.node, this.node, Message::IsrChanges(changes));
+                this.world
+                    .send(this.node, this.node, Message::IsrChanges(changes));
             }
         });
     }
@@ -192,7 +193,8 @@ impl Broker {
             .handle(world.clock.now(), event);
         let image = Arc::clone(self.control.plane.borrow().image());
         self.security.set_image(image.security());
-        self.security.set_voter(self.control.plane.borrow().is_voter());
+        self.security
+            .set_voter(self.control.plane.borrow().is_voter());
         if self.control.observed_version.replace(image.version()) != image.version() {
             world.observe_image(self.node, &image);
         }

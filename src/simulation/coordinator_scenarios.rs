@@ -120,7 +120,10 @@ fn a_coordinator_that_cannot_commit_confirms_no_repeated_end() {
     let leader = cluster.partition(cluster.key_of(TRANSACTIONS_TOPIC)).leader;
     let is_confirmed = || {
         let (mut client, request) = (Client::new(&cluster), producer.end_request(Commit));
-        let response = cluster.block_on(CLIENTS, async move { client.call(leader, 4, &request).await });
+        let response = cluster.block_on(
+            CLIENTS,
+            async move { client.call(leader, 4, &request).await },
+        );
         response.is_ok_and(|it| it.error_code == 0)
     };
     cluster.run_for(1_000);

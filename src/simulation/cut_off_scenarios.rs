@@ -33,9 +33,10 @@ impl Script {
 
     fn request_node_1(&self, request: Request) -> Response {
         let (world, key) = (std::rc::Rc::clone(self), self.key);
-        self.block_on(CLIENTS, async move {
-            world.call(NodeId(1), key, request).await
-        })
+        self.block_on(
+            CLIENTS,
+            async move { world.call(NodeId(1), key, request).await },
+        )
     }
 
     #[track_caller]
@@ -71,9 +72,14 @@ fn a_write_that_waits_for_followers_fails_when_its_leader_is_cut_off() {
     script.cut_off(&[1]);
     script.run_for(1_000);
     let (mut client, key) = (Client::new(&script), script.key);
-    let (request, sent_ms) = (Request::Produce(script.record(), Acks::All), script.clock.now_ms());
+    let (request, sent_ms) = (
+        Request::Produce(script.record(), Acks::All),
+        script.clock.now_ms(),
+    );
     client.timeout_ms = 60_000;
-    let response = script.block_on(CLIENTS, async move { client.request(NodeId(1), key, request).await });
+    let response = script.block_on(CLIENTS, async move {
+        client.request(NodeId(1), key, request).await
+    });
     // The batch is stored, and another error would say that it is not.
     assert_eq!(response, Err(RequestTimedOut));
     assert!(script.clock.now_ms() < sent_ms + COMMIT_TIMEOUT_MS as u64);

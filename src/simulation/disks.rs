@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::broker::{Broker, DATA_DIR, running_broker};
-use super::folders::{SimFolders, blocking};
 use super::damage::NO_SPACE;
+use super::folders::{SimFolders, blocking};
 use super::world::World;
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::MetadataImage;
@@ -17,6 +17,7 @@ use ringmain_cluster::store::sim::Faults;
 use ringmain_engine::replica_manager::startup::sweep;
 use ringmain_engine::replica_manager::startup::unfinished_moves::recover_dirs;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_io::folders::Folders;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_placement::log_dirs::binding::bind;
@@ -91,7 +92,14 @@ impl Broker {
     pub fn check_dirs(&self) {
         for (_, dir) in self.dirs.get().into_iter().flat_map(|it| it.iter()) {
             let reason = dir.failure().unwrap_or(DISK_FAILURE);
-            assert_eq!(reason, DISK_FAILURE, "a log of node {} failed", self.node);
+            // A startup needs space, which the ballast provides outside the simulation.
+            let lacks_space = reason.contains("offline partition")
+                && self.world.has_injected_fault(self.node, NO_SPACE);
+            assert!(
+                reason == DISK_FAILURE || lacks_space,
+                "a log of node {} failed: {reason}",
+                self.node
+            );
         }
     }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 
 use super::broker::Broker;
 use super::network::Kind;
@@ -314,7 +316,9 @@ impl Injector {
     }
 
     fn move_connections(&mut self, _: PartitionKey, node: NodeId) {
-        self.world.on_broker(node, 0, |it| it.spawn(async |it| _ = it.move_connections().await));
+        self.world.on_broker(node, 0, |it| {
+            it.spawn(async |it| _ = it.move_connections().await)
+        });
     }
 
     /// Sets or deletes a setting of the topic, or a default of all brokers.
@@ -338,7 +342,11 @@ impl Injector {
             .with_config_operation(world.percent(30).into());
         let resource = AlterConfigsResource::default()
             .with_resource_type(kind)
-            .with_resource_name(text(&if kind == TOPIC { world.topic_name(key) } else { String::new() }))
+            .with_resource_name(text(&if kind == TOPIC {
+                world.topic_name(key)
+            } else {
+                String::new()
+            }))
             .with_configs(vec![change]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         self.world.clients.spawn(async move {
@@ -352,8 +360,13 @@ impl Injector {
     /// Delays one core, so that moves time out and the other cores get images first.
     fn slow_core(&mut self, key: PartitionKey, node: NodeId) {
         let world = &self.world;
-        let cores = world.process(node).map_or(Vec::new(), |it| it.spawned_executors());
-        if let Some(core) = cores.get(world.below(cores.len().max(1) as u64) as usize).cloned() {
+        let cores = world
+            .process(node)
+            .map_or(Vec::new(), |it| it.spawned_executors());
+        if let Some(core) = cores
+            .get(world.below(cores.len().max(1) as u64) as usize)
+            .cloned()
+        {
             world.trace.count(node, "slow core");
             core.set_latency(Duration::from_millis(world.pick(&[20, 200, 2_000])));
             self.later(move |_| core.set_latency(None));

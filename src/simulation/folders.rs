@@ -19,7 +19,10 @@ pub fn blocking<T>(path: &Path, operation: impl AsyncFnOnce(&SimDisk) -> T) -> T
     let disk = running_broker().disk_with(path);
     let mut operation = pin!(operation(&disk));
     while !disk.has_crashed() {
-        if let Poll::Ready(output) = operation.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(output) = operation
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
             return output;
         }
     }

@@ -59,10 +59,14 @@ impl SimHooks {
                 world.check_truncation(node, &replica, applied.committed_prefix);
             }
             (Ok(()), FetchOutcome::Reset { .. }) => world.trace.count(node, "reset"),
-            (_, FetchOutcome::Tiered { .. }) => world.trace.count(node, "follower sent to the tier"),
+            (_, FetchOutcome::Tiered { .. }) => {
+                world.trace.count(node, "follower sent to the tier")
+            }
             (Err(FetchError::Failed(reason)), _) => {
                 world.trace.count(node, "failed fetch");
-                world.trace.log(node, format_args!("fetch failed: {reason}"));
+                world
+                    .trace
+                    .log(node, format_args!("fetch failed: {reason}"));
             }
             _ => {}
         }
@@ -107,7 +111,11 @@ impl Hooks for SimHooks {
 
     fn round_ended(&self, shard: ShardId, image: &MetadataImage) {
         let shards = self.broker().shards();
-        for store in shards.iter().filter(|it| it.id() == shard).flat_map(|it| it.replicas().stores()) {
+        for store in shards
+            .iter()
+            .filter(|it| it.id() == shard)
+            .flat_map(|it| it.replicas().stores())
+        {
             for (key, replica) in store.logs.online() {
                 let is_due = store.storage.changed.is_marked(Reader::Replication, key);
                 assert!(
@@ -162,19 +170,23 @@ impl Hooks for SimHooks {
         match event {
             ReplicaEvent::Changing => {}
             ReplicaEvent::Ticked => {
- broker.ticked.borrow_mut().insert(key);
- return;
-}
+                broker.ticked.borrow_mut().insert(key);
+                return;
+            }
             ReplicaEvent::Closing => {
                 world.observe(&broker);
                 (broker.closing.borrow_mut()).insert(key, replica.filter(|it| it.is_leader()));
             }
             ReplicaEvent::Producing(batch) => {
                 let records = decode(Bytes::copy_from_slice(batch)).0;
-                world.history(key).expire_producer(&replica.unwrap(), records[0].producer.id);
+                world
+                    .history(key)
+                    .expire_producer(&replica.unwrap(), records[0].producer.id);
                 return *self.producing.borrow_mut() = records;
             }
-            ReplicaEvent::Produced(produced) if produced.record_count == 0 => return count("retry recognized"),
+            ReplicaEvent::Produced(produced) if produced.record_count == 0 => {
+                return count("retry recognized");
+            }
             ReplicaEvent::Produced(produced) => {
                 let (epoch, records) = (replica.unwrap().leader_epoch(), self.producing.take());
                 let (base, contents) = (produced.base_offset, records.iter().map(|it| it.content));
@@ -184,7 +196,9 @@ impl Hooks for SimHooks {
                 let Some(replica) = replica else { return };
                 let has_diverged = matches!(outcome, FetchOutcome::Diverged(_));
                 let applying = Applying {
-                    committed_prefix: has_diverged.then(|| world.committed_prefix(&replica)).flatten(),
+                    committed_prefix: has_diverged
+                        .then(|| world.committed_prefix(&replica))
+                        .flatten(),
                     outcome: outcome.clone(),
                     replica,
                 };
@@ -192,7 +206,9 @@ impl Hooks for SimHooks {
             }
             ReplicaEvent::FetchApplied(result) => {
                 let applied = self.applying.borrow_mut().remove(&key);
-                return applied.into_iter().for_each(|it| self.check_applied(it, result));
+                return applied
+                    .into_iter()
+                    .for_each(|it| self.check_applied(it, result));
             }
             ReplicaEvent::ShareStateLoaded => {
                 count("share-partition loaded");

@@ -357,10 +357,19 @@ impl World {
     }
 
     /// `records` must be all that the partition has at these offsets, unless compaction has removed some.
-    pub fn check_none_skipped(&self, key: PartitionKey, offsets: Range<Offset>, records: &[Record]) {
+    pub fn check_none_skipped(
+        &self,
+        key: PartitionKey,
+        offsets: Range<Offset>,
+        records: &[Record],
+    ) {
         let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete);
         assert!(
-            !is_dense || records.iter().map(|it| it.offset.0).eq(offsets.start.0..offsets.end.0),
+            !is_dense
+                || records
+                    .iter()
+                    .map(|it| it.offset.0)
+                    .eq(offsets.start.0..offsets.end.0),
             "a consumer skips records in {offsets:?}"
         );
     }
@@ -397,7 +406,7 @@ impl World {
     /// Checks that only an injected fatal fault ends a process.
     pub fn check_exit(&self, node: NodeId, message: &str) {
         let is_expected = self.machine(node).lacks_file.get()
-            || (message.contains("space") && self.has_injected_fault(node, NO_SPACE))
+            || (message.contains("free some space") && self.has_injected_fault(node, NO_SPACE))
             || (message.contains("replica-dirs")
                 && self.has_injected_fault(node, "unwritable map"));
         assert!(is_expected, "node {node} ends: {message}");

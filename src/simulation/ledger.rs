@@ -131,11 +131,16 @@ impl Ledger {
     }
 
     pub fn begin_commit(&self, partition: &GroupPartition, offset: i64) {
-        self.commits.borrow_mut().insert(offset, (partition.clone(), false));
+        self.commits
+            .borrow_mut()
+            .insert(offset, (partition.clone(), false));
     }
 
     pub fn end_commit(&self, offset: i64) {
-        self.commits.borrow_mut().entry(offset).and_modify(|it| it.1 = true);
+        self.commits
+            .borrow_mut()
+            .entry(offset)
+            .and_modify(|it| it.1 = true);
     }
 
     /// `known` is the offset seen before the fetch. A deposed coordinator may return an older one. So may any coordinator
@@ -149,7 +154,9 @@ impl Ledger {
     ) {
         let commit = offset.map(|it| self.commits.borrow().get(&it).cloned());
         assert!(
-            commit.iter().all(|it| it.as_ref().is_some_and(|it| it.0 == *partition)),
+            commit
+                .iter()
+                .all(|it| it.as_ref().is_some_and(|it| it.0 == *partition)),
             "{partition:?} has the offset {offset:?}, which nobody has committed there"
         );
         let fetched = (offset, *epochs.start());

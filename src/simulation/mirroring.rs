@@ -228,7 +228,10 @@ impl Linked {
             let Some(replica) = broker.route(self.key).await else {
                 continue;
             };
-            broker.owner(self.key).update_cut_off(self.key, &replica);
+            broker
+                .owner(self.key)
+                .peers()
+                .update_cut_off(self.key, &replica);
             self.seal(&broker, &replica).await;
             let rules = MirrorRules {
                 keeps_records: false,

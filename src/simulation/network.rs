@@ -51,7 +51,9 @@ impl Links for World {
         let link = (node_at(link.from), to, kind);
         if network.held.contains_key(&link) {
             LinkState::Held
-        } else if network.cut.contains(&link) || (to != CLIENTS && !self.machine(to).has_power.get()) {
+        } else if network.cut.contains(&link)
+            || (to != CLIENTS && !self.machine(to).has_power.get())
+        {
             LinkState::Cut
         } else {
             LinkState::Open
@@ -61,7 +63,9 @@ impl Links for World {
     fn transfer(&self, link: sim::Link) -> Transfer {
         // A request and its response take several transfers.
         let fault_percent = self.network.borrow().fault_percent;
-        let (from, late) = (node_at(link.from), || Duration::from_millis(self.lateness_ms()));
+        let (from, late) = (node_at(link.from), || {
+            Duration::from_millis(self.lateness_ms())
+        });
         if !self.percent(fault_percent) {
             Transfer::Delayed(Duration::from_micros(100 + self.below(2_000)))
         } else if self.percent(50) {

@@ -10,19 +10,19 @@ use bytes::Bytes;
 use super::broker::{Broker, running_broker};
 use super::records::decode;
 use super::requests::Request;
-use super::wire::Client;
 use super::scheduler::Process;
+use super::wire::Client;
 use super::world::{CLIENTS, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_cluster::MetadataImage;
-use ringmain_storage::log_manager::PartitionKey;
-use ringmain_tier::manifest::Manifest;
-use ringmain_tier::store::{Listed, StoreError};
-use ringmain_tier::bucket::Bucket;
-use ringmain_tier::bucket::sim::{Response, SimulatedStore, simulate_stores};
-use ringmain_tier::writers::{Access, Permission};
 use ringmain_config::tier::{Location, StoreConfig};
 use ringmain_engine::shard::tiering::TierLink;
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_tier::bucket::Bucket;
+use ringmain_tier::bucket::sim::{Response, SimulatedStore, simulate_stores};
+use ringmain_tier::manifest::Manifest;
+use ringmain_tier::store::{Listed, StoreError};
+use ringmain_tier::writers::{Access, Permission};
 
 /// A request may take effect this long after its sender has given up.
 const LATE_MS_MAX: u64 = 3_000;
@@ -81,7 +81,8 @@ impl SimulatedStore for SimStore {
     fn get(&self, key: String, range: Option<Range<u64>>) -> Response<'_, Bytes> {
         Box::pin(async move {
             let name = key.clone();
-            let found = self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
+            let found =
+                self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
             let found = found.await?;
             if self.world.objects.denied.borrow().contains(&key) {
                 self.world.trace.count(self.process.node, "denied read");
@@ -89,7 +90,9 @@ impl SimulatedStore for SimStore {
                 return Err(StoreError::Denied { key, reason });
             }
             let bytes = found.ok_or(StoreError::Missing(key))?;
-            Ok(range.map_or(bytes.clone(), |it| bytes.slice(it.start as usize..it.end as usize)))
+            Ok(range.map_or(bytes.clone(), |it| {
+                bytes.slice(it.start as usize..it.end as usize)
+            }))
         })
     }
 
@@ -257,7 +260,10 @@ impl Client {
         }
         let start = replica().earliest_offset();
         let found = self.list_offset(node, key, 0).await;
-        if replica().is_leader() && start == replica().earliest_offset() && start < replica().log_start() {
+        if replica().is_leader()
+            && start == replica().earliest_offset()
+            && start < replica().log_start()
+        {
             assert_eq!(found, Ok(start), "a search misses remote records");
             world.trace.count(node, "remote search");
         }

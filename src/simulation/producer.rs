@@ -91,7 +91,8 @@ impl Producer {
             self.client.note_error(self.key, error);
             if !error.is_retriable() {
                 assert!(
-                    world.plan.allows_unclean_election || world.history(self.key).has_expired(self.id()),
+                    world.plan.allows_unclean_election
+                        || world.history(self.key).has_expired(self.id()),
                     "an idempotent producer gets the fatal error {error:?}: {:?}",
                     self.pending[0].batch
                 );
@@ -122,7 +123,11 @@ impl Producer {
             for batch in batches {
                 world.clients.sleep(gap_ms * sent_count.min(1) as u64).await;
                 sent_count += 1;
-                in_flight.push(world.send_batch((connection, node), (key, batch), Acks::All).await?);
+                in_flight.push(
+                    world
+                        .send_batch((connection, node), (key, batch), Acks::All)
+                        .await?,
+                );
             }
             for sent in in_flight {
                 responses.push(world.receive_ack(connection, sent).await?);
@@ -135,7 +140,9 @@ impl Producer {
             pending.has_failed |= response.is_err();
             pending.may_be_stored |= matches!(
                 response,
-                Ok(_) | Err(ResponseError::RequestTimedOut | ResponseError::NotEnoughReplicasAfterAppend)
+                Ok(_)
+                    | Err(ResponseError::RequestTimedOut
+                        | ResponseError::NotEnoughReplicasAfterAppend)
             );
         }
         // A batch behind a failed one is sent again, whatever its own response is.

@@ -10,7 +10,9 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{DeleteRecordsRequest, FetchRequest, ProduceRequest, ProduceResponse};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, FetchRequest, ProduceRequest, ProduceResponse,
+};
 
 use super::invariants::Placement;
 use super::records::{Batch, Content, Record, decode, whole_batches};
@@ -56,7 +58,12 @@ pub struct Sent<'a> {
 
 impl World {
     /// Uses a new client.
-    pub async fn call(self: &Rc<Self>, node: NodeId, key: PartitionKey, request: Request) -> Response {
+    pub async fn call(
+        self: &Rc<Self>,
+        node: NodeId,
+        key: PartitionKey,
+        request: Request,
+    ) -> Response {
         Client::new(self).request(node, key, request).await
     }
 
@@ -108,7 +115,11 @@ impl World {
     }
 
     /// The outer error is the connection's.
-    pub async fn receive_ack(&self, connection: &mut Connection, sent: Sent<'_>) -> Outcome<Response> {
+    pub async fn receive_ack(
+        &self,
+        connection: &mut Connection,
+        sent: Sent<'_>,
+    ) -> Outcome<Response> {
         let response = connection.receive::<ProduceRequest>(sent.version).await?;
         Ok(self.check_ack(&sent, &response))
     }
@@ -118,7 +129,8 @@ impl World {
         check(partition.error_code)?;
         let (base, batch) = (Offset(partition.base_offset), sent.batch);
         if sent.acks == Acks::All {
-            let has_stayed = sent.placement.is_some() && sent.placement == self.placement(sent.node, sent.key);
+            let has_stayed =
+                sent.placement.is_some() && sent.placement == self.placement(sent.node, sent.key);
             self.check_acknowledged(sent.key, has_stayed, base, batch.contents());
         }
         let event = match sent.acks {
@@ -146,9 +158,11 @@ impl World {
         let (mut records, end) = decode(whole_batches(batches));
         // As a consumer does, this takes the first abort marker for the end of a transaction.
         let aborted = partition.aborted_transactions.iter().flatten().map(|it| {
-            let (producer_id, first_offset) = (ProducerId(it.producer_id.0), Offset(it.first_offset));
+            let (producer_id, first_offset) =
+                (ProducerId(it.producer_id.0), Offset(it.first_offset));
             let is_end = |it: &&Record| {
-                (it.producer.id, it.content) == (producer_id, Content::Marker(TransactionResult::Abort))
+                (it.producer.id, it.content)
+                    == (producer_id, Content::Marker(TransactionResult::Abort))
                     && it.offset >= first_offset
             };
             AbortedTransaction {
@@ -167,7 +181,9 @@ impl World {
     /// Whether a consumer may see a bad CRC.
     pub fn may_serve_damage(&self, node: NodeId, key: PartitionKey) -> bool {
         self.has_damaged_segment(node, key)
-            && self.replica(node, key).is_none_or(|it| !it.log().has_gaps())
+            && self
+                .replica(node, key)
+                .is_none_or(|it| !it.log().has_gaps())
     }
 }
 
@@ -206,7 +222,14 @@ impl Client {
         }
     }
 
-    async fn produce(&mut self, node: NodeId, key: PartitionKey, batches: &[Batch], gap_ms: u64, acks: Acks) -> Response {
+    async fn produce(
+        &mut self,
+        node: NodeId,
+        key: PartitionKey,
+        batches: &[Batch],
+        gap_ms: u64,
+        acks: Acks,
+    ) -> Response {
         let world = Rc::clone(&self.world);
         let exchange = async |connection: &mut Connection| {
             let mut in_flight = Vec::new();
@@ -214,7 +237,11 @@ impl Client {
                 if !in_flight.is_empty() {
                     world.clients.sleep(gap_ms).await;
                 }
-                in_flight.push(world.send_batch((connection, node), (key, batch), acks).await?);
+                in_flight.push(
+                    world
+                        .send_batch((connection, node), (key, batch), acks)
+                        .await?,
+                );
             }
             let mut last = None;
             for sent in in_flight {
@@ -227,13 +254,24 @@ impl Client {
 
     async fn consume(&mut self, node: NodeId, key: PartitionKey, from: Offset) -> Response {
         let world = Rc::clone(&self.world);
-        let remote = || world.replica(node, key).map(|it| it.earliest_offset()..it.log_start());
+        let remote = || {
+            world
+                .replica(node, key)
+                .map(|it| it.earliest_offset()..it.log_start())
+        };
         let from = from.max(remote().map_or(from, |it| it.start));
         let is_remote = || remote().is_some_and(|it| it.contains(&from));
         let (was_remote, was_damaged) = (is_remote(), world.may_serve_damage(node, key));
-        let response = self.call(node, FETCH_VERSION, &fetch_request(&[(key, from)])).await?;
+        let response = self
+            .call(node, FETCH_VERSION, &fetch_request(&[(key, from)]))
+            .await?;
         check(response.error_code)?;
-        let fetched = world.check_fetched((node, key), from, was_damaged, &response.responses[0].partitions[0]);
+        let fetched = world.check_fetched(
+            (node, key),
+            from,
+            was_damaged,
+            &response.responses[0].partitions[0],
+        );
         assert!(
             !(was_remote && is_remote() && fetched == Err(ResponseError::OffsetOutOfRange)),
             "a consumer of remote records is reset"
@@ -250,7 +288,12 @@ impl Client {
         Ok(end)
     }
 
-    async fn delete_records(&mut self, node: NodeId, key: PartitionKey, before: Offset) -> Response {
+    async fn delete_records(
+        &mut self,
+        node: NodeId,
+        key: PartitionKey,
+        before: Offset,
+    ) -> Response {
         let partition = DeleteRecordsPartition::default()
             .with_partition_index(key.partition)
             .with_offset(before.0.max(0));

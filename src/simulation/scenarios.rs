@@ -93,7 +93,9 @@ fn a_follower_does_not_join_the_isr_below_the_start_of_the_epoch() {
     for need in [Need::Summary, Need::Batches] {
         script.step_until("it fetches", || {
             let replica = World::replica(&script, NodeId(4), script.key);
-            replica.and_then(|it| it.position()).is_some_and(|it| it.need == need)
+            replica
+                .and_then(|it| it.position())
+                .is_some_and(|it| it.need == need)
         });
     }
     script.hold_responses(2, 4);
@@ -134,8 +136,8 @@ fn wipe_a_broker_that_is_joining(is_fetch_late: bool) {
     script.start_node(NodeId(3));
     script.run_for(3_000);
     if is_fetch_late {
-script.hold(positions);
-}
+        script.hold(positions);
+    }
     script.append();
     script.hold_responses(1, 3);
     script.wipe(NodeId(3));

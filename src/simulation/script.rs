@@ -14,7 +14,9 @@ use ringmain_base::{NodeId, Offset, ProducerSession, ShardId};
 use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_engine::partition::fetch_plan::PIPELINED_BYTES_MIN;
 use ringmain_engine::partition::flaws::Flaw;
-use ringmain_engine::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
+use ringmain_engine::partition::replication::{
+    MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker,
+};
 use ringmain_engine::replica_manager::coordinators::markers::MarkerSender;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::log_manager::PartitionKey;
@@ -83,9 +85,10 @@ impl Script {
 
     pub fn send_and_wait(&self, request: Request) -> Response {
         let (world, key, leader) = (Rc::clone(self), self.key, self.partition(self.key).leader);
-        self.block_on(CLIENTS, async move {
-            world.call(leader, key, request).await
-        })
+        self.block_on(
+            CLIENTS,
+            async move { world.call(leader, key, request).await },
+        )
     }
 
     #[track_caller]
@@ -104,8 +107,13 @@ impl Script {
 
     /// Has node 2 send the marker to the leader, as a coordinator does. Returns whether it is committed.
     pub fn send_marker(&self, marker: StampedMarker) -> bool {
-        let (broker, leader) = (self.broker(NodeId(2)).unwrap(), self.partition(self.key).leader);
-        let outcomes = (broker.shards_handle()).spawn_on(ShardId(0), move |it| Box::pin(it.send(leader, vec![marker])));
+        let (broker, leader) = (
+            self.broker(NodeId(2)).unwrap(),
+            self.partition(self.key).leader,
+        );
+        let outcomes = (broker.shards_handle()).spawn_on(ShardId(0), move |it| {
+            Box::pin(Rc::clone(it.coordinators()).send(leader, vec![marker]))
+        });
         self.run_until("the marker has an outcome", || !outcomes.is_empty());
         matches!(outcomes.recv().unwrap()[..], [MarkerOutcome::Committed])
     }

@@ -4,17 +4,18 @@
 //! `RINGMAIN_CLUSTER_SEED=17` runs a single seed, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
 
 use std::process::Command;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
 
-use super::settings::DEFAULTS;
 use super::clients::Load;
 use super::faults::Injector;
 use super::plan::Plan;
+use super::settings::DEFAULTS;
 use super::trace::{Counters, EVENT_PREFIX, KEEPS_LINES};
 use super::world::Cluster;
 use ringmain_base::seeds::{assert_seeds_catch, assert_seeds_reach, outcome_of, seed_range};
 use ringmain_base::testing::sized;
 use ringmain_engine::partition::flaws::Flaw;
+use ringmain_storage::log::KeyHash;
 
 const FAULTS_MS: u64 = 10_000;
 
@@ -44,6 +45,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "classic assignment",
     "member epoch",
     "coordinator log rewritten",
+    "offsets rewound",
     "stale marker refused",
     "follower read",
     "consumer waits for a marker",
@@ -136,14 +138,22 @@ fn pinned_seeds_reach_every_event() {
 
 /// Runs a seed on a new thread, so that no earlier run has changed the keys of hash tables. Returns the message of a panic.
 pub fn isolated<T: Send>(run: impl FnOnce() -> T + Send) -> Result<T, String> {
-    LazyLock::force(&DEFAULTS);
+    static PROCESS_STATE: Once = Once::new();
+    PROCESS_STATE.call_once(|| {
+        // These take keys for hash functions at their first use, which must not be part of any run.
+        let create = || _ = (LazyLock::force(&DEFAULTS), KeyHash::of(b""));
+        std::thread::spawn(create).join().unwrap();
+    });
     std::thread::scope(|scope| scope.spawn(|| outcome_of(run)).join().unwrap())
 }
 
 pub fn run_pinned(pinned: &[u64], expected: &[&str], run: fn(u64) -> Cluster) {
     assert_seeds_reach(pinned, expected, |seed| {
         let counters = isolated(|| run(seed).trace.counters.take());
-        counters.unwrap_or_else(|it| panic!("{it}")).into_keys().collect()
+        counters
+            .unwrap_or_else(|it| panic!("{it}"))
+            .into_keys()
+            .collect()
     });
 }
 
@@ -179,7 +189,12 @@ fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {
         let lines = isolated(|| {
             KEEPS_LINES.set(true);
-            run(Plan::random(seed)).trace.lines.as_ref().expect("it is kept").take()
+            run(Plan::random(seed))
+                .trace
+                .lines
+                .as_ref()
+                .expect("it is kept")
+                .take()
         });
         lines.unwrap()
     };
@@ -187,15 +202,25 @@ fn the_same_seed_gives_the_same_trace() {
         let own = trace_of(seed);
         assert!(own.len() > 500, "seed {seed} has only {} events", own.len());
         let output = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "seeds::cluster_seeds_keep_the_invariants", "--nocapture"])
+            .args([
+                "--exact",
+                "seeds::cluster_seeds_keep_the_invariants",
+                "--nocapture",
+            ])
             .env("RINGMAIN_CLUSTER_SEED", seed.to_string())
             .env("RINGMAIN_CLUSTER_TRACE", "1")
             .output()
             .unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
-        let other = printed.lines().filter_map(|it| it.strip_prefix(EVENT_PREFIX));
+        let other = printed
+            .lines()
+            .filter_map(|it| it.strip_prefix(EVENT_PREFIX));
         let other: Vec<_> = other.collect();
-        assert_eq!(own.iter().zip(&other).find(|(a, b)| a != b), None, "seed {seed}");
+        assert_eq!(
+            own.iter().zip(&other).find(|(a, b)| a != b),
+            None,
+            "seed {seed}"
+        );
         assert_eq!(own.len(), other.len(), "seed {seed}");
     }
 }
@@ -217,10 +242,22 @@ fn random_runs_catch_broken_rules() {
         ),
         (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),
         (0, (Flaw::RoleNotNotified, "a wakeup is lost")),
-        (0, (Flaw::FullDiskReportedAsNotStored, "reported as not stored")),
+        (
+            0,
+            (Flaw::FullDiskReportedAsNotStored, "reported as not stored"),
+        ),
         (0, (Flaw::AbortedNotListed, "a transaction ")),
-        (0, (Flaw::AckBeforeCommit, "an acknowledged record is not committed")),
-        (0, (Flaw::MoveWithoutReadAhead, "responses are out of order")),
+        (
+            0,
+            (
+                Flaw::AckBeforeCommit,
+                "an acknowledged record is not committed",
+            ),
+        ),
+        (
+            0,
+            (Flaw::MoveWithoutReadAhead, "responses are out of order"),
+        ),
     ];
     assert_seeds_catch(&rows, |seed, (flaw, violation)| {
         isolated(|| flaw.during(|| drop(run(Plan::random(seed)))))

@@ -20,6 +20,7 @@ const FILE: &str = "node.id=1
 listeners=PLAINTEXT://localhost:1,CONTROLLER://localhost:2
 controller.listener.names=CONTROLLER
 controller.quorum.bootstrap.servers=localhost:3
+ringmain.memory.bytes=8589934592
 auto.create.topics.enable=false
 replica.fetch.backoff.ms=300
 replica.socket.timeout.ms=10000
@@ -33,11 +34,11 @@ group.consumer.heartbeat.interval.ms=500
 group.consumer.min.heartbeat.interval.ms=500
 transaction.abort.timed.out.transaction.cleanup.interval.ms=500";
 
-/// Loaded before any seed's thread starts, since the first load creates hash tables, and so changes the keys of later
-/// ones.
 pub static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| {
     let files = [(Path::new("simulated.properties"), FILE)];
-    BrokerConfig::from_texts(&files, Overrides::default()).unwrap().0
+    BrokerConfig::from_texts(&files, Overrides::default())
+        .unwrap()
+        .0
 });
 
 impl World {
@@ -48,18 +49,33 @@ impl World {
             ("min.insync.replicas", plan.min_in_sync as u64),
             ("log.flush.interval.messages", plan.flush_messages),
             ("broker.heartbeat.interval.ms", HEARTBEAT_MS),
-            ("broker.session.timeout.ms", SESSION_TIMEOUT.as_millis() as u64),
+            (
+                "broker.session.timeout.ms",
+                SESSION_TIMEOUT.as_millis() as u64,
+            ),
             ("replica.lag.time.max.ms", plan.replica_lag_ms_max),
             ("replica.fetch.max.bytes", plan.fetch_bytes_max as u64),
-            ("replica.high.watermark.checkpoint.interval.ms", interval_ms()),
+            (
+                "replica.high.watermark.checkpoint.interval.ms",
+                interval_ms(),
+            ),
             ("log.retention.check.interval.ms", interval_ms()),
             ("log.cleaner.backoff.ms", interval_ms()),
-            ("ringmain.scrub.bytes.per.second", u64::from(plan.scrubs) << 20),
+            (
+                "ringmain.scrub.bytes.per.second",
+                u64::from(plan.scrubs) << 20,
+            ),
         ];
         let switches = [
-            ("unclean.leader.election.enable", plan.allows_unclean_election),
+            (
+                "unclean.leader.election.enable",
+                plan.allows_unclean_election,
+            ),
             // Scenarios without coordinators write the markers themselves.
-            ("transaction.partition.verification.enable", plan.has_coordinators()),
+            (
+                "transaction.partition.verification.enable",
+                plan.has_coordinators(),
+            ),
         ];
         let mut entries = BTreeMap::from(numbers.map(|(key, it)| (key.to_owned(), it.to_string())));
         entries.extend(switches.map(|(key, it)| (key.to_owned(), it.to_string())));

@@ -25,8 +25,8 @@ use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::share::sessions::SessionEnd;
 use ringmain_engine::partition::share::window::{Demand, Holder};
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
-use ringmain_engine::replica_manager::share::members::{Acknowledge, Acquire};
 use ringmain_engine::replica_manager::share::ShareHost;
+use ringmain_engine::replica_manager::share::members::{Acknowledge, Acquire};
 use ringmain_protocol::share::AcknowledgeType::{Accept, Release};
 use ringmain_protocol::share::Acknowledgement;
 
@@ -47,7 +47,11 @@ impl Broker {
     /// Succeeds on the group's coordinator.
     async fn create_share_group(&self) -> Option<()> {
         let (shard, group) = (self.any_shard()?, GROUP.into());
-        let created = shard.coordinate_share(&group, |machine, id, out| machine.reset_share_offsets(id, &[], out));
+        let created = shard
+            .coordinators()
+            .coordinate_share(&group, |machine, id, out| {
+                machine.reset_share_offsets(id, &[], out)
+            });
         created.await.ok().map(drop)
     }
 

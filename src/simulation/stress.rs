@@ -26,7 +26,8 @@ impl Broker {
                 // Overloaded for two seconds in three, at a different phase on each node.
                 let second = world.clock.now_ms() / 1_000 + self.node.0 as u64;
                 commit_log.force_overload(!second.is_multiple_of(3));
-                (self.disk_with(&store.path)).set_piece_bytes(second.is_multiple_of(2).then_some(4096));
+                (self.disk_with(&store.path))
+                    .set_piece_bytes(second.is_multiple_of(2).then_some(4096));
             }
             let backlog = &store.storage.backlog;
             for (count, event) in [

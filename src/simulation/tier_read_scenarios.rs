@@ -10,12 +10,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::scheduler::{Clock, Process};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs, TopicId};
+use ringmain_io::executor;
 use ringmain_io::sim::Simulation;
-use ringmain_tier::bucket::sim::AnyUpload;
 use ringmain_protocol::batch::{self, Compression};
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::BatchView;
+use ringmain_tier::bucket::sim::AnyUpload;
 use ringmain_tier::cache::{Cache, Found, Host, RemoteRead};
 use ringmain_tier::keys::{Place, Stamp};
 use ringmain_tier::manifest::{Manifest, Meta, Object};
@@ -221,7 +223,10 @@ fn run(scenario: impl Future<Output = ()> + 'static) {
         done.set(true);
     });
     while !is_done.get() {
-        assert!(clock.0.step(Duration::from_secs(100_000)).is_some(), "a consumer is stuck");
+        assert!(
+            clock.0.step(Duration::from_secs(100_000)).is_some(),
+            "a consumer is stuck"
+        );
     }
     clock.0.end();
 }

@@ -30,7 +30,10 @@ const ATTEMPTS_MAX: usize = 12;
 
 /// Each transaction commits its offset for a group of its own, so a fetch reveals its outcome.
 fn offset_of(number: u64) -> GroupPartition {
-    (format!("transaction-{number}").as_str().into(), TOPIC.into())
+    (
+        format!("transaction-{number}").as_str().into(),
+        TOPIC.into(),
+    )
 }
 
 fn session(id: i64, epoch: i16) -> ProducerSession {
@@ -65,7 +68,9 @@ impl Load {
             }
             if is_written || producer.has_own_epoch {
                 let commits = is_written && world.percent(70);
-                producer.end(number, if commits { Commit } else { Abort }).await?;
+                producer
+                    .end(number, if commits { Commit } else { Abort })
+                    .await?;
             }
             // Only a new epoch keeps a late request out of the next transaction (KIP-360). Kafka's protocol has no other
             // protection, and real clients run this risk after a timeout.
@@ -110,13 +115,18 @@ impl TransactionalProducer {
             .with_transaction_timeout_ms(self.client.world.pick(&[1_000, 3_000, 3_000]))
             .with_producer_id(self.session.id.0.into())
             .with_producer_epoch(self.session.epoch.0);
-        let response = self.call(Coordinator::Transaction, (4, &request), |it| it.error_code).await?;
+        let response = self
+            .call(Coordinator::Transaction, (4, &request), |it| it.error_code)
+            .await?;
         self.continue_as(session(response.producer_id.0, response.producer_epoch));
         Some(())
     }
 
     fn continue_as(&mut self, session: ProducerSession) {
-        self.client.world.ledger.observe_session(session, self.process);
+        self.client
+            .world
+            .ledger
+            .observe_session(session, self.process);
         (self.session, self.has_requests_in_doubt) = (session, false);
         self.sequences.clear();
     }
@@ -146,7 +156,9 @@ impl TransactionalProducer {
             world.ledger.request_commit(number);
         }
         let request = (self.version(), &self.end_request(result));
-        let response = self.call(Coordinator::Transaction, request, |it| it.error_code).await?;
+        let response = self
+            .call(Coordinator::Transaction, request, |it| it.error_code)
+            .await?;
         world.ledger.observe_result(number, result, "EndTxn");
         let event = match result {
             Commit => "transaction committed",
@@ -184,8 +196,14 @@ impl TransactionalProducer {
             }
             let request = Request::Produce(self.next_batch(key, number), Acks::All);
             let timeout_ms = world.pick(&[50, 3_000, 3_000, 3_000]);
-            world.clients.timeout(timeout_ms, self.deliver(key, request)).await??;
-            world.clients.sleep(world.below(world.pick(&[20, 200, 200]))).await;
+            world
+                .clients
+                .timeout(timeout_ms, self.deliver(key, request))
+                .await??;
+            world
+                .clients
+                .sleep(world.below(world.pick(&[20, 200, 200])))
+                .await;
         }
         if world.percent(60) {
             self.commit_offset(number).await?;
@@ -223,7 +241,8 @@ impl TransactionalProducer {
                 .with_producer_id(self.session.id.0.into())
                 .with_producer_epoch(self.session.epoch.0)
                 .with_group_id(text(&group));
-            self.call(Coordinator::Transaction, (3, &request), |it| it.error_code).await?;
+            self.call(Coordinator::Transaction, (3, &request), |it| it.error_code)
+                .await?;
         }
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(1);
         let topic = TxnOffsetCommitRequestTopic::default()
@@ -236,9 +255,13 @@ impl TransactionalProducer {
             .with_group_id(text(&group))
             .with_topics(vec![topic]);
         let request = (self.version(), &request);
-        self.call(Coordinator::Group, request, |it| it.topics[0].partitions[0].error_code).await?;
+        self.call(Coordinator::Group, request, |it| {
+            it.topics[0].partitions[0].error_code
+        })
+        .await?;
         let epoch = self.client.responder_epoch().await?;
-        self.client.world.ledger.transactions.borrow_mut()[number as usize].offset_epoch = Some(epoch);
+        self.client.world.ledger.transactions.borrow_mut()[number as usize].offset_epoch =
+            Some(epoch);
         Some(())
     }
 
@@ -254,7 +277,8 @@ impl TransactionalProducer {
             match self.client.call_coordinator(kind, request, &code_of).await {
                 Ok(response) => return Some(response),
                 Err(error) => {
-                    self.has_requests_in_doubt |= matches!(error, NetworkException | RequestTimedOut);
+                    self.has_requests_in_doubt |=
+                        matches!(error, NetworkException | RequestTimedOut);
                     self.back_off(error).await?;
                 }
             }
@@ -268,13 +292,18 @@ impl TransactionalProducer {
         let world = &self.client.world;
         match error {
             _ if error.is_retriable() || error == ConcurrentTransactions => {
-                world.clients.sleep(world.below(world.pick(&[20, 600, 600]))).await;
+                world
+                    .clients
+                    .sleep(world.below(world.pick(&[20, 600, 600])))
+                    .await;
                 return Some(());
             }
             ProducerFenced | InvalidProducerEpoch => world.trace.count(CLIENTS, "producer fenced"),
             _ => world.trace.count(CLIENTS, "producer failed"),
         }
-        world.trace.log(CLIENTS, format_args!("{:?} gets {error:?}", self.session));
+        world
+            .trace
+            .log(CLIENTS, format_args!("{:?} gets {error:?}", self.session));
         None
     }
 }

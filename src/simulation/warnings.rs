@@ -26,7 +26,9 @@ impl<S: Subscriber> Layer<S> for Warnings {
         let mut line = String::new();
         event.record(&mut |_: &Field, value: &dyn Debug| write!(line, "{value:?}; ").unwrap());
         // The metadata is opened before its process runs.
-        let Some(broker) = Process::current().map(|_| running_broker()) else { return };
+        let Some(broker) = Process::current().map(|_| running_broker()) else {
+            return;
+        };
         (broker.world.trace).note(broker.node, &line);
         if UNEXPECTED.iter().any(|it| line.starts_with(it)) {
             let is_closed = broker.is_closing.get();

@@ -60,7 +60,9 @@ impl Connection {
             .with_client_id(Some(text("simulation")));
         self.sent_count += 1;
         let (mut body, mut length) = (BytesMut::new(), Vec::new());
-        header.encode(&mut body, R::header_version(version)).unwrap();
+        header
+            .encode(&mut body, R::header_version(version))
+            .unwrap();
         request.encode(&mut body, version).unwrap();
         length.put_u32(body.len() as u32);
         let written = self.socket.write_all_gathered(&[&length, &body]).await;
@@ -142,7 +144,12 @@ impl Client {
         Ok(output)
     }
 
-    pub async fn call<R: Request>(&mut self, node: NodeId, version: i16, request: &R) -> Outcome<R::Response> {
+    pub async fn call<R: Request>(
+        &mut self,
+        node: NodeId,
+        version: i16,
+        request: &R,
+    ) -> Outcome<R::Response> {
         let call = async |connection: &mut Connection| {
             connection.send(version, request).await?;
             connection.receive::<R>(version).await
@@ -164,7 +171,9 @@ impl Client {
         check(topic.error_code)?;
         let mut partitions = topic.partitions.iter();
         let partition = partitions.find(|it| it.partition_index == key.partition);
-        let leader = partition.map(|it| NodeId(it.leader_id.0)).filter(|it| it.0 > 0);
+        let leader = partition
+            .map(|it| NodeId(it.leader_id.0))
+            .filter(|it| it.0 > 0);
         let leader = leader.ok_or(ResponseError::LeaderNotAvailable)?;
         self.leaders.insert(key, leader);
         Ok(leader)
@@ -210,7 +219,13 @@ impl Client {
         let node = self.coordinator(kind).await?;
         let response = self.call(node, version, request).await;
         let response = response.and_then(|it| check(code_of(&it)).map(|()| it));
-        if let Err(E::NotCoordinator | E::CoordinatorNotAvailable | E::NetworkException | E::RequestTimedOut) = response {
+        if let Err(
+            E::NotCoordinator
+            | E::CoordinatorNotAvailable
+            | E::NetworkException
+            | E::RequestTimedOut,
+        ) = response
+        {
             self.coordinators.remove(&kind);
         }
         response

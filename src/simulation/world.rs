@@ -174,12 +174,18 @@ impl World {
     #[track_caller]
     pub fn step_until(&self, what: &str, mut is_reached: impl FnMut() -> bool) {
         self.run_while(WAIT_MS_MAX, || !is_reached());
-        assert!(is_reached(), "timed out waiting until {what}\n{}", self.describe());
+        assert!(
+            is_reached(),
+            "timed out waiting until {what}\n{}",
+            self.describe()
+        );
     }
 
     fn run_while(&self, duration_ms: u64, mut continues: impl FnMut() -> bool) {
         let until = self.clock.now() + Duration::from_millis(duration_ms);
-        while continues() && let Some(process) = self.clock.0.step(until) {
+        while continues()
+            && let Some(process) = self.clock.0.step(until)
+        {
             let Some(broker) = self.broker(node_at(process.address)) else {
                 continue;
             };

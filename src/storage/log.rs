@@ -106,7 +106,7 @@ pub(crate) use self::member::place;
 pub use append::{AgeCheck, AppendBatch};
 pub(crate) use compaction::Output;
 pub use compaction::{Compacted, CompactionRules, CompactionThrottle, Replacement};
-pub use keys::KEY_BYTES;
+pub use keys::{KEY_BYTES, KeyHash};
 #[cfg(test)]
 pub(crate) use lifecycle::SegmentInfo;
 pub use moving::LogParts;

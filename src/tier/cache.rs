@@ -22,10 +22,10 @@ use super::store::{Store, StoreError};
 use pool::{Claim, FAILURE_TTL, Id, Item, Pool, QUEUE_POLL, State, Value};
 use readers::Readers;
 pub use reading::{Found, RemoteRead};
+use ringmain_base::time::monotonic_now;
+use ringmain_io::executor;
 use ringmain_io::local::Notify;
 use ringmain_storage::log_manager::PartitionKey;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The maximum number of loads that wait for memory. Further misses start no load, and their fetches retry.
 const QUEUED_MAX: usize = 1024;

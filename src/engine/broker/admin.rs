@@ -103,7 +103,7 @@ impl AdminAccess {
 
     pub(super) fn has_registry(&self) -> bool {
         match &self.origin {
-            Origin::Shard(shard) => shard.registry().is_some(),
+            Origin::Shard(shard) => shard.produce_path().registry().is_some(),
             Origin::ControllerListener(node) => node.has_registry,
         }
     }

@@ -60,7 +60,7 @@ impl Broker {
         if peer.port() == 0 {
             return Ok(None);
         }
-        if !self.shard.has_lost_quorum() {
+        if !self.shard.peers().has_lost_quorum() {
             self.redirections.connections.take();
             return Ok(None);
         }
@@ -83,12 +83,13 @@ impl Broker {
     /// Returns the node to redirect the clients of a cut-off partition to: an in-sync replica that this node has lost
     /// contact with, or else any broker that it has lost contact with.
     pub(super) fn successor(&self, key: PartitionKey, now: Duration) -> Option<NodeId> {
-        if !self.shard.is_cut_off(key) {
+        if !self.shard.peers().is_cut_off(key) {
             return None;
         }
         let (view, own) = (self.view(), self.node_id());
-        let fits =
-            |node: &NodeId| *node != own && view.is_live(*node) && self.shard.is_silent(*node);
+        let fits = |node: &NodeId| {
+            *node != own && view.is_live(*node) && self.shard.peers().is_silent(*node)
+        };
         let (_, partition) = view.image.partition(key)?;
         let mut nodes: Vec<NodeId> = partition.isr.iter().copied().filter(fits).collect();
         if nodes.is_empty() {
@@ -124,7 +125,9 @@ impl Broker {
 pub(super) fn refuse_cut_off(broker: &Broker, redirection: &mut Redirection, parts: &mut [Part]) {
     let mut refuses_at_end = None;
     for part in parts {
-        let item = part.item.filter(|it| broker.shard.is_cut_off(it.key));
+        let item = part
+            .item
+            .filter(|it| broker.shard.peers().is_cut_off(it.key));
         let Some((item, found)) = item.zip(part.found.as_mut()) else {
             continue;
         };

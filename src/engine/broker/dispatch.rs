@@ -137,7 +137,7 @@ impl BrokerService {
             ));
         };
         charge.trace().begin(
-            self.0.shard().request_observer(),
+            self.0.shard().clients().request_observer(),
             api.key,
             connection.peer,
             &connection.principal,

@@ -4,8 +4,8 @@ pub(crate) use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetch::fetch_session::SessionError;
-use crate::partition::flaw;
 use crate::partition::PartitionError;
+use crate::partition::flaw;
 use crate::partition::replica::commit::{AppendFailure, CommitError};
 use crate::partition::share::sessions::SessionError as ShareSessionError;
 use crate::partition::share::window::AcknowledgeError;
@@ -110,7 +110,11 @@ pub(crate) fn produce_code(failure: &AppendFailure, version: i16) -> ResponseErr
         AppendFailure::MayBeStored(CommitError::IsrTooSmall) => {
             ResponseError::NotEnoughReplicasAfterAppend
         }
-        AppendFailure::MayBeStored(CommitError::Partition(error @ PartitionError::Storage(_))) if flaw!(FullDiskReportedAsNotStored) => partition_code(error),
+        AppendFailure::MayBeStored(CommitError::Partition(error @ PartitionError::Storage(_)))
+            if flaw!(FullDiskReportedAsNotStored) =>
+        {
+            partition_code(error)
+        }
         AppendFailure::MayBeStored(_) => ResponseError::RequestTimedOut,
         // Older clients do not know these codes.
         AppendFailure::NotStored(error) => match partition_code(error) {

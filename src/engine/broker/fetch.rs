@@ -138,7 +138,7 @@ impl Fetch {
         resolution::resolve(
             sessions.session_of(&mut open)?,
             &image,
-            &broker.shard.recent_changes(),
+            &broker.shard.view().recent_changes(),
             caller,
             &access,
             now,

@@ -107,14 +107,15 @@ pub(crate) async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> 
     };
     let response = ListGroupsResponse::default();
     let list = |shard: &Shard| {
-        let groups = shard.group_coordinators().list()?.into_iter();
+        let groups = shard.coordinators().groups().list()?.into_iter();
         let groups = groups.map(|it| (it.group, it.kind.name(), it.protocol_type, it.state));
-        let shares = shard.group_coordinators().list_shares()?.into_iter();
+        let shares = shard.coordinators().groups().list_shares()?.into_iter();
         let shares = shares.map(|(id, state)| (id, "share", Text::from("share"), state));
         Ok(groups.chain(shares).collect())
     };
     let groups = match broker
         .shard()
+        .mailbox()
         .list_on_all(list, GroupError::NotAvailable)
         .await
     {
@@ -145,7 +146,7 @@ pub(crate) async fn describe_groups(
     for id in request.groups {
         let group = Text::from(id.as_str());
         let describe = Request::Describe { group };
-        waiting.push((id, broker.shard().coordinate(describe).await));
+        waiting.push((id, broker.shard().coordinators().coordinate(describe).await));
     }
     let mut groups = Vec::with_capacity(waiting.len());
     for (id, reply) in waiting {
@@ -202,7 +203,7 @@ pub(crate) async fn delete_groups(
         let group = Text::from(id.as_str());
         if seen.insert(group.clone()) {
             let delete = Request::DeleteGroup { group };
-            waiting.push((id, broker.shard().coordinate(delete).await));
+            waiting.push((id, broker.shard().coordinators().coordinate(delete).await));
         }
     }
     let mut results = Vec::with_capacity(waiting.len());

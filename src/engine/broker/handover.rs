@@ -40,7 +40,7 @@ impl Broker {
     pub(super) fn detach_connection(&self, usage: &ConnectionUsage) -> Option<ServiceState> {
         self.early_batches.expire(TimestampMs::now());
         if !self.early_batches.is_empty()
-            || self.shard.has_lost_quorum()
+            || self.shard.peers().has_lost_quorum()
             || usage.share_sessions.get().is_some()
         {
             return None;

@@ -96,8 +96,9 @@ impl Broker {
     ) -> Self {
         shard.shares().control.get_or_init(|| control.clone());
         let slots = shard.replicas().config().fetch_session_slots;
-        let partitions_max =
-            fetch_session::partitions_max(shard.unsent().full_bytes() / shard.connection_cores());
+        let partitions_max = fetch_session::partitions_max(
+            shard.clients().unsent().full_bytes() / shard.connection_cores(),
+        );
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count())
             .with_partitions_max(partitions_max);
         Self {
@@ -153,7 +154,7 @@ impl Broker {
     /// Returns the rules with the current ACLs, or `None` on a node without an authorizer.
     fn rules(&self) -> Option<Rc<Rules>> {
         let authorizer = self.authorizer.as_ref()?;
-        let (image, mut rules) = (self.shard.security_image(), self.rules.borrow_mut());
+        let (image, mut rules) = (self.shard.view().security_image(), self.rules.borrow_mut());
         if !rules.as_ref().is_some_and(|it| it.has_acls(&image.acls)) {
             *rules = Some(Rc::new(Rules::new(
                 Arc::clone(authorizer),

@@ -45,7 +45,7 @@ pub(super) async fn call_owners<
     queries: &[Option<C::Item>],
 ) -> Vec<C::Reply> {
     let present = || queries.iter().flatten().cloned().collect();
-    let replies = broker.shard().call_retrying(call, present).await;
+    let replies = broker.shard().mailbox().call_retrying(call, present).await;
     let mut replies = replies.into_iter();
     queries
         .iter()
@@ -261,6 +261,7 @@ pub(crate) async fn delete_records(
         replicated.push(match (query, reply) {
             (Some((key, _)), Ok(start)) => broker
                 .shard
+                .peers()
                 .wait_for_log_start(key, start, deadline)
                 .await
                 .map(|()| start),

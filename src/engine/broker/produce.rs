@@ -72,7 +72,7 @@ pub(crate) async fn handle(
         )));
     }
     let (mut producing, mut topics) = (
-        Producing::new(Rc::clone(&broker.shard)),
+        Producing::new(Rc::clone(broker.shard.produce_path())),
         buffers.responses.take(),
     );
     let call = Produce {
@@ -179,7 +179,7 @@ fn admit(
                 }
                 (None, Some(key)) => {
                     if let Some(redirection) = &context.redirection
-                        && broker.shard.is_cut_off(key)
+                        && broker.shard.peers().is_cut_off(key)
                     {
                         redirection.borrow_mut().record_refusal(key);
                     }
@@ -209,7 +209,7 @@ fn admit(
 /// Records the client, so that the registry can name it on finding records that the registry did not write.
 #[cold]
 fn note_schemas_writer(broker: &Broker, context: &RequestContext, header: &RequestHeader) {
-    let Some(registry) = broker.shard.registry() else {
+    let Some(registry) = broker.shard.produce_path().registry() else {
         return;
     };
     let writer = TopicWriter {

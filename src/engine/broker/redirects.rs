@@ -58,7 +58,7 @@ impl Redirects {
             if codes.contains(&code)
                 && let Some(topic) = find_topic(&view.image, topic)
                 && let Some(partition) = topic.partition(index)
-                && !self.shard.is_cut_off(topic.key(index))
+                && !self.shard.peers().is_cut_off(topic.key(index))
                 && let Ok(leader) = view.leader(topic.key(index), partition)
                 && let Some(leader) = view.live_broker(leader)
             {

@@ -44,7 +44,7 @@ impl Meter {
         header: &RequestHeader,
         charge: &Rc<ReplyCharge>,
     ) -> Option<Rc<Self>> {
-        let image = broker.shard.security_image();
+        let image = broker.shard.view().security_image();
         if image.quotas.is_empty() || *connection.principal == *REGISTRY_PRINCIPAL {
             return None;
         }

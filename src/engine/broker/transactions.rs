@@ -22,6 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
+use crate::shard::coordinators::Coordinators;
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group, patterns};
 use producer_ids::{next_id, session_of};
 use ringmain_base::compact::CollectCompact;
@@ -64,7 +65,7 @@ async fn call_coordinator<T>(
 ) -> Result<T, TransactionError> {
     let mut new_id = None;
     loop {
-        let reply = broker.shard().transact(build(new_id)).await;
+        let reply = broker.shard().coordinators().transact(build(new_id)).await;
         match open(reply).unwrap_or(Err(TransactionError::NotAvailable)) {
             Err(TransactionError::NeedsProducerId) if new_id.is_none() => {
                 let id = next_id(broker).await;
@@ -195,7 +196,11 @@ async fn add_partitions(
     let partitions = request.partitions.clone();
     let exists = |it: &TopicPartition| broker.key_by_name(&it.topic, it.partition).is_some();
     let codes: Vec<i16> = if partitions.iter().all(exists) {
-        let outcome = broker.shard().add_partitions(request, Vec::new()).await;
+        let outcome = broker
+            .shard()
+            .coordinators()
+            .add_partitions(request, Vec::new())
+            .await;
         let code = |error| code(error, version >= FENCED_FROM).code();
         match outcome {
             Ok(answers) => answers
@@ -257,7 +262,12 @@ pub(crate) async fn add_offsets_to_txn(
         partitions: vec![partition],
         verify_only: false,
     };
-    let error = broker.shard().add_partitions(add, Vec::new()).await.err();
+    let error = broker
+        .shard()
+        .coordinators()
+        .add_partitions(add, Vec::new())
+        .await
+        .err();
     let code = error.map_or(0, |error| code(error, version >= FENCED_FROM).code());
     AddOffsetsToTxnResponse::default().with_error_code(code)
 }
@@ -272,7 +282,7 @@ pub(crate) async fn describe_transactions(
     for id in request.transactional_ids {
         let transactional_id = Text::from(id.as_str());
         let describe = Request::Describe { transactional_id };
-        let described = match broker.shard().transact(describe).await {
+        let described = match broker.shard().coordinators().transact(describe).await {
             Reply::Describe(outcome) => outcome,
             _ => Err(TransactionError::NotAvailable),
         };
@@ -315,8 +325,8 @@ pub(crate) async fn list_transactions(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let response = ListTransactionsResponse::default();
-    let listed = broker.shard().list_on_all(
-        |it| it.transaction_coordinators().list(),
+    let listed = broker.shard().mailbox().list_on_all(
+        |it: &Coordinators| it.transactions().list(),
         TransactionError::NotAvailable,
     );
     let mut transactions = match listed.await {

@@ -87,7 +87,7 @@ impl ClusterView<'_> {
             let dirs = shard.replicas().log_dirs();
             dirs.has_failures()
                 && partition.leader == shard.replicas().config().node_id
-                && (shard.router().routes().dir_of(key))
+                && (shard.mailbox().routes().dir_of(key))
                     .is_some_and(|dir| dirs.get(dir).failure().is_some())
         };
         partition.replicas.len() == 1

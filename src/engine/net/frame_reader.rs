@@ -158,7 +158,11 @@ impl FrameReader {
     pub(crate) fn detach(self, handle: SocketHandle) -> io::Result<DetachedReader> {
         Ok(DetachedReader {
             transport: self.transport.detach_as(handle)?,
-            buffer: if flaw!(MoveWithoutReadAhead) { BytesMut::new() } else { self.buffer },
+            buffer: if flaw!(MoveWithoutReadAhead) {
+                BytesMut::new()
+            } else {
+                self.buffer
+            },
             read_at_ns: self.read_at_ns,
         })
     }

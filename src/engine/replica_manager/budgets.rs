@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use super::ReplicaManager;
 use super::store::Store;
+use ringmain_base::TimestampMs;
 use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
-use ringmain_base::TimestampMs;
 use ringmain_io::executor;
 
 /// A packed core keeps at least its caches divided by this, for coordinators and for partitions that have not moved

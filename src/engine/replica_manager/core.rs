@@ -10,8 +10,8 @@ use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::tier::{TierHost, Tiering};
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
-use ringmain_io::ring::across_threads;
 use ringmain_io::executor;
+use ringmain_io::ring::across_threads;
 
 /// How long a core waits for the other cores to open their replicas, before it exposes the replicas to clients.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -38,13 +38,13 @@ use super::coordinators::groups::OFFSETS_TOPIC;
 use super::coordinators::transactions::TRANSACTIONS_TOPIC;
 use super::core::Core;
 use crate::partition::{PartitionError, PartitionParts, flaw};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_cluster::TopicImage;
+use ringmain_io::executor;
 use ringmain_io::local::{Gate, Permit, join_all};
 use ringmain_io::ring::across_threads;
 use ringmain_storage::log_manager::moves_of;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The longest that a client's request waits for one step of a move.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -355,10 +355,7 @@ pub(super) async fn send_departed(core: &impl Core, mut departed: Vec<Departed>,
 
 /// Resolves when appends to the partitions have stopped, except for the returned partitions. The caller must release
 /// all.
-pub(super) async fn hold_calls(
-    core: &impl Core,
-    keys: Arc<[PartitionKey]>,
-) -> Refusals {
+pub(super) async fn hold_calls(core: &impl Core, keys: Arc<[PartitionKey]>) -> Refusals {
     // This shard comes last, so that its hold message is queued behind all calls from the other shards.
     for is_own in [false, true] {
         let shards = all_shards(core).filter(|it| (*it == core.replicas().shard()) == is_own);

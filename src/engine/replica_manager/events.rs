@@ -6,11 +6,7 @@ use super::ReplicaManager;
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_storage::log::Expiry;
 
-pub(crate) fn log_expiry(
-    partitions: &ReplicaManager,
-    key: PartitionKey,
-    expiry: &Expiry,
-) {
+pub(crate) fn log_expiry(partitions: &ReplicaManager, key: PartitionKey, expiry: &Expiry) {
     let reason = match (expiry.by_size, expiry.by_time) {
         (true, true) => "retention.bytes,retention.ms",
         (true, false) => "retention.bytes",

@@ -98,8 +98,8 @@ impl ReplicaManager {
     #[inline(always)]
     pub(crate) fn reach(&self, path: &'static str) {
         if cfg!(feature = "testing") {
- self.hooks().reach(path);
-}
+            self.hooks().reach(path);
+        }
     }
 }
 

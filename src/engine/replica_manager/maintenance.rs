@@ -26,10 +26,10 @@ use compaction::{DiskShare, run_compaction};
 use retention::run_retention;
 use ringmain_base::TimestampMs;
 use ringmain_config::BrokerConfig;
+use ringmain_io::executor;
+use ringmain_io::executor::Task;
 use ringmain_io::local::Permit;
 use ringmain_observability::CommitLogUsage;
-use ringmain_io::executor::Task;
-use ringmain_io::executor;
 
 /// The interval at which shutdown retries the commit log while it waits for an image update to finish.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -46,7 +46,9 @@ impl ReplicaManager {
         let mut tasks = vec![
             executor::spawn_local(self.clone().run_maintenance(Arc::clone(config))),
             executor::spawn_local(run_catch_up(Rc::clone(core))),
-            executor::spawn_local(async move { this.run_on_each_store(Self::run_space_monitor).await }),
+            executor::spawn_local(
+                async move { this.run_on_each_store(Self::run_space_monitor).await },
+            ),
             executor::spawn_local(run_retention(self.clone())),
         ];
         if self.0.dirs.has_map() {

@@ -4,17 +4,17 @@ use std::sync::MutexGuard;
 
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
+use ringmain_base::TimestampMs;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::time::monotonic_now;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_observability::snapshot::{
     BacklogSnapshot, DirBacklog, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
     SchedulerSnapshot,
 };
 use ringmain_observability::traffic::{Traffic, TrafficTotals};
 use ringmain_storage::changed::Reader;
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The number of partitions handled under one lock, and between two yield points.
 const PARTITIONS_PER_STEP: usize = 256;

@@ -8,8 +8,8 @@ use crate::partition::replica::{PartitionRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
-use ringmain_storage::log::FirstBatch;
 use ringmain_io::shard_disk::ShardDisk;
+use ringmain_storage::log::FirstBatch;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ReadItem {
@@ -98,11 +98,7 @@ pub trait ReadReplicas: Core {
     }
 }
 
-fn serves_as_follower<C: Core>(
-    core: &C,
-    partition: &Replica,
-    is_debugging: bool,
-) -> bool {
+fn serves_as_follower<C: Core>(core: &C, partition: &Replica, is_debugging: bool) -> bool {
     let has_contact = |leader| core.has_leader_contact(leader);
     !partition.is_leader() && (is_debugging || partition.leader().is_some_and(has_contact))
 }

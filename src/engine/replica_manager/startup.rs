@@ -12,18 +12,18 @@ use super::maintenance::compaction::DiskShare;
 use super::store::BacklogRule;
 use super::{ManagerParts, ReplicaManager, Store};
 use crate::partition::repair::folders_of;
+use ringmain_base::TimestampMs;
 use ringmain_base::{PartitionKey, ShardId, TopicId, placement};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::BrokerConfig;
 use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_io::error::with_path;
+use ringmain_io::executor;
 use ringmain_io::ring::across_threads;
 use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_storage::CoreStorage;
 use ringmain_storage::log_manager::{StartupReader, StartupScan};
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
 
 /// A commit log entry has 24 bits for the generation. A clean shutdown writes its run's generation plus one.
 const GENERATION_MAX: u64 = (1 << 24) - 1;
@@ -76,7 +76,9 @@ impl DirReaders {
         let (store_count, setup) = (own.len(), Rc::new(setup));
         let start = |(dir, position, reader)| {
             let (dirs, setup) = (Arc::clone(&self.dirs), Rc::clone(&setup));
-            executor::spawn_local(async move { setup.open(&dirs, dir, position, reader, store_count).await })
+            executor::spawn_local(async move {
+                setup.open(&dirs, dir, position, reader, store_count).await
+            })
         };
         let tasks: Vec<_> = own.into_iter().map(start).collect();
         let mut opened = Vec::new();

@@ -24,7 +24,9 @@ use ringmain_config::BrokerConfig;
 use ringmain_io::ballast::Ballast;
 use ringmain_io::device::{Device, is_device_error};
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_io::local::Gate;
+use ringmain_io::shard_disk::ShardDisk;
 use ringmain_observability::snapshot::DiskSpace;
 use ringmain_placement::log_dirs::{DirIndex, DirSpace, LogDirs};
 use ringmain_storage::CoreStorage;
@@ -32,8 +34,6 @@ use ringmain_storage::backlog::BacklogSetup;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use ringmain_storage::log_manager::{LogManager, ManagerSetup};
-use ringmain_io::shard_disk::ShardDisk;
-use ringmain_io::executor;
 
 pub(crate) const TICK_MS: u64 = 1000;
 
@@ -247,7 +247,8 @@ impl ReplicaManager {
             return vec![work(self.clone(), Rc::clone(only), 0).await];
         }
         let stores = self.stores().iter().enumerate();
-        let start = |(index, store)| executor::spawn_local(work(self.clone(), Rc::clone(store), index));
+        let start =
+            |(index, store)| executor::spawn_local(work(self.clone(), Rc::clone(store), index));
         let tasks: Vec<_> = stores.map(start).collect();
         let mut results = Vec::with_capacity(tasks.len());
         for task in tasks {
@@ -257,11 +258,7 @@ impl ReplicaManager {
     }
 
     /// One log store's part of [`Self::run_maintenance`].
-    pub(super) async fn run_store_maintenance(
-        self,
-        store: Rc<Store>,
-        checkpoint_interval_ms: u64,
-    ) {
+    pub(super) async fn run_store_maintenance(self, store: Rc<Store>, checkpoint_interval_ms: u64) {
         let mut since_checkpoint_ms = 0;
         let mut unrefreshed = Vec::new();
         loop {

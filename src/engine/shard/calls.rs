@@ -13,44 +13,22 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::future::ready;
 use std::pin::Pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
 use slab::Slab;
 
-use super::core::Shard;
-use super::mailbox::Stopping;
+use super::mailbox::{Job, Mailbox, Stopping, Work};
 use super::messages::PartitionKey;
-use super::produce::Part;
 use ringmain_base::ShardId;
 use ringmain_base::limits::CALLS_IN_FLIGHT_MAX;
 use ringmain_io::executor;
 use ringmain_io::local::{Acquire, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
-use ringmain_io::ring::across_threads;
 
 /// The future of a call that has been started or queued.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 pub(crate) type Replies<T> = Pending<Vec<T>>;
 
-type AnyReply = Box<dyn Any + Send>;
-type Work<T> = Box<dyn FnOnce(&Rc<Shard>) -> T + Send>;
-
-/// A message in a shard's queue.
-pub(super) enum Job {
-    Call {
-        from: ShardId,
-        id: usize,
-        start: Work<Pending<AnyReply>>,
-    },
-    Reply {
-        id: usize,
-        reply: AnyReply,
-    },
-    /// A call of [`Lane::Client`] and its reply, which are frequent enough to have their own variants.
-    Produce(Box<Part>),
-    Produced(Box<Part>),
-    /// Has no reply and no permit: the sender bounds their number.
-    Run(Work<()>),
-}
+pub(super) type AnyReply = Box<dyn Any + Send>;
 
 /// A call may wait only for calls of later lanes.
 #[derive(Debug, Clone, Copy)]
@@ -73,13 +51,15 @@ const LANE_COUNT: usize = Lane::Replication as usize + 1;
 /// Work for the owners of some partitions.
 pub(crate) trait PartitionCall: Clone + Send + 'static {
     const LANE: Lane;
+    /// The part of the owner's shard that does the work.
+    type Receiver: 'static;
     type Item: Send + 'static;
     type Reply: Send + 'static;
 
     fn key(item: &Self::Item) -> PartitionKey;
 
     /// Synchronously does the work that must happen in call order. The future yields one reply for each item.
-    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply>;
+    fn start(self, receiver: &Rc<Self::Receiver>, items: Vec<Self::Item>) -> Replies<Self::Reply>;
 
     /// The reply if the owner has stopped.
     fn stopping() -> Self::Reply;
@@ -124,22 +104,23 @@ impl Calls {
 
 /// A shard that has capacity for one call.
 pub(super) struct Callee<'a> {
-    caller: &'a Shard,
+    caller: &'a Mailbox,
     /// `None` if the caller calls itself.
     remote: Option<(ShardId, Permit)>,
 }
 
 impl Callee<'_> {
-    /// Runs `start` on the callee, in call order. `stopping` creates the reply if the callee has stopped.
-    pub fn call<T: Send + 'static>(
+    /// Runs `start` on a part of the callee, in call order. `stopping` creates the reply if the callee has stopped.
+    pub fn call<P: 'static, T: Send + 'static>(
         self,
-        start: impl FnOnce(&Rc<Shard>) -> Pending<T> + Send + 'static,
+        start: impl FnOnce(&Rc<P>) -> Pending<T> + Send + 'static,
         stopping: impl FnOnce() -> T + 'static,
     ) -> Pending<T> {
         let Some((to, permit)) = self.remote else {
-            return start(&self.caller.strong());
+            let started = self.caller.with_part(start);
+            return started.unwrap_or_else(|| Box::pin(ready(stopping())));
         };
-        let start = move |shard: &Rc<Shard>| erase(start(shard));
+        let start = move |mailbox: &Mailbox| erase(mailbox.with_part(start));
         let reply = self.caller.send_call(to, permit, Box::new(start));
         Box::pin(async {
             match reply.await.map(|reply| reply.downcast()) {
@@ -152,14 +133,19 @@ impl Callee<'_> {
     fn call_owner<C: PartitionCall>(self, call: C, items: Vec<C::Item>) -> Replies<C::Reply> {
         let count = items.len();
         self.call(
-            move |shard| call.start(shard, items),
+            move |receiver| call.start(receiver, items),
             move || (0..count).map(|_| C::stopping()).collect(),
         )
     }
 }
 
-fn erase<T: Send + 'static>(reply: Pending<T>) -> Pending<AnyReply> {
-    Box::pin(async { Box::new(reply.await) as AnyReply })
+fn erase<T: Send + 'static>(reply: Option<Pending<T>>) -> Pending<AnyReply> {
+    Box::pin(async {
+        match reply {
+            Some(reply) => Box::new(reply.await) as AnyReply,
+            None => Box::new(Stopping),
+        }
+    })
 }
 
 /// The replies of a call that does not wait.
@@ -177,12 +163,12 @@ pub(super) fn all_of<T: 'static>(tasks: Vec<executor::Task<T>>) -> Replies<T> {
     })
 }
 
-impl Shard {
+impl Mailbox {
     /// Waits for a permit, unless `to` is this shard.
     pub(super) async fn callee(&self, to: ShardId, lane: Lane) -> Callee<'_> {
         let remote = match to == self.id() {
             true => None,
-            false => Some((to, self.router().calls.permit(to, lane).await)),
+            false => Some((to, self.calls.permit(to, lane).await)),
         };
         Callee {
             caller: self,
@@ -199,7 +185,7 @@ impl Shard {
     ) -> Replies<C::Reply> {
         let names: &dyn Fn(PartitionKey) -> bool =
             &|moving| items.iter().any(|item| C::key(item) == moving);
-        let _sending = self.router().routes().send(names).await;
+        let _sending = self.routes().send(names).await;
         let mut owners = items.iter().map(|item| self.owner_of(C::key(item)));
         let Some(first) = owners.next() else {
             return Box::pin(ready(Vec::new()));
@@ -229,13 +215,13 @@ impl Shard {
         })
     }
 
-    /// [`Shard::fan_out`] for one item. Awaits the reply.
+    /// [`Mailbox::fan_out`] for one item. Awaits the reply.
     pub(crate) async fn call_one<C: PartitionCall>(&self, call: C, item: C::Item) -> C::Reply {
         let mut replies = self.fan_out(call, vec![item]).await.await;
         replies.pop().unwrap_or_else(C::stopping)
     }
 
-    /// [`Shard::fan_out`] with [`retry_after_moves`], for items whose order does not matter. Awaits the replies.
+    /// [`Mailbox::fan_out`] with [`retry_after_moves`], for items whose order does not matter. Awaits the replies.
     pub(crate) fn call_retrying<T, E, C: PartitionCall<Reply = Result<T, E>>>(
         &self,
         call: C,
@@ -247,15 +233,15 @@ impl Shard {
     }
 
     /// Concatenates the lists of all shards. `stopping` is the error if a shard has stopped.
-    pub(crate) async fn list_on_all<T: Send + 'static, E: Copy + Send + 'static>(
+    pub(crate) async fn list_on_all<P: 'static, T: Send + 'static, E: Copy + Send + 'static>(
         &self,
-        list: fn(&Shard) -> Result<Vec<T>, E>,
+        list: fn(&P) -> Result<Vec<T>, E>,
         stopping: E,
     ) -> Result<Vec<T>, E> {
         let mut all = Vec::new();
         for shard in 0..self.shard_count() {
             let listed = self.callee(ShardId(shard), Lane::Request).await.call(
-                move |shard| Box::pin(ready(list(shard))),
+                move |part: &Rc<P>| Box::pin(ready(list(part))),
                 move || Err(stopping),
             );
             all.extend(listed.await?);
@@ -285,33 +271,16 @@ impl Shard {
         permit: Permit,
         start: Work<Pending<AnyReply>>,
     ) -> OneshotReceiver<AnyReply> {
-        let (router, from) = (self.router(), self.id());
-        let (id, reply) = router.calls.begin(permit);
+        let (from, (id, reply)) = (self.id(), self.calls.begin(permit));
         let call = Job::Call { from, id, start };
-        if router.address(to).send_job(call).is_err() {
-            router.calls.complete(id, None);
+        if self.address(to).send(call).is_err() {
+            self.calls.complete(id, None);
         }
         reply
     }
-
-    /// Queues a job without a reply. The caller bounds their number.
-    pub(super) fn run_on(
-        &self,
-        shard: ShardId,
-        job: impl FnOnce(&Rc<Shard>) + Send + 'static,
-    ) -> Result<(), Stopping> {
-        let from = self.id();
-        let job = Job::Run(Box::new(move |shard| {
-            if shard.id() != from {
-                shard.metrics().count_cross_core_message();
-            }
-            job(shard);
-        }));
-        self.router().address(shard).send_job(job)
-    }
 }
 
-/// Undoes [`Shard::split_by_owner`] for the replies of each shard.
+/// Undoes [`Mailbox::split_by_owner`] for the replies of each shard.
 pub(crate) fn merge<T>(
     owners: &[ShardId],
     mut replies: Vec<std::vec::IntoIter<T>>,
@@ -323,11 +292,11 @@ pub(crate) fn merge<T>(
 
 /// Runs the call for all items, and retries those that failed while a partition was moving between cores.
 pub(crate) async fn retry_after_moves<Item, Answer, E>(
-    shard: &Shard,
+    mailbox: &Mailbox,
     items: impl Fn() -> Vec<Item>,
     run: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, E>>,
 ) -> Vec<Result<Answer, E>> {
-    let routes = shard.router().routes();
+    let routes = mailbox.routes();
     let mut holds = routes.holds();
     let mut answers = run(items()).await;
     while routes.holds() != holds && answers.iter().any(Result::is_err) {
@@ -341,57 +310,4 @@ pub(crate) async fn retry_after_moves<Item, Answer, E>(
         }
     }
     answers
-}
-
-/// The receiving end of a shard's queue. Empty once the shard stops.
-#[derive(Default)]
-pub(super) struct Jobs(RefCell<Option<(flume::Receiver<Job>, executor::Task<()>)>>);
-
-impl Shard {
-    pub(super) fn start_jobs(&self, jobs: flume::Receiver<Job>) {
-        let task = executor::spawn_local(run_jobs(self.weak(), jobs.clone()));
-        *self.jobs().0.borrow_mut() = Some((jobs, task));
-    }
-
-    pub(super) async fn stop_jobs(&self) {
-        if let Some((jobs, task)) = self.jobs().0.take() {
-            task.cancel().await;
-            jobs.drain().for_each(drop);
-        }
-    }
-
-    fn run_job(self: &Rc<Self>, job: Job) {
-        if !matches!(job, Job::Run(_)) {
-            self.metrics().count_cross_core_message();
-        }
-        match job {
-            Job::Call { from, id, start } => {
-                let (reply, shard) = (start(self), Rc::clone(self));
-                executor::spawn_unboxed(async move {
-                    let reply = reply.await;
-                    let caller = shard.router().address(from);
-                    // A caller that has stopped needs no reply.
-                    let _ = caller.send_job(Job::Reply { id, reply });
-                })
-                .detach();
-            }
-            Job::Reply { id, reply } => self.router().calls.complete(id, Some(reply)),
-            Job::Produce(part) => self.take_part(part),
-            Job::Produced(part) => self.take_results(part),
-            Job::Run(run) => run(self),
-        }
-    }
-}
-
-async fn run_jobs(shard: Weak<Shard>, jobs: flume::Receiver<Job>) {
-    while let Ok(job) = across_threads(jobs.recv_async()).await
-        && let Some(shard) = shard.upgrade()
-    {
-        shard.run_job(job);
-        executor::yield_if_needed().await;
-        while let Ok(job) = jobs.try_recv() {
-            shard.run_job(job);
-            executor::yield_if_needed().await;
-        }
-    }
 }

@@ -17,25 +17,84 @@ use std::time::{Duration, Instant};
 
 use ringmain_base::log::{debug, info, warn};
 
-use super::core::Shard;
+use super::base::Base;
+use super::mailbox::Mailbox;
 use super::messages::ShardDisk;
+use super::metadata_view::MetadataView;
+use super::replication::Peers;
 use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
 use crate::net::request_quotas::RequestQuotas;
-use crate::net::{ConnectionUnsent, RequestBudget, Service};
+use crate::net::{ConnectionUnsent, CoreUnsent, RequestBudget, Service};
+use crate::replica_manager::ReplicaManager;
 use ringmain_base::limits::FRAME_BUDGET_WAIT_MS_MAX;
 use ringmain_config::network::{ConnectionLimits, NetworkLimits};
 use ringmain_config::{BrokerConfig, BrokerSettings};
 use ringmain_io::disk::Disk;
 use ringmain_io::executor;
 use ringmain_io::socket::{Listener, Socket};
+use ringmain_observability::ShardMetrics;
 use ringmain_observability::rate_limit::RateLimit;
+use ringmain_observability::request_trace::RequestObserver;
+use ringmain_security::node::NodeSecurity;
 
 pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub use console::{ConsoleLink, StatsQuery};
-pub(super) use moving::Acceptors;
+use moving::Acceptors;
 pub use sasl::{Handled, SaslSession, Verdict};
-pub(super) use session::Established;
+
+/// What all connections of a shard share, whatever their listener.
+pub struct Clients {
+    mailbox: Rc<Mailbox>,
+    view: Rc<MetadataView>,
+    peers: Rc<Peers>,
+    replicas: ReplicaManager,
+    metrics: Arc<ShardMetrics>,
+    security: Arc<NodeSecurity>,
+    acceptors: Acceptors,
+    request_observer: Rc<RequestObserver>,
+    request_budget: RequestBudget,
+    unsent: Rc<CoreUnsent>,
+}
+
+impl Clients {
+    pub(super) fn new(base: &Base, peers: &Rc<Peers>) -> Rc<Self> {
+        let Base {
+            mailbox,
+            view,
+            replicas,
+            metrics,
+            security,
+        } = base.clone();
+        let slow = replicas.config().observability.slow_request_threshold;
+        Rc::new(Self {
+            acceptors: Acceptors::default(),
+            request_observer: Rc::new(RequestObserver::new(Arc::clone(&metrics), slow)),
+            request_budget: RequestBudget::new(replicas.budgets().requests),
+            unsent: Rc::new(CoreUnsent::new(replicas.budgets().responses)),
+            mailbox,
+            view,
+            peers: Rc::clone(peers),
+            replicas,
+            metrics,
+            security,
+        })
+    }
+
+    pub(crate) fn request_observer(&self) -> &Rc<RequestObserver> {
+        &self.request_observer
+    }
+
+    /// Returns the budget for the request bytes that this core holds.
+    pub(crate) fn request_budget(&self) -> &RequestBudget {
+        &self.request_budget
+    }
+
+    /// Returns the memory accounting for this core's unsent replies.
+    pub(crate) fn unsent(&self) -> &Rc<CoreUnsent> {
+        &self.unsent
+    }
+}
 
 /// The limit on the process's connections, across all shards. Clones share their state.
 #[derive(Clone)]
@@ -97,7 +156,7 @@ struct Slot {
 
 /// The connections that this shard serves.
 pub struct Connections<S> {
-    shard: Rc<Shard>,
+    clients: Rc<Clients>,
     frame_bytes_max: usize,
     may_move: bool,
     budget: RequestBudget,
@@ -112,15 +171,15 @@ pub struct Connections<S> {
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     pub fn new(
-        shard: Rc<Shard>,
+        clients: Rc<Clients>,
         config: &BrokerConfig,
         connection_limit: ConnectionSlots,
     ) -> Rc<Self> {
         Rc::new(Self {
-            budget: shard
+            budget: clients
                 .request_budget()
                 .within(connection_limit.request_quotas.clone()),
-            shard,
+            clients,
             frame_bytes_max: config.socket_request_max_bytes,
             may_move: config.placement.moves_connections,
             connection_limit,
@@ -136,7 +195,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     fn pending_connections_max(&self) -> usize {
         const BYTES_PER_CONNECTION: usize = 32 << 10;
         let by_memory = (self.budget.capacity_bytes() / BYTES_PER_CONNECTION).clamp(1024, 4096);
-        let by_files = self.connection_limit.count / 2 / usize::from(self.shard.shard_count());
+        let by_files =
+            self.connection_limit.count / 2 / usize::from(self.clients.mailbox.shard_count());
         by_memory.min(by_files.max(32))
     }
 
@@ -150,7 +210,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             self.warn_of_open_files("all places are taken");
             self.close_idlest();
         }
-        let unsent = ConnectionUnsent::new(Rc::clone(self.shard.unsent()));
+        let unsent = ConnectionUnsent::new(Rc::clone(self.clients.unsent()));
         let id = self.insert(Connection {
             socket: Rc::clone(socket),
             unsent: Rc::clone(&unsent),
@@ -171,7 +231,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     fn close_client(&self, id: u64, socket: &Socket) {
         socket.shutdown();
         self.open.borrow_mut().remove(&id);
-        self.shard.metrics().connection_closed();
+        self.clients.metrics.connection_closed();
     }
 
     pub(crate) fn close_all(&self) {
@@ -251,7 +311,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
 
 /// Resolves when this process has registered. If that takes long, connections are closed meanwhile, so that clients try
 /// another node instead of waiting or using stale metadata.
-pub(super) async fn refuse_until_registered(listener: &Listener, shard: &Shard) {
+pub(super) async fn refuse_until_registered(listener: &Listener, clients: &Clients) {
     const BACKLOG_WAIT: Duration = Duration::from_secs(1);
     let refuse = async {
         loop {
@@ -262,5 +322,5 @@ pub(super) async fn refuse_until_registered(listener: &Listener, shard: &Shard) 
             }
         }
     };
-    futures_lite::future::or(shard.peers().registered.pass(), refuse).await;
+    futures_lite::future::or(clients.peers.registered.pass(), refuse).await;
 }

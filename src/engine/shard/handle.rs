@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use futures_lite::StreamExt;
 
-use super::calls::Job;
 use super::core::Shard;
 use super::mailbox::Address;
-use super::messages::{Request, ShardCosts};
+use super::messages::ShardCosts;
+use super::packing::DormantLoad;
 use super::replication::status::ReplicaStatus;
+use super::runtime::{Lifecycle, Step};
+use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::{Handover, MAINTENANCE_TIMEOUT, Owners, move_to_cores};
 use ringmain_base::compact::SortCompact;
 use ringmain_base::{ShardId, placement};
@@ -24,53 +26,73 @@ use ringmain_storage::log_manager::StartupReader;
 
 /// Reaches all shards from another thread.
 #[derive(Clone)]
-pub struct ShardsHandle(pub(super) Vec<Address>);
+pub struct ShardsHandle {
+    pub(super) addresses: Vec<Address>,
+    pub(super) dormant_loads: Vec<DormantLoad>,
+}
 
 impl ShardsHandle {
     pub(super) fn shard_count(&self) -> u16 {
-        self.0.len() as u16
+        self.addresses.len() as u16
     }
 
     /// Sends a new image to all shards. Resolves when all have applied it.
     pub async fn publish(&self, image: Arc<MetadataImage>) {
-        let (applied, acks) = flume::bounded(self.0.len());
         let (opened, opening) = flume::bounded(1);
         let (waiting, others) = flume::bounded(1);
-        for address in &self.0 {
-            let request = Request::Image {
-                image: Arc::clone(&image),
-                opened: opened.clone(),
-                others: others.clone(),
-                applied: applied.clone(),
-            };
-            // A stopped shard needs no image.
-            let _ = address.send_control(request).await;
-        }
-        drop((opened, applied));
+        let applied = self.send_image(&image, opened, &others);
         let _ = opening.recv_async().await;
         drop(waiting);
-        while acks.recv_async().await.is_ok() {}
+        let _ = applied.recv_async().await;
+    }
+
+    /// The channel closes when all shards have applied it, or have stopped.
+    #[inline(never)]
+    fn send_image(
+        &self,
+        image: &Arc<MetadataImage>,
+        opened: flume::Sender<()>,
+        others: &flume::Receiver<()>,
+    ) -> flume::Receiver<()> {
+        let (running, ended) = flume::bounded::<()>(0);
+        for shard in (0..self.shard_count()).map(ShardId) {
+            let (image, opened, others, running) = (
+                Arc::clone(image),
+                opened.clone(),
+                others.clone(),
+                running.clone(),
+            );
+            self.spawn_on(shard, |shard| {
+                Box::pin(async move {
+                    shard.follow_image(image, opened, others).await;
+                    drop(running);
+                })
+            });
+        }
+        ended
     }
 
     /// Makes all shards accept connections. Resolves when they do, or with false if a shard has stopped.
     pub async fn start(&self) -> bool {
-        let save = |saved| Request::Save { saved };
-        let start = |started| Request::Start { started };
-        self.request_all(save).await.len() == self.0.len()
-            && self.request_all(start).await.len() == self.0.len()
+        let step = |step: fn(flume::Sender<()>) -> Step| {
+            self.query_all(move |it: &Rc<Lifecycle>, done| it.take(step(done)))
+        };
+        step(Step::Save).await.is_some() && step(Step::Start).await.is_some()
     }
 
-    /// Sends a request to all shards. Returns the responses of those that have not stopped.
-    async fn request_all<T: 'static>(
+    /// Returns the responses of all shards in any order, or `None` if one has stopped.
+    async fn query_all<P: 'static, T: Send + 'static>(
         &self,
-        request: impl Fn(flume::Sender<T>) -> Request,
-    ) -> Vec<T> {
-        let (answers, acks) = flume::bounded(self.0.len());
-        for address in &self.0 {
-            let _ = address.send_control(request(answers.clone())).await;
+        query: impl FnOnce(&Rc<P>, flume::Sender<T>) + Copy + Send + 'static,
+    ) -> Option<Vec<T>> {
+        let (sender, responses) = flume::bounded(self.addresses.len());
+        for address in &self.addresses {
+            let sender = sender.clone();
+            let _ = address.run(move |part| query(part, sender));
         }
-        drop(answers);
-        acks.into_stream().collect().await
+        drop(sender);
+        let responses: Vec<T> = responses.into_stream().collect().await;
+        Some(responses).filter(|it| it.len() == self.addresses.len())
     }
 
     /// Moves a set of one shard's partitions. No move may be in progress when the shards are stopped.
@@ -106,7 +128,8 @@ impl ShardsHandle {
 
     /// Returns the partitions' costs since the last call, by shard.
     pub async fn take_costs(&self) -> Vec<ShardCosts> {
-        let mut found = self.request_all(|costs| Request::Costs { costs }).await;
+        let costs = self.query_all(|it: &Rc<Shard>, sender| drop(sender.try_send(it.take_costs())));
+        let mut found = costs.await.unwrap_or_default();
         found.sort_compact_by_key(|costs| costs.shard);
         found
     }
@@ -114,16 +137,12 @@ impl ShardsHandle {
     /// Resolves when every core has responded, which shows that none is stuck. Returns `None` if the shards are
     /// stopping.
     pub async fn replica_status(&self) -> Option<ReplicaStatus> {
-        let (sender, answers) = flume::bounded(self.0.len());
-        for address in &self.0 {
-            let sender = sender.clone();
-            let report = move |shard: &Rc<Shard>| drop(sender.try_send(ReplicaStatus::of(shard)));
-            address.send_job(Job::Run(Box::new(report))).ok()?;
-        }
-        drop(sender);
+        let report = |it: &Rc<Shard>, sender: flume::Sender<_>| {
+            drop(sender.try_send(ReplicaStatus::of(it.replicas())))
+        };
         let mut status = ReplicaStatus::default();
-        for _ in &self.0 {
-            status.merge(answers.recv_async().await.ok()?);
+        for other in self.query_all(report).await? {
+            status.merge(other);
         }
         Some(status)
     }
@@ -139,12 +158,12 @@ impl ShardsHandle {
         let (path, count) = (&dirs.get(dir).path, dirs.get(dir).shard_count());
         let reader = Arc::new(StartupReader::new(path, count, placement::shard_of));
         let (running, ended) = flume::bounded::<()>(0);
-        for address in &self.0 {
+        for address in &self.addresses {
             let (dirs, reader, running) = (Arc::clone(dirs), Arc::clone(&reader), running.clone());
             let add = move |shard: &Rc<Shard>| {
                 // The map no longer has the directory's replicas, so this removes the routes of those that had moved
                 // between cores.
-                shard.router().routes().follow_dirs(&dirs);
+                shard.mailbox().routes().follow_dirs(&dirs);
                 let partitions = shard.replicas().clone();
                 executor::spawn_local(async move {
                     partitions.add_store(dir, reader).await;
@@ -152,7 +171,7 @@ impl ShardsHandle {
                 })
                 .detach();
             };
-            let _ = address.send_job(Job::Run(Box::new(add)));
+            let _ = address.run(add);
         }
         ended
     }
@@ -175,16 +194,16 @@ impl ShardsHandle {
             let task = task(Rc::clone(shard));
             executor::spawn_local(async move { drop(sender.try_send(task.await)) }).detach();
         };
-        if let Some(address) = self.0.get(usize::from(shard.0)) {
-            let _ = address.send_job(Job::Run(Box::new(start)));
+        if let Some(address) = self.addresses.get(usize::from(shard.0)) {
+            let _ = address.run(start);
         }
         result
     }
 
     /// Asks all shards to flush and stop.
-    pub async fn stop(&self) {
-        for address in &self.0 {
-            let _ = address.send_control(Request::Stop).await;
+    pub fn stop(&self) {
+        for address in &self.addresses {
+            let _ = address.run(|it: &Rc<Lifecycle>| it.take(Step::Stop));
         }
     }
 }

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::calls::{Lane, PartitionCall, Pending, Replies, all_of, replies_now};
 use super::coordinators::OFFSETS_TOPIC;
+use super::coordinators::TakeRequest;
 use super::coordinators::watermarks::query_leaders;
-use super::core::{Shard, TakeRequest};
+use super::core::Shard;
 use super::messages::{PartitionKey, ShardDisk};
 use super::offsets::Inspect;
 use super::replication::messages::{PeerRequest, PeerResponse};
@@ -62,8 +63,9 @@ impl MirrorPort {
         call: C,
         items: Vec<C::Item>,
     ) -> flume::Receiver<Vec<C::Reply>> {
-        self.0
-            .spawn(move |shard| Box::pin(async move { shard.fan_out(call, items).await.await }))
+        self.0.spawn(move |shard| {
+            Box::pin(async move { shard.mailbox().fan_out(call, items).await.await })
+        })
     }
 
     fn run<T: Default + Send + 'static>(
@@ -117,7 +119,9 @@ impl MirrorPort {
                     }
                 }
                 let mut found = BTreeMap::new();
-                let ranges = query_leaders(&shard, by_leader).await.into_iter();
+                let ranges = query_leaders(shard.coordinators(), by_leader)
+                    .await
+                    .into_iter();
                 found.extend(ranges.map(|(key, range)| (key, range.high_watermark)));
                 found
             })
@@ -165,10 +169,14 @@ async fn list_anywhere(
     after: LinkedKey,
 ) -> Option<Vec<LinkedKey>> {
     if leader == shard.replicas().config().node_id {
-        let pages = shard.fan_out(ListLinked, vec![(key, after)]).await;
+        let pages = shard
+            .mailbox()
+            .fan_out(ListLinked, vec![(key, after)])
+            .await;
         return pages.await.pop().flatten();
     }
     match shard
+        .peers()
         .request_peer(leader, PeerRequest::ListLinked(key, after))
         .await
     {
@@ -179,11 +187,13 @@ async fn list_anywhere(
 
 async fn commit_anywhere(shard: Rc<Shard>, linked: LinkedOffsets) -> LinkedOutcome {
     let coordinator = shard
+        .coordinators()
         .partition_of(&linked.group)
         .and_then(|key| shard.image().partition(key).map(|(_, it)| it.leader));
     match coordinator.filter(|it| *it != shard.replicas().config().node_id) {
         None => shard.commit_linked(linked).await,
         Some(node) => match shard
+            .peers()
             .request_peer(node, PeerRequest::LinkedOffsets(linked))
             .await
         {
@@ -237,7 +247,7 @@ impl Shard {
         });
         let take: TakeRequest =
             |host, key, from, it| host.take_resolved(key, from, it, Origin::Link);
-        let error = match self.commit_offsets_by(take, request).await {
+        let error = match self.coordinators().commit_offsets_by(take, request).await {
             Reply::CommitOffsets(Ok(results)) => {
                 let errors = results.into_iter().filter_map(Result::err);
                 errors.min_by_key(|it| *it == GroupError::Subscribed)
@@ -270,7 +280,8 @@ impl Shard {
             topics: Some(topics.collect()),
             must_be_stable: false,
         };
-        let Reply::FetchOffsets(Ok(fetched)) = self.coordinate(request).await.await else {
+        let Reply::FetchOffsets(Ok(fetched)) = self.coordinators().coordinate(request).await.await
+        else {
             return LinkedOutcome::Failed(GroupError::NotAvailable.to_string());
         };
         for FetchedTopic { topic, partitions } in fetched {
@@ -291,7 +302,7 @@ impl Shard {
     fn unless_moving(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         match self.replicas().is_moving(key) {
             true => Err(PartitionError::NotLeader),
-            false => self.writable(key, false),
+            false => self.peers().writable(key, false),
         }
     }
 
@@ -317,6 +328,7 @@ pub(super) struct ListLinked;
 
 impl PartitionCall for ListLinked {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = (PartitionKey, LinkedKey);
     type Reply = Option<Vec<LinkedKey>>;
 
@@ -326,7 +338,7 @@ impl PartitionCall for ListLinked {
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         let list =
-            |(key, after): Self::Item| shard.group_coordinators().linked_offsets(key, &after);
+            |(key, after): Self::Item| shard.coordinators().groups().linked_offsets(key, &after);
         replies_now(items.into_iter().map(list))
     }
 
@@ -340,6 +352,7 @@ struct ReadPositions;
 
 impl PartitionCall for ReadPositions {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = PartitionKey;
     type Reply = Result<MirrorPosition, PartitionError>;
 
@@ -369,6 +382,7 @@ struct ReadBatches;
 
 impl PartitionCall for ReadBatches {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = (PartitionKey, Offset, usize);
     type Reply = Result<Bytes, PartitionError>;
 
@@ -399,6 +413,7 @@ struct AppendMirrored;
 
 impl PartitionCall for AppendMirrored {
     const LANE: Lane = Lane::Client;
+    type Receiver = Shard;
     type Item = (PartitionKey, MirrorAppend);
     type Reply = Result<Offset, MirrorError>;
 
@@ -459,6 +474,7 @@ struct SealMirrors;
 
 impl PartitionCall for SealMirrors {
     const LANE: Lane = Lane::Client;
+    type Receiver = Shard;
     type Item = PartitionKey;
     type Reply = Result<Seal, PartitionError>;
 

@@ -3,33 +3,40 @@
 //!
 //! | Modules | Job |
 //! |---|---|
-//! | [`core`], [`runtime`], `handle` | The shard, its thread, and requests from other threads |
-//! | `calls`, [`messages`], [`mailbox`] | How shards call each other |
-//! | [`connections`], `layout`, [`packing`] | Connections, and the cores that they run on |
-//! | `produce`, `reads`, `offsets` | Appends, reads and lookups on a partition's owner |
-//! | [`coordinators`], `share` | Groups, transactions and share groups |
-//! | `replication` | Connections between brokers |
-//! | `tiering`, `mirrors`, [`registry_link`] | The shard's part in tiered storage, cluster links and the schema registry |
-//! | `snapshots` | State for the metrics |
+//! | `base`: [`mailbox`], `calls`, `metadata_view` | How shards call each other, and the metadata that requests see |
+//! | `replication` | The part `Peers`: connections between brokers |
+//! | [`coordinators`] | The part `Coordinators`: groups, transactions and share groups |
+//! | `produce` | The part `ProducePath`: appends |
+//! | [`connections`] | The part `Clients`: connections, and their moves between cores |
+//! | [`core`], [`runtime`], `link`, `handle`, `replicas`, `peer_requests` | The shard that joins the parts, its thread, and requests from outside |
+//! | `reads`, `offsets`, `share`, `conditional_appends` | Calls to a partition's owner |
+//! | `tiering`, `mirrors`, [`registry_link`] | The shard's work for tiered storage, cluster links and the schema registry |
+//! | [`packing`], `snapshots` | Its load, and its state for the metrics |
+//!
+//! **Invariant:** the modules of the first five rows do not name the shard.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the data path.
 
+mod base;
 pub(crate) mod calls;
+mod conditional_appends;
 pub mod connections;
 pub mod coordinators;
 pub mod core;
 mod handle;
-mod layout;
+mod link;
 pub(crate) mod mailbox;
 pub mod messages;
+mod metadata_view;
 pub mod mirrors;
 pub(crate) mod offsets;
 pub mod packing;
+mod peer_requests;
 pub(crate) mod produce;
 pub mod reads;
 pub mod registry_link;
 mod replicas;
-mod replication;
+pub(crate) mod replication;
 pub(crate) mod runtime;
 pub mod share;
 mod snapshots;
@@ -39,8 +46,9 @@ pub mod tiering;
 
 pub use crate::replica_manager::broker_config;
 pub use core::Shard;
+pub use link::ClusterLink;
 pub use replication::contacts::SharedQuorumContact;
-pub use replication::{ClusterLink, status::ReplicaLag};
+pub use replication::status::ReplicaLag;
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 
 #[cfg(fuzzing)]

@@ -17,6 +17,7 @@ pub struct ListOffsets;
 
 impl PartitionCall for ListOffsets {
     const LANE: Lane = Lane::Request;
+    type Receiver = Shard;
     type Item = ListOffsetsQuery;
     type Reply = Result<ListedOffset, PartitionError>;
 
@@ -61,6 +62,7 @@ pub(crate) struct SearchTiers(pub Duration);
 
 impl PartitionCall for SearchTiers {
     const LANE: Lane = Lane::Tier;
+    type Receiver = Shard;
     type Item = ListOffsetsQuery;
     type Reply = Result<Option<ListedOffset>, PartitionError>;
 
@@ -91,6 +93,7 @@ pub struct EndOfEpochs;
 
 impl PartitionCall for EndOfEpochs {
     const LANE: Lane = Lane::Request;
+    type Receiver = Shard;
     type Item = EpochEndQuery;
     type Reply = Result<EpochEnd, PartitionError>;
 
@@ -116,6 +119,7 @@ pub(crate) struct EndOfRemoteEpochs(pub Duration);
 
 impl PartitionCall for EndOfRemoteEpochs {
     const LANE: Lane = Lane::Tier;
+    type Receiver = Shard;
     type Item = EpochEndQuery;
     type Reply = Result<EpochEnd, PartitionError>;
 
@@ -151,6 +155,7 @@ pub(crate) struct Inspect<T>(pub fn(&Partition<ShardDisk>) -> T);
 
 impl<T: Clone + Send + 'static> PartitionCall for Inspect<T> {
     const LANE: Lane = Lane::Request;
+    type Receiver = Shard;
     type Item = PartitionKey;
     type Reply = Result<T, PartitionError>;
 
@@ -174,6 +179,7 @@ pub struct DeleteRecords;
 
 impl PartitionCall for DeleteRecords {
     const LANE: Lane = Lane::Request;
+    type Receiver = Shard;
     type Item = (PartitionKey, Option<Offset>);
     type Reply = Result<Offset, PartitionError>;
 

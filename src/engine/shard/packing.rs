@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::ShardsHandle;
@@ -29,6 +30,9 @@ pub struct Hosting {
     /// For each packed core in `hosts`, the percentage of its partitions that have left.
     pub moved_percent: BTreeMap<ShardId, usize>,
 }
+
+/// A shard's load of the last second, while it is dormant.
+pub(super) type DormantLoad = Arc<Mutex<Option<Reading>>>;
 
 /// A sample of a core's load counters.
 #[derive(Debug, Clone, Copy)]
@@ -122,15 +126,15 @@ impl Shard {
             written: snapshot.taken_at.map(|at| (at, bytes)),
             tail_cache_bytes: self.replicas().own_budgets().tail_cache,
             disk,
-            runnable: f64::from(self.router().address(self.id()).busy_percent()) / 100.0,
+            runnable: f64::from(self.mailbox().address(self.id()).busy_percent()) / 100.0,
             wait: asked_at.elapsed(),
         }
     }
 
     /// Must be called once a second.
-    pub(super) fn publish_dormant_load(&self) {
+    pub(super) fn publish_dormant_load(&self, load: &DormantLoad) {
         let reading = executor::is_dormant().then(|| self.reading(Instant::now()));
-        *lock(&self.router().address(self.id()).dormant_load) = reading;
+        *lock(load) = reading;
     }
 
     fn follow_hosting(&self, hosting: Hosting) {
@@ -147,7 +151,7 @@ impl Shard {
             with_connections: with_partitions.max(replicas.lending().with_connections),
         });
         self.resize_budgets();
-        self.set_hosts(hosting.hosts);
+        self.view().set_hosts(hosting.hosts);
         // The task runs immediately, up to the evictions. A spread does not wait for those.
         let replicas = replicas.clone();
         executor::spawn_local(async move { replicas.follow_budgets(former).await }).detach();
@@ -161,8 +165,8 @@ impl Shard {
             return;
         }
         let (own, cores) = (self.replicas().own_budgets(), 1 + lending.with_partitions);
-        let are_needed = self.request_budget().used_bytes() / cores > own.requests / 2
-            || self.unsent().held_bytes() / cores > own.responses / 2;
+        let are_needed = self.clients().request_budget().used_bytes() / cores > own.requests / 2
+            || self.clients().unsent().held_bytes() / cores > own.responses / 2;
         let since = since.unwrap_or_else(Instant::now);
         if are_needed && since.elapsed() < OVERDUE_TIME_MAX {
             return self.overdue_since.set(Some(since));
@@ -193,7 +197,7 @@ impl ShardsHandle {
 
     /// Reads the load of all shards, without waking the dormant ones.
     pub async fn read_all_loads(&self) -> Vec<Reading> {
-        let known: Vec<_> = self.0.iter().map(|it| *lock(&it.dormant_load)).collect();
+        let known: Vec<_> = self.dormant_loads.iter().map(|it| *lock(it)).collect();
         let active = (0..).map(ShardId).zip(&known).filter(|it| it.1.is_none());
         let active: Vec<_> = active.map(|it| it.0).collect();
         let mut asked = self.read_load(&active).await.into_iter();

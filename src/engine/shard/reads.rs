@@ -1,7 +1,5 @@
 //! The reads of consumers, on the cores that own the partitions.
 
-pub(crate) mod follower_reads;
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -70,6 +68,7 @@ pub struct GrantedRead {
 
 impl PartitionCall for Read {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = GrantedRead;
     type Reply = ReadResult;
 
@@ -105,6 +104,7 @@ pub(crate) struct ReadStart {
 
 impl PartitionCall for Locate {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = ReadStart;
     type Reply = Option<SharedExtent>;
 
@@ -306,7 +306,7 @@ impl Shard {
         timeout: Duration,
         key_of: impl FnOnce(Slot) -> Option<PartitionKey>,
     ) -> Result<(), TimedOut> {
-        let _parked = self.router().count_as_parked();
+        let _parked = self.mailbox().count_as_parked();
         let woken_by = executor::timeout(timeout, across_threads(subscriber.changed())).await?;
         if (woken_by.and_then(key_of)).is_some_and(|it| self.owner_of(it) != self.id()) {
             self.metrics().count_cross_core_message();

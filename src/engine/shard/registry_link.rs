@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
+pub use super::conditional_appends::AppendIfError;
 use super::connections::StatsQuery;
-pub use super::produce::conditional_appends::AppendIfError;
 pub(crate) use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
 
 /// The shards' ends of their channels with the registry, and the state that they share with it.

@@ -8,11 +8,11 @@ use super::replication::messages::{PeerRequest, PeerResponse};
 use super::tiering::ShardHost;
 use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::tier::Tiering;
+use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::share::ShareHost;
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
-use crate::replica_manager::ReplicaManager;
 
 impl Core for Shard {
     type TierHost = ShardHost;
@@ -22,7 +22,7 @@ impl Core for Shard {
     }
 
     fn has_leader_contact(&self, leader: NodeId) -> bool {
-        self.has_leader_contact(leader)
+        self.peers().has_leader_contact(leader)
     }
 
     fn replicas(&self) -> &ReplicaManager {
@@ -42,11 +42,11 @@ impl Core for Shard {
     }
 
     fn host_coordinators(&self) {
-        self.host_coordinators(&self.image());
+        self.coordinators().follow_leadership();
     }
 
     fn send_job(&self, to: ShardId, job: impl FnOnce(&Rc<Self>) + Send + 'static) {
-        let _ = self.run_on(to, job);
+        let _ = self.mailbox().run_on(to, job);
     }
 
     fn wake_followers(&self) {
@@ -54,22 +54,22 @@ impl Core for Shard {
     }
 
     async fn verifications_ended(&self, key: PartitionKey) {
-        while self.pending_verifications().is_expected(key) {
-            self.pending_verifications().settled.notified().await;
-        }
+        self.produce_path().verifications_ended(key).await;
     }
 
     async fn query_gap(self: &Rc<Self>, peer: NodeId, request: GapRequest) -> Option<GapResponse> {
-        match self.request_peer(peer, PeerRequest::Gap(request)).await? {
+        match self
+            .peers()
+            .request_peer(peer, PeerRequest::Gap(request))
+            .await?
+        {
             PeerResponse::Gap(response) => response,
             _ => None,
         }
     }
 
     async fn validations_ended(&self, key: PartitionKey) {
-        while self.append_queues().is_busy(key) {
-            self.append_queues().drained.notified().await;
-        }
+        self.produce_path().validations_ended(key).await;
     }
 
     async fn pass_on_shares(&self, key: PartitionKey, to: ShardId) {

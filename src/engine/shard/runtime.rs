@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_lite::StreamExt;
 use ringmain_base::log::{info, warn};
 
+use super::base::Base;
 use super::connections::{
     Acceptor, ConnectionSlots, Connections, ConsoleServer, refuse_until_registered,
 };
@@ -14,15 +15,18 @@ use super::coordinators::markers::send_markers;
 use super::coordinators::{publish_lag, run_rewinds};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;
-use super::mailbox::{Address, Inbox, Router, mailboxes};
-use super::messages::{CoordinatorReply, Request, ShardDisk};
-use super::replication::{ClusterLink, Peers, replicate};
+use super::link::ClusterLink;
+use super::mailbox::{Address, Inbox, Mailbox, queues};
+use super::messages::ShardDisk;
+use super::metadata_view::MetadataView;
+use super::packing::DormantLoad;
+use super::replication::{NodePeers, replicate};
 use super::snapshots::publish_snapshots;
 use super::tiering::run_shard_tiering;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::replica_manager::ManagerParts;
-use crate::replica_manager::core::Core;
+use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::maintenance::compaction::DiskShare;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
@@ -34,12 +38,11 @@ use ringmain_io::executor::{
     self, Beat, ExecutorError, ExecutorHandle, ExecutorSettings, Stall, Task,
 };
 use ringmain_io::open_files::OpenFiles;
-use ringmain_io::ring::{self, across_threads};
+use ringmain_io::ring::{self};
 use ringmain_io::socket::BoundListener;
 use ringmain_observability::{CoreTime, ShardMetrics};
 use ringmain_placement::log_dirs::LogDirs;
 use ringmain_storage::backlog::BacklogSetup;
-use crate::replica_manager::ReplicaManager;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -57,7 +60,7 @@ pub struct ShardsSetup {
 
 /// The running shards.
 pub struct Shards {
-    addresses: Vec<Address>,
+    handle: ShardsHandle,
     handles: Vec<ExecutorHandle<Result<bool, String>>>,
     ready: flume::Receiver<()>,
     /// Receives each shard's result before its thread exits.
@@ -75,7 +78,9 @@ impl Shards {
         make_services: impl Fn(Rc<Shard>) -> Vec<S> + Clone + Send + 'static,
     ) -> Result<Self, ExecutorError> {
         let cores = setup.cores;
-        let (addresses, inboxes) = mailboxes(cores.len());
+        let (addresses, inboxes) = queues(cores.len());
+        let dormant_loads: Vec<_> = cores.iter().map(|_| DormantLoad::default()).collect();
+        let node_peers = NodePeers::new(setup.config.cluster.session_timeout);
         let (ready_sender, ready) = flume::bounded(cores.len());
         let in_force = super::broker_config(&setup.image, &setup.config);
         let settings = &in_force.as_ref().unwrap_or(&setup.config).settings;
@@ -118,6 +123,8 @@ impl Shards {
                 readers: readers.clone(),
                 addresses: addresses.clone(),
                 inbox,
+                node_peers: node_peers.clone(),
+                dormant_load: Arc::clone(&dormant_loads[usize::from(shard)]),
                 listeners,
                 open_segments_max: (setup.open_files.cached_segments_max() / addresses.len())
                     .max(1),
@@ -135,7 +142,10 @@ impl Shards {
             })?);
         }
         Ok(Self {
-            addresses,
+            handle: ShardsHandle {
+                addresses,
+                dormant_loads,
+            },
             handles,
             ready,
             ended,
@@ -149,7 +159,7 @@ impl Shards {
     }
 
     pub fn handle(&self) -> ShardsHandle {
-        ShardsHandle(self.addresses.clone())
+        self.handle.clone()
     }
 
     /// Resolves when every shard has opened its partitions. Returns false if a shard stopped first.
@@ -221,6 +231,8 @@ struct ShardParams {
     readers: DirReaders,
     addresses: Vec<Address>,
     inbox: Inbox,
+    node_peers: NodePeers,
+    dormant_load: DormantLoad,
     listeners: Vec<BoundListener>,
     open_segments_max: usize,
     connection_limit: ConnectionSlots,
@@ -250,11 +262,15 @@ impl ShardParams {
             compaction_share: Arc::clone(&self.compaction_share),
         };
         hooks.adjust_stores(&mut setup);
-        let router = Rc::new(Router::new(self.shard, self.addresses));
+        let mailbox = Rc::new(Mailbox::new(
+            self.shard,
+            self.addresses,
+            Arc::clone(&self.metrics),
+        ));
         let parts = ManagerParts {
             shard: self.shard,
             dirs: Arc::clone(&self.readers.dirs),
-            routes: Rc::clone(router.routes()),
+            routes: Rc::clone(mailbox.routes()),
             metrics: Arc::clone(&self.metrics),
             hooks,
             incarnation: self.link.incarnation,
@@ -263,55 +279,50 @@ impl ShardParams {
         let partitions =
             ReplicaManager::recover(parts, self.readers, setup, &link.deleted_topics).await?;
         executor::set_polling_time(partitions.core_config().poll);
-        let security = Arc::clone(&link.security);
-        let peers = Peers::new(
-            partitions.config().cluster.session_timeout,
-            Arc::clone(&link.leader_contacts),
-            Arc::clone(&link.follower_contacts),
-            link.replication_quotas.clone(),
-        );
-        let shard = Shard::new(
-            router,
-            self.image,
-            partitions.clone(),
-            self.metrics,
-            security,
-            peers,
-            Arc::clone(&link.share_sessions),
-        );
-        shard.start_jobs(self.inbox.jobs);
-        if let Some(tier) = &link.tier {
-            shard.set_tier_link(tier.clone());
-        }
+        let base = Base {
+            mailbox,
+            view: Rc::new(MetadataView::new(&self.image, partitions.config())),
+            replicas: partitions.clone(),
+            metrics: self.metrics,
+            security: Arc::clone(&link.security),
+        };
+        let sessions = Arc::clone(&link.share_sessions);
+        let shard = Shard::new(base, self.node_peers, sessions, link.tier.clone());
         if let Some(registry) = &link.console.registry {
-            shard.set_registry(Arc::clone(registry));
+            shard.produce_path().set_registry(Arc::clone(registry));
         }
+        let (lifecycle, steps) = flume::unbounded();
+        let lifecycle = Rc::new(Lifecycle(lifecycle));
+        shard.mailbox().register(&lifecycle);
+        shard.mailbox().start(self.inbox);
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
-        let answers =
-            executor::spawn_local(receive_notifications(Rc::clone(&shard), self.inbox.answers));
         let watched = Rc::clone(&shard);
         let watching = executor::spawn_local(async move {
-            let unload = || watched.host_coordinators(&watched.image());
+            let unload = || watched.coordinators().follow_leadership();
             watched.replicas().watch_disks(unload).await;
         });
         let giving_way = executor::spawn_local(close_files_on_demand(Rc::clone(&shard)));
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
         let mut runner = ShardRunner {
-            connections: Connections::new(Rc::clone(&shard), &config, self.connection_limit),
+            connections: Connections::new(
+                Rc::clone(shard.clients()),
+                &config,
+                self.connection_limit,
+            ),
             shard,
             config,
             compaction_share: self.compaction_share,
             listeners,
             background: Vec::new(),
+            dormant_load: self.dormant_load,
             link: self.link,
         };
-        let ended = runner.take_requests(self.inbox.requests).await;
+        let ended = runner.take_steps(steps).await;
         let is_clean = partitions.failing_stalled_disks(runner.stop()).await;
         giving_way.cancel().await;
         watching.cancel().await;
-        answers.cancel().await;
         ended.map(|()| is_clean)
     }
 }
@@ -326,18 +337,26 @@ async fn close_files_on_demand(shard: Rc<Shard>) {
     }
 }
 
-async fn receive_notifications(shard: Rc<Shard>, answers: flume::Receiver<CoordinatorReply>) {
-    while let Ok(first) = across_threads(answers.recv_async()).await {
-        // Also drain the messages that have arrived meanwhile, without sleeping in between.
-        for answer in std::iter::once(first).chain(answers.try_iter()) {
-            shard.metrics().count_cross_core_message();
-            shard.router().fulfil(answer.caller_id, answer.reply);
-        }
-        executor::yield_if_needed().await;
+/// The steps of a shard's life, which the node orders.
+pub(super) enum Step {
+    /// All shards have opened their partitions: write a first checkpoint, and report when it is durable.
+    Save(flume::Sender<()>),
+    /// All shards have saved: start a commit log, accept connections, write checkpoints, and then report.
+    Start(flume::Sender<()>),
+    /// Flush, write a checkpoint and stop.
+    Stop,
+}
+
+/// Passes the steps to the shard's main task, so that the mailbox need not wait for them.
+pub(super) struct Lifecycle(flume::Sender<Step>);
+
+impl Lifecycle {
+    pub fn take(&self, step: Step) {
+        let _ = self.0.send(step);
     }
 }
 
-/// Handles the shard's control messages.
+/// The shard's main task.
 struct ShardRunner<S> {
     shard: Rc<Shard>,
     link: ClusterLink,
@@ -347,45 +366,26 @@ struct ShardRunner<S> {
     /// Held here until they start accepting connections.
     listeners: Vec<(BoundListener, Rc<S>)>,
     background: Vec<Task<()>>,
+    dormant_load: DormantLoad,
 }
 
 impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
-    async fn take_requests(&mut self, requests: flume::Receiver<Request>) -> Result<(), String> {
-        while let Ok(request) = across_threads(requests.recv_async()).await {
-            match request {
-                Request::Image {
-                    image,
-                    opened,
-                    others,
-                    applied,
-                } => {
-                    let shard = Rc::clone(&self.shard);
-                    executor::spawn_local(async move {
-                        shard.follow_image(image, opened, others).await;
-                        let _ = applied.send_async(shard.id()).await;
-                    })
-                    .detach();
+    async fn take_steps(&mut self, steps: flume::Receiver<Step>) -> Result<(), String> {
+        loop {
+            let done = match steps.recv_async().await {
+                Ok(Step::Save(done)) => {
+                    let saved = self.shard.replicas().save_first_checkpoint().await;
+                    saved.map_err(|error| format!("cannot write a checkpoint in {error}; free some space, or check the disk"))?;
+                    done
                 }
-                Request::Save { saved } => {
-                    let partitions = self.shard.replicas().clone();
-                    partitions
-                        .save_first_checkpoint()
-                        .await
-                        .map_err(|error| format!("cannot write a checkpoint in {error}; free some space, or check the disk"))?;
-                    let _ = saved.send_async(self.shard.id()).await;
-                }
-                Request::Start { started } => {
+                Ok(Step::Start(done)) => {
                     self.start().await?;
-                    let _ = started.send_async(self.shard.id()).await;
+                    done
                 }
-                Request::Costs { costs } => {
-                    let _ = costs.send_async(self.shard.take_costs()).await;
-                }
-                Request::Stop => return Ok(()),
-            }
-            executor::yield_if_needed().await;
+                Ok(Step::Stop) | Err(_) => return Ok(()),
+            };
+            let _ = done.try_send(());
         }
-        Ok(())
     }
 
     async fn start(&mut self) -> Result<(), String> {
@@ -396,15 +396,17 @@ impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
                 self.shard.id(),
             )
         })?;
-        self.shard.group_coordinators().start(self.shard.image());
-        self.shard
-            .transaction_coordinators()
-            .start(self.shard.image());
-        let markers = send_markers(Rc::clone(&self.shard));
+        let coordinators = Rc::clone(self.shard.coordinators());
+        coordinators.start();
+        let markers = send_markers(Rc::clone(&coordinators));
         self.background.push(executor::spawn_local(markers));
         let peer_listener = self.link.peer_listener;
         if peer_listener.is_some() {
-            let replication = replicate(Rc::clone(&self.shard), self.link.clone());
+            let (link, coordinators) = (self.link.clone(), Rc::clone(&coordinators));
+            let (peers, on_change) = (Rc::clone(self.shard.peers()), move || {
+                coordinators.follow_leadership()
+            });
+            let replication = replicate(peers, link.quorum_contact, link.isr_changes, on_change);
             self.background.push(executor::spawn_local(replication));
         }
         let shard = Rc::clone(&self.shard);
@@ -436,7 +438,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
                     .push(executor::spawn_local(console.accept_local()));
             }
             let accept = async move {
-                refuse_until_registered(&listener, &shard).await;
+                refuse_until_registered(&listener, shard.clients()).await;
                 let security = shard.security().listener(index);
                 let takes_peers = peer_listener == Some(index);
                 let acceptor = Acceptor::new(connections, service, security, console, takes_peers);
@@ -459,11 +461,11 @@ impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
         let compaction = Arc::clone(&self.compaction_share);
         let maintenance = partitions.start_maintenance(&self.shard, &self.config, compaction);
         self.background.extend(maintenance);
-        let snapshots = publish_snapshots(Rc::clone(&self.shard));
+        let snapshots = publish_snapshots(Rc::clone(&self.shard), Arc::clone(&self.dormant_load));
         self.background.push(executor::spawn_local(snapshots));
-        let lag = publish_lag(Rc::clone(&self.shard));
+        let lag = publish_lag(Rc::clone(&coordinators));
         self.background.push(executor::spawn_local(lag));
-        let rewinds = run_rewinds(Rc::clone(&self.shard));
+        let rewinds = run_rewinds(coordinators);
         self.background.push(executor::spawn_local(rewinds));
         if let Some(tiering) = self.shard.tiering() {
             let tiering = run_shard_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
@@ -477,11 +479,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
         for task in self.background {
             task.cancel().await;
         }
-        self.shard.stop_jobs().await;
+        self.shard.mailbox().stop().await;
         self.shard.peers().stop();
         self.connections.close_all();
-        self.shard.group_coordinators().stop();
-        self.shard.transaction_coordinators().stop();
+        self.shard.coordinators().stop();
         let partitions = self.shard.replicas();
         let _lock = partitions.settle().await;
         let closed = partitions.close_all().await;

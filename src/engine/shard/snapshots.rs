@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::core::Shard;
+use super::packing::DormantLoad;
 use ringmain_io::executor;
 use ringmain_observability::snapshot::{MemoryUse, ShardSnapshot};
 use ringmain_observability::traffic::Traffic;
@@ -11,13 +12,13 @@ use ringmain_observability::traffic::Traffic;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the task is dropped.
-pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
+pub(super) async fn publish_snapshots(shard: Rc<Shard>, dormant_load: DormantLoad) {
     let (partitions, metrics) = (shard.replicas(), shard.metrics());
     let limits = partitions.config().observability.metrics;
     metrics.node().set_limits(limits);
     let mut traffic = Traffic::default();
     loop {
-        metrics.set_parked_fetches(shard.router().parked_count() as u64);
+        metrics.set_parked_fetches(shard.mailbox().parked_count() as u64);
         traffic += partitions.report_traffic(limits.topics).await;
         let snapshot = ShardSnapshot {
             taken_at: Some(Instant::now()),
@@ -31,7 +32,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             partitions: partitions.snapshots().await,
         };
         metrics.snapshots().publish(snapshot);
-        shard.publish_dormant_load();
+        shard.publish_dormant_load(&dormant_load);
         shard.return_connection_budgets();
         executor::tick(INTERVAL).await;
     }
@@ -42,7 +43,7 @@ impl Shard {
     pub(super) fn memory_use(&self) -> Vec<MemoryUse> {
         let (partitions, metrics) = (self.replicas(), self.metrics());
         let (own, cores) = (partitions.own_budgets(), self.connection_cores());
-        let (requests, responses) = (self.request_budget(), self.unsent());
+        let (requests, responses) = (self.clients().request_budget(), self.clients().unsent());
         let mut memory = vec![
             MemoryUse::new(
                 "requests",
@@ -56,7 +57,7 @@ impl Shard {
             ),
             MemoryUse::new(
                 "append_queue",
-                self.append_queues().used_bytes(),
+                self.produce_path().queues().used_bytes(),
                 Some(own.queued_batches),
             ),
             MemoryUse::new(

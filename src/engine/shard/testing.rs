@@ -1,18 +1,20 @@
 //! One shard that leads one partition, for tests.
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::base::Base;
 use super::core::Shard;
 use super::handle::ShardsHandle;
-use super::mailbox::{Router, mailboxes};
+use super::mailbox::{Mailbox, queues};
 use super::messages::{PartitionKey, ShardDisk};
-use super::replication::Peers;
+use super::metadata_view::MetadataView;
+use super::replication::NodePeers;
 use crate::partition::Partition;
-use crate::partition::cut_off::Contacts;
 use crate::replica_manager::ManagerParts;
+use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::hooks::default_hooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use ringmain_base::{NodeId, ShardId, TimestampMs, TopicId};
@@ -27,7 +29,6 @@ use ringmain_placement::log_dirs::LogDirs;
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_storage::backlog::BacklogSetup;
-use crate::replica_manager::ReplicaManager;
 
 pub(crate) const TOPIC: &str = "orders";
 const INCARNATION: Incarnation = Incarnation(1);
@@ -50,7 +51,7 @@ pub(crate) fn with_leader(test: impl AsyncFnOnce(Leader) + Send + 'static) {
         let leader = start(Arc::new(config)).await;
         let shard = Rc::clone(&leader.shard);
         test(leader).await;
-        shard.stop_jobs().await;
+        shard.mailbox().stop().await;
         // A write that the executor drops counts as a failure of the disk, which ends the process.
         shard.replicas().close_all().await.unwrap();
     };
@@ -73,20 +74,23 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
     let [broker, registration] = registered(config.node_id, "PLAINTEXT", false);
     let entries = [broker, registration, MetadataEntry::Record(created)];
     let image = Arc::new(MetadataImage::empty("").with_entries(&entries).unwrap());
-    let (addresses, mut inboxes) = mailboxes(1);
-    let router = Rc::new(Router::new(ShardId(0), addresses.clone()));
+    let (addresses, mut inboxes) = queues(1);
     let metrics = Arc::new(ShardMetrics::new(0, 0));
+    let mailbox = Rc::new(Mailbox::new(
+        ShardId(0),
+        addresses.clone(),
+        Arc::clone(&metrics),
+    ));
     let dirs = Arc::new(LogDirs::single(String::new(), config.data_dir.clone(), 1));
     let parts = ManagerParts {
         shard: ShardId(0),
         dirs: Arc::clone(&dirs),
-        routes: Rc::clone(router.routes()),
+        routes: Rc::clone(mailbox.routes()),
         metrics: Arc::clone(&metrics),
         hooks: default_hooks(),
         incarnation: INCARNATION,
     };
     let timeout = config.cluster.session_timeout;
-    let contacts = || Arc::new(Mutex::new(Contacts::new(timeout)));
     let setup = StoreSetup {
         shard: ShardId(0),
         image: Arc::clone(&image),
@@ -99,19 +103,22 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
     };
     let deleted = Default::default();
     let replicas = ReplicaManager::recover(parts, DirReaders::new(dirs), setup, &deleted).await;
-    let shard = Shard::new(
-        router,
-        image,
-        replicas.unwrap(),
+    let replicas = replicas.unwrap();
+    let base = Base {
+        mailbox,
+        view: Rc::new(MetadataView::new(&image, replicas.config())),
+        replicas,
         metrics,
-        Arc::default(),
-        Peers::new(timeout, contacts(), contacts(), Default::default()),
-        Arc::default(),
-    );
-    shard.start_jobs(inboxes.remove(0).jobs);
+        security: Arc::default(),
+    };
+    let shard = Shard::new(base, NodePeers::new(timeout), Arc::default(), None);
+    shard.mailbox().start(inboxes.remove(0));
     Leader {
         partition: shard.replicas().get(key).unwrap(),
-        handle: ShardsHandle(addresses),
+        handle: ShardsHandle {
+            addresses,
+            dormant_loads: Vec::new(),
+        },
         shard,
         key,
     }

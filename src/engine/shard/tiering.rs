@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_lite::future::zip;
 
 use super::core::Shard;
-use super::messages::{PartitionKey, };
+use super::messages::PartitionKey;
 use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
+use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::events;
 use ringmain_base::TimestampMs;
 use ringmain_base::time::monotonic_now;
@@ -28,7 +29,6 @@ use ringmain_tier::catalog::{self, Progress, SavedOffsets, SavedTier};
 use ringmain_tier::rotation::Rotation;
 use ringmain_tier::store::StoreError;
 use ringmain_tier::writers::Access;
-use crate::replica_manager::ReplicaManager;
 
 const RANGE_BYTES: u64 = 4 << 20;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -55,8 +55,8 @@ pub struct ShardHost {
 }
 
 impl ShardHost {
-    pub(crate) fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
-        let config = shard.replicas().config();
+    pub(super) fn tiering(link: TierLink, base: &super::base::Base) -> Rc<Tiering<Self>> {
+        let config = base.replicas.config();
         let tuning = config.tier;
         let mut settings = TieringSettings {
             task_interval: tuning.task_interval,
@@ -64,13 +64,13 @@ impl ShardHost {
             sweep_delay: tuning.task_interval.clamp(SWEEP_DELAY_MIN, SWEEP_DELAY_MAX),
             backoff_max: BACKOFF_MAX,
             range_bytes: RANGE_BYTES,
-            cache_bytes: config.tier_cache_bytes(shard.shard_count().into()),
+            cache_bytes: config.tier_cache_bytes(base.mailbox.shard_count().into()),
         };
-        shard.replicas().hooks().adjust_tiering(&mut settings);
+        base.replicas.hooks().adjust_tiering(&mut settings);
         let host = Self {
             store: ShardStore::from(link.bucket),
             control: link.control,
-            partitions: shard.replicas().clone(),
+            partitions: base.replicas.clone(),
             commits: RefCell::default(),
             commit_added: Notify::new(),
         };
@@ -224,7 +224,7 @@ async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress
         }
     }
     all.push((catalog::ends_key(cluster_id, node, shard.id()), ends));
-    for hosted in shard.group_coordinators().active() {
+    for hosted in shard.coordinators().groups().active() {
         let (mut progress, mut last) = (Progress::default(), None);
         loop {
             let group = hosted.machine.borrow().progress_after(last.as_ref());

@@ -107,7 +107,13 @@ impl Disk for AnyDisk {
         }
     }
 
-    async fn write_into(&self, file: &AnyFile, path: &Path, at: u64, bytes: &[u8]) -> io::Result<()> {
+    async fn write_into(
+        &self,
+        file: &AnyFile,
+        path: &Path,
+        at: u64,
+        bytes: &[u8],
+    ) -> io::Result<()> {
         match (self, file) {
             (Real(it), Real(file)) => it.write_into(file, path, at, bytes).await,
             (Sim(it), Sim(file)) => Box::pin(it.write_into(file, path, at, bytes)).await,
@@ -164,7 +170,12 @@ impl DiskFile for AnyFile {
         }
     }
 
-    async fn write_durably_at(&self, buffer: Rc<AnyBuffer>, len: usize, at: u64) -> io::Result<Duration> {
+    async fn write_durably_at(
+        &self,
+        buffer: Rc<AnyBuffer>,
+        len: usize,
+        at: u64,
+    ) -> io::Result<Duration> {
         match (self, &buffer.0) {
             (Real(it), Real(inner)) => it.write_durably_at(Rc::clone(inner), len, at).await,
             (Sim(it), Sim(inner)) => Box::pin(it.write_durably_at(Rc::clone(inner), len, at)).await,

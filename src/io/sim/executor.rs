@@ -241,7 +241,10 @@ impl Executor {
         self.latency.set(latency.into().unwrap_or(LATENCY));
     }
 
-    fn new_task<T: 'static>(&self, mut future: Pin<Box<dyn Future<Output = T>>>) -> (Runnable, Task<T>) {
+    fn new_task<T: 'static>(
+        &self,
+        mut future: Pin<Box<dyn Future<Output = T>>>,
+    ) -> (Runnable, Task<T>) {
         let key = self.tasks.borrow_mut().insert(Waker::noop().clone());
         let (registration, mut peer) = (Registration(Rc::clone(&self.tasks), key), TASK_PEER.get());
         let future = poll_fn(move |context| {
@@ -296,7 +299,11 @@ impl Executor {
         }
         let polls = 1 + self.simulation().below(POLLS_MAX) as usize;
         let next = || (!self.is_finished.get()).then(|| self.queue.pop())?;
-        let run = || std::iter::from_fn(next).take(polls).for_each(|it| _ = it.run());
+        let run = || {
+            std::iter::from_fn(next)
+                .take(polls)
+                .for_each(|it| _ = it.run())
+        };
         CURRENT.set(Some(Rc::clone(self)));
         let ran = catch_unwind(AssertUnwindSafe(run));
         CURRENT.take();

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 
-use super::executor::{Process, TASK_PEER};
 use super::Simulation;
+use super::executor::{Process, TASK_PEER};
 use ringmain_base::sync::lock;
 
 /// How often a segment is sent again over a link that does not deliver it.
@@ -101,7 +101,10 @@ impl Simulation {
     pub fn reset_connections(&self, link: Link) {
         for connection in self.network.connections() {
             let connection = &mut *lock(&connection);
-            if [DIALER, ACCEPTOR].map(|it| connection.link(it)).contains(&link) {
+            if [DIALER, ACCEPTOR]
+                .map(|it| connection.link(it))
+                .contains(&link)
+            {
                 connection.ends.iter_mut().for_each(End::abort);
             }
         }
@@ -183,7 +186,10 @@ impl Simulation {
     fn deliver(self: &Rc<Self>, shared: &Shared, side: usize) {
         let mut connection = lock(shared);
         let state = self.network.state(connection.link(side));
-        let [from, to] = connection.ends.get_disjoint_mut([side, 1 - side]).expect("two ends");
+        let [from, to] = connection
+            .ends
+            .get_disjoint_mut([side, 1 - side])
+            .expect("two ends");
         let mut is_refused = false;
         while let Some(&(due, _)) = from.sent.front() {
             let has_timed_out = from.timeout.is_some_and(|it| self.now() > due + it);
@@ -210,7 +216,9 @@ impl Simulation {
     fn keep_alive(self: Rc<Self>, connection: sync::Weak<Mutex<Connection>>, side: usize) {
         let this = Rc::clone(&self);
         let probe = move || {
-            let Some(shared) = connection.upgrade() else { return };
+            let Some(shared) = connection.upgrade() else {
+                return;
+            };
             let guard = lock(&shared);
             let end = &guard.ends[side];
             let (is_open, is_idle) = (!end.is_closed && !end.is_reset, end.sent.is_empty());
@@ -405,7 +413,10 @@ impl SimStream {
     /// `access` gets this end, and the other.
     fn with<T>(&self, access: impl FnOnce(&mut End, &mut End) -> T) -> T {
         let (mut connection, side) = (lock(&self.0.connection), self.0.side);
-        let [own, other] = connection.ends.get_disjoint_mut([side, 1 - side]).expect("two ends");
+        let [own, other] = connection
+            .ends
+            .get_disjoint_mut([side, 1 - side])
+            .expect("two ends");
         access(own, other)
     }
 

@@ -24,7 +24,10 @@ impl Pair {
         let server = Process::new(&simulation, SERVER.ip());
         let client = Process::new(&simulation, Ipv4Addr::new(10, 0, 0, 2).into());
         server.spawn(async {
-            let listener = BoundListener::bind(SERVER).unwrap().into_listener().unwrap();
+            let listener = BoundListener::bind(SERVER)
+                .unwrap()
+                .into_listener()
+                .unwrap();
             serve(listener.accept().await.unwrap()).await;
         });
         let output = Rc::new(RefCell::new(None));
@@ -58,7 +61,11 @@ impl Drop for Pair {
 
 async fn read_to_end(socket: &Socket) -> Vec<u8> {
     let mut bytes = BytesMut::new();
-    while socket.read_into(&mut bytes, 1_000).await.is_ok_and(|it| it > 0) {}
+    while socket
+        .read_into(&mut bytes, 1_000)
+        .await
+        .is_ok_and(|it| it > 0)
+    {}
     bytes.to_vec()
 }
 
@@ -90,7 +97,10 @@ fn a_paused_process_runs_no_task() {
 
 #[test]
 fn a_peer_notices_a_kill_but_no_power_loss() {
-    for (stop, expected) in [(Process::kill as fn(&_), Some(vec![])), (Process::power_off, None)] {
+    for (stop, expected) in [
+        (Process::kill as fn(&_), Some(vec![])),
+        (Process::power_off, None),
+    ] {
         let held = Rc::new(());
         let own = Rc::clone(&held);
         let pair = Pair::start(0, vec![1], async |socket| {

@@ -35,7 +35,6 @@ fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
     )?)
 }
 
-
 pub(super) fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
     let socket = tcp_socket(address)?;
     // Accepted connections inherit it. Otherwise their lingering sockets would keep a restarted broker from binding its
@@ -199,7 +198,6 @@ impl KernelStream {
             )
         };
     }
-
 
     pub fn queued_bytes(&self) -> usize {
         let mut queued: libc::c_int = 0;

@@ -48,12 +48,12 @@ use ringmain_config::BrokerConfig;
 use ringmain_config::dir_moves::CordonedDirs;
 use ringmain_io::ballast::Ballast;
 use ringmain_io::device::Device;
+use ringmain_io::shard_disk;
+use ringmain_io::shard_disk::ShardDisk;
 use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::core_folders::BALLAST;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log_manager::PartitionKey;
-use ringmain_io::shard_disk::ShardDisk;
-use ringmain_io::shard_disk;
 
 /// A directory by its position in `log.dirs` in this run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

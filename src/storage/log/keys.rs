@@ -191,7 +191,7 @@ pub(crate) fn is_aborted(header: &BatchHeader, derived: &impl DerivedState) -> b
 pub struct KeyHash(u64, u64);
 
 impl KeyHash {
-    fn of(key: &[u8]) -> Self {
+    pub fn of(key: &[u8]) -> Self {
         static HASHERS: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
         let [one, other] = &*HASHERS;
         Self(one.hash_one(key), other.hash_one(key))

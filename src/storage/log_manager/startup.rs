@@ -139,7 +139,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 };
                 kept.await.map_err(|error: io::Error| {
                     format!(
-                        "cannot keep the records of an offline partition in {}: {error}",
+                        "cannot keep the records of an offline partition in {}: {error}; free some space, or check the disk",
                         dir.display()
                     )
                 })?;

@@ -12,10 +12,10 @@ use futures_lite::future::or;
 use super::Lookup;
 use crate::keys::Stamp;
 use crate::store::StoreError;
+use ringmain_base::time::monotonic_now;
+use ringmain_io::executor;
 use ringmain_io::local::{Notify, Semaphore};
 use ringmain_storage::log_manager::PartitionKey;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// An unread entry stays cached for at least this long after its load, so that readers alternate if memory cannot serve
 /// them all.

@@ -104,7 +104,7 @@ async fn describe_replicas(
     wanted.retain(|(_, key)| homes.dir_of(*key).is_some_and(is_online));
     let keys = || wanted.iter().map(|(_, key)| *key).collect();
     let call = Inspect(|it| (it.size_bytes(), it.log_end().0.abs_diff(it.log_start().0)));
-    let sizes = broker.shard().call_retrying(call, keys).await;
+    let sizes = broker.shard().mailbox().call_retrying(call, keys).await;
     let mut replicas: BTreeMap<DirIndex, Replicas> = BTreeMap::new();
     for ((topic, key), size) in wanted.into_iter().zip(sizes) {
         let (Ok((size_bytes, offsets)), Some(dir)) = (size, homes.dir_of(key)) else {

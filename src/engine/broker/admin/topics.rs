@@ -180,7 +180,9 @@ fn take_needing_registry(
         schema_registry::check_change_without_registry(&Entries::new(), &entries.collect()).err()
     };
     let mut refused = Vec::new();
-    if broker.shard.registry().is_some() || topics.iter().all(|it| refusal(it).is_none()) {
+    if broker.shard.produce_path().registry().is_some()
+        || topics.iter().all(|it| refusal(it).is_none())
+    {
         return refused;
     }
     // The controller rejects duplicates.

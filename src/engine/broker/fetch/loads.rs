@@ -48,7 +48,7 @@ impl Fetch {
                     notifier,
                 });
             }
-            let replies = shard.call_retrying(call, || reads.clone()).await;
+            let replies = shard.mailbox().call_retrying(call, || reads.clone()).await;
             for (slot, reply) in changed.drain(..).zip(replies) {
                 if !reply.is_ok_and(|it| it.awaited_since.is_some()) {
                     loads[slot].1 = None;

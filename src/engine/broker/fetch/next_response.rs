@@ -40,6 +40,7 @@ impl Fetch {
         let located = self
             .broker
             .shard
+            .mailbox()
             .fan_out(Locate, starts.take(count).collect());
         let located = Box::pin(async { located.await.await }).await;
         let mut extents: Vec<_> = located.into_iter().flatten().collect();

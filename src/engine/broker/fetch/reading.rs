@@ -35,7 +35,7 @@ impl Fetch {
                 }
                 None
             };
-            let unsent = self.broker.shard.unsent();
+            let unsent = self.broker.shard.clients().unsent();
             let reserved = unsent.reserve_by(&self.memory_deadline, needed, wanted);
             let Some(mut memory) = or(reserved, interrupted).await else {
                 self.call_owners(parts, &candidates, None, Wanted::Sizes { up_to: 0 })
@@ -66,7 +66,7 @@ impl Fetch {
                 Extent::File { .. } => None,
             }));
             let is_too_large =
-                memory.bytes() > reserved_bytes && self.broker.shard.unsent().is_short();
+                memory.bytes() > reserved_bytes && self.broker.shard.clients().unsent().is_short();
             if !is_memory_short && (!fits || is_too_large) {
                 is_memory_short = true;
             } else if fits {
@@ -198,7 +198,12 @@ impl Fetch {
             round.iter().map(begin).collect()
         })?;
         let call = self.call(wanted);
-        let replies = (self.broker.shard.call_retrying(call, || reads.clone())).await;
+        let replies = (self
+            .broker
+            .shard
+            .mailbox()
+            .call_retrying(call, || reads.clone()))
+        .await;
         let image = self.broker.image();
         for ((candidate, read), reply) in round.iter().zip(reads).zip(replies) {
             let is_from_log = matches!(

@@ -6,7 +6,7 @@ use crate::broker::Broker;
 use crate::partition::state::Isolation;
 use crate::shard::messages::ReadItem;
 use crate::shard::reads::PartitionRead;
-use crate::shard::reads::follower_reads::SelectReplica;
+use crate::shard::replication::follower_reads::SelectReplica;
 use ringmain_base::NodeId;
 use ringmain_protocol::fetch::FetchRequest;
 
@@ -43,7 +43,7 @@ pub(crate) async fn select(broker: &Broker, access: &Access, parts: &mut [Part])
         .filter_map(|part| Some((part.item.filter(has_candidate)?, part)))
         .unzip();
     let call = SelectReplica(access.nearby.clone());
-    let selected = broker.shard.fan_out(call, items).await.await;
+    let selected = broker.shard.mailbox().fan_out(call, items).await.await;
     for (part, selected) in parts.into_iter().zip(selected) {
         if let Some((node, info)) = selected {
             part.preferred_replica = Some(node);

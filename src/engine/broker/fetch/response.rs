@@ -7,12 +7,12 @@ use super::fetch_session::{
 };
 use super::part::Found;
 use super::{Fetch, Part};
-use crate::partition::flaw;
 use crate::broker::dispatch::BrokerOutcome;
 use crate::broker::errors::{ResponseError, session_code};
 use crate::broker::redirects::Redirects;
 use crate::net::{Outcome, Reply, ReplyCharge};
 use crate::partition::consumers::watch_set::Status;
+use crate::partition::flaw;
 use crate::partition::state::Isolation;
 use crate::shard::messages::SharedExtent;
 use ringmain_base::{Offset, TimestampMs};
@@ -186,12 +186,15 @@ fn partition_response(
             high_watermark: read.info.high_watermark,
             last_stable_offset: read.info.last_stable_offset,
             log_start_offset: read.info.log_start_offset,
-            aborted: read.aborted.filter(|_| !flaw!(AbortedNotListed)).map(|aborted| {
-                let pairs = aborted
-                    .iter()
-                    .map(|one| (one.producer_id, one.first_offset));
-                pairs.collect()
-            }),
+            aborted: read
+                .aborted
+                .filter(|_| !flaw!(AbortedNotListed))
+                .map(|aborted| {
+                    let pairs = aborted
+                        .iter()
+                        .map(|one| (one.producer_id, one.first_offset));
+                    pairs.collect()
+                }),
             record_bytes: usize::try_from(read.bytes).unwrap_or(usize::MAX),
             records: read.extents,
         },

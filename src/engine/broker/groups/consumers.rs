@@ -64,6 +64,7 @@ pub(crate) async fn consumer_group_heartbeat(
         None => {
             broker
                 .shard()
+                .coordinators()
                 .coordinate(Request::ConsumerHeartbeat(beat))
                 .await
                 .await
@@ -74,7 +75,11 @@ pub(crate) async fn consumer_group_heartbeat(
                 principal: Text::from(&*context.principal),
                 address: context.peer.ip(),
             };
-            broker.shard.coordinate_heartbeat(beat, sender).await
+            broker
+                .shard
+                .coordinators()
+                .coordinate_heartbeat(beat, sender)
+                .await
         }
     };
     let beat = match reply {
@@ -211,7 +216,7 @@ pub(crate) async fn consumer_group_describe(
     let mut waiting = Vec::with_capacity(request.group_ids.len());
     for id in request.group_ids {
         let describe = Request::DescribeConsumers { group: owned(&id) };
-        waiting.push((id, broker.shard().coordinate(describe).await));
+        waiting.push((id, broker.shard().coordinators().coordinate(describe).await));
     }
     let image = broker.image();
     for (id, reply) in waiting {

@@ -100,7 +100,7 @@ pub(crate) async fn offset_commit(
             offsets,
             transaction: None,
         });
-        match broker.shard().commit_offsets(commit).await {
+        match broker.shard().coordinators().commit_offsets(commit).await {
             // GROUP_ID_NOT_FOUND needs version 9. Without a generation, this error occurs only for a share group's id.
             Reply::CommitOffsets(Err(GroupError::UnknownGroup))
                 if version < 9 && request.generation_id_or_member_epoch >= 0 =>
@@ -177,7 +177,11 @@ pub(crate) async fn offset_fetch(
             topics: topics.clone(),
             must_be_stable: request.require_stable,
         };
-        waiting.push((group, topics, broker.shard().coordinate(fetch).await));
+        waiting.push((
+            group,
+            topics,
+            broker.shard().coordinators().coordinate(fetch).await,
+        ));
     }
     let mut responses = Vec::with_capacity(waiting.len());
     for (group, topics, reply) in waiting {
@@ -291,7 +295,7 @@ pub(crate) async fn offset_delete(
         group: Text::from(request.group_id.as_str()),
         topics: topics.collect(),
     };
-    let answers = match broker.shard().coordinate(delete).await.await {
+    let answers = match broker.shard().coordinators().coordinate(delete).await.await {
         Reply::DeleteOffsets(Ok(answers)) => answers,
         Reply::DeleteOffsets(Err(error)) => {
             return OffsetDeleteResponse::default().with_error_code(group_code(error).code());

@@ -73,7 +73,7 @@ pub(crate) async fn join_group(
     version: i16,
     request: Request,
 ) -> impl Future<Output = JoinGroupResponse> + use<> {
-    let reply = broker.shard().coordinate(request).await;
+    let reply = broker.shard().coordinators().coordinate(request).await;
     async move { join_response(version, reply.await) }
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn sync_group(
     // The names are mandatory from version 5 on.
     let reply = match version >= 5 && is_incomplete(&request) {
         true => None,
-        false => Some(broker.shard().coordinate(request).await),
+        false => Some(broker.shard().coordinators().coordinate(request).await),
     };
     async move {
         match reply {
@@ -171,7 +171,13 @@ pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> Hea
         member: owned(&request.member_id),
         instance: request.group_instance_id.as_ref().map(owned),
     });
-    let code = match broker.shard().coordinate(request).await.await {
+    let code = match broker
+        .shard()
+        .coordinators()
+        .coordinate(request)
+        .await
+        .await
+    {
         Reply::Heartbeat(Ok(())) => 0,
         Reply::Heartbeat(Err(error)) => group_code(error).code(),
         _ => ResponseError::UnknownServerError.code(),
@@ -200,7 +206,13 @@ pub(crate) async fn leave_group(
         group: owned(&request.group_id),
         members: members.clone(),
     };
-    let answers = match broker.shard().coordinate(leaving).await.await {
+    let answers = match broker
+        .shard()
+        .coordinators()
+        .coordinate(leaving)
+        .await
+        .await
+    {
         Reply::Leave(Ok(answers)) => answers,
         Reply::Leave(Err(error)) => {
             return LeaveGroupResponse::default().with_error_code(group_code(error).code());

@@ -186,7 +186,7 @@ impl Fetch<'_> {
         }
         let (wanted, mut needed) = (call.bytes_max.min(RESPONSE_BYTES_MAX), 0);
         loop {
-            let unsent = self.broker.shard.unsent();
+            let unsent = self.broker.shard.clients().unsent();
             let reserved = unsent.reserve_by(&self.memory_deadline, needed, wanted);
             let Some(mut memory) = or(self.interruption(), reserved).await else {
                 return Pass {
@@ -262,8 +262,8 @@ impl Fetch<'_> {
                 .iter()
                 .map(|it| (keys[*it], watching.watch().begin_call(*it)))
                 .collect();
-            let holds = shard.router().routes().holds();
-            let replies = shard.fan_out(call.clone(), items).await.await;
+            let holds = shard.mailbox().routes().holds();
+            let replies = shard.mailbox().fan_out(call.clone(), items).await.await;
             for (slot, reply) in slots.into_iter().zip(replies) {
                 let key = keys[slot];
                 if reply.as_ref().ok().is_none_or(|it| it.is_watched) {
@@ -295,7 +295,7 @@ impl Fetch<'_> {
                         }
                     }
                     // The partition may have moved to another core.
-                    Err(_) if shard.router().routes().holds() != holds => pass.is_pending = true,
+                    Err(_) if shard.mailbox().routes().holds() != holds => pass.is_pending = true,
                     Err(error) => {
                         // An offline partition does not end the wait: it stays offline, and its members would fetch
                         // again immediately.

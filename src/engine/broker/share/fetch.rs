@@ -97,6 +97,7 @@ pub(in crate::broker) async fn start(
     let keys: Vec<_> = items.iter().map(|(key, _)| *key).collect();
     let acknowledged = broker
         .shard
+        .mailbox()
         .fan_out(Acknowledge(group.clone(), session.holder), items)
         .await;
     let is_closing = request.session_epoch == CLOSES_SESSION;

@@ -43,9 +43,11 @@ pub(in crate::broker) async fn heartbeat(
         session_timeout_ms: config.session_timeout_ms,
         members_max: config.members_max,
     };
-    let beat = shard.coordinate_share(&group, move |machine, id, out| {
-        machine.share_heartbeat(id, &beat, out)
-    });
+    let beat = shard
+        .coordinators()
+        .coordinate_share(&group, move |machine, id, out| {
+            machine.share_heartbeat(id, &beat, out)
+        });
     let beat = beat.await.map_err(refusal)?;
     let assignment = beat.assignment.map(|partitions| {
         let topics = partitions.topics().map(|(topic, partitions)| {
@@ -98,6 +100,7 @@ pub(in crate::broker) async fn describe(
     let id = owned(id);
     let group = broker
         .shard()
+        .coordinators()
         .inspect_share(&id, |machine, id| Ok(machine.share_group(id)?.describe()));
     let (group, image) = (group.await.map_err(refusal)?, broker.image());
     let members = group

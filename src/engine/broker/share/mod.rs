@@ -33,13 +33,13 @@ async fn store_feature(broker: &Broker, group: &Text) -> Result<(), Refusal> {
     if broker.image().has_stored_feature(SHARE_VERSION.name) {
         return Ok(());
     }
-    let checked =
-        broker
-            .shard()
-            .inspect_share(group, |machine, id| match machine.share_group(id) {
-                Ok(_) => Ok(()),
-                Err(_) => machine.check_new_share_group(id),
-            });
+    let checked = broker
+        .shard()
+        .coordinators()
+        .inspect_share(group, |machine, id| match machine.share_group(id) {
+            Ok(_) => Ok(()),
+            Err(_) => machine.check_new_share_group(id),
+        });
     checked.await.map_err(refusal)?;
     let update = FeatureUpdate {
         level: SHARE_VERSION.max,

@@ -47,6 +47,7 @@ pub(in crate::broker) async fn describe(
     let group = owned(&request.group_id);
     let positions = broker
         .shard()
+        .coordinators()
         .inspect_share(&group, |machine, id| Ok(machine.share_positions(id)));
     let positions: BTreeMap<PartitionKey, Position> = positions.await.map_err(refusal)?;
     let image = broker.image();
@@ -60,7 +61,7 @@ pub(in crate::broker) async fn describe(
     }
     let ranges: HashMap<_, _> = match version {
         0 => HashMap::new(),
-        _ => query_leaders(&broker.shard, by_leader)
+        _ => query_leaders(broker.shard.coordinators(), by_leader)
             .await
             .into_iter()
             .collect(),
@@ -147,6 +148,7 @@ pub(in crate::broker) async fn alter(
     let starts: Vec<_> = starts.into_iter().collect();
     let reset = broker
         .shard()
+        .coordinators()
         .coordinate_share(&group, move |machine, id, out| {
             machine.reset_share_offsets(id, &starts, out)
         });
@@ -177,6 +179,7 @@ pub(in crate::broker) async fn delete(
     );
     let deleted = broker
         .shard()
+        .coordinators()
         .coordinate_share(&group, move |machine, id, out| {
             machine.delete_share_offsets(id, &ids, out)
         });

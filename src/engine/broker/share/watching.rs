@@ -51,7 +51,8 @@ impl<'a> Watching<'a> {
             let keys = notified.iter().map(|it| self.session.partitions[*it]);
             let (shard, keys) = (Rc::clone(self.shard), keys.collect());
             let call = PassOn(self.group.clone());
-            executor::spawn_local(async move { drop(shard.fan_out(call, keys).await) }).detach();
+            executor::spawn_local(async move { drop(shard.mailbox().fan_out(call, keys).await) })
+                .detach();
         }
     }
 }

@@ -98,7 +98,7 @@ async fn commit(
     };
     loop {
         let asked = Request::CommitOffsets(commit.clone());
-        match broker.shard().commit_offsets(asked).await {
+        match broker.shard().coordinators().commit_offsets(asked).await {
             Reply::CommitOffsets(outcome) => return outcome.map_err(group_code),
             Reply::VerifyTransaction(verification) => {
                 verify(broker, version, request, producer).await?;
@@ -131,7 +131,11 @@ async fn verify(
         }],
         verify_only: version < ADDING_VERSION,
     };
-    let answers = broker.shard.verify_partitions(addition).await;
+    let answers = broker
+        .shard
+        .coordinators()
+        .verify_partitions(addition)
+        .await;
     let verdict = answers.and_then(|answers| answers.into_iter().collect());
     verdict.map_err(|error| verification_code(error, version >= 4))
 }

@@ -32,9 +32,11 @@ use ringmain_base::log::warn;
 
 use super::Partition;
 use super::replication::ReplicaId;
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::TierCommit;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_io::local::Semaphore;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_storage::Retention;
@@ -45,8 +47,6 @@ use ringmain_tier::keys::{MANIFEST, Stamp};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::store::StoreError;
 use ringmain_tier::writers::Access;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The most concurrent uploads per core.
 const UPLOADS_MAX: usize = 4;

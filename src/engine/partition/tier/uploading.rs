@@ -15,19 +15,19 @@ use ringmain_base::log::warn;
 
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, Partition, PartitionError, StorageError};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::{TierCommit, TierUpdate};
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::reports::LogEnd;
 use ringmain_config::tier::TierConfig;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_io::local::Permit;
 use ringmain_tier::keys::{Place, Stamp};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::store::{Store, StoreError};
 use ringmain_tier::writers::Access;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// One tiering step of a leader, within one epoch.
 struct Step<'a, D: Disk, H> {

@@ -180,11 +180,7 @@ impl Kind for Groups {
         reply.can_skip_commit()
     }
 
-    fn deliver(
-        host: &Coordinators<Self>,
-        _: &Rc<Hosted<Self>>,
-        (caller, reply): Self::Output,
-    ) {
+    fn deliver(host: &Coordinators<Self>, _: &Rc<Hosted<Self>>, (caller, reply): Self::Output) {
         host.kind().reply(caller, reply);
     }
 
@@ -389,6 +385,7 @@ impl Coordinators<Groups> {
         self.decide(hosted, |machine, _, _| {
             let decision = machine.rewind_offsets(topic, takeovers);
             if !decision.records.is_empty() {
+                self.0.replicas.reach("offsets rewound");
                 warn!(
                     topic = &**topic,
                     offsets = decision.records.len(),

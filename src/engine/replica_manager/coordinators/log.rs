@@ -24,9 +24,9 @@ use crate::partition::{PartitionError, flaw};
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_coordinator::Text;
+use ringmain_io::executor;
 use ringmain_protocol::contents::BatchContents;
 use ringmain_protocol::marker::EndMarker;
-use ringmain_io::executor;
 
 /// The largest read while a partition is loaded, in bytes, whatever the load buffer size.
 const LOAD_BYTES: usize = 1 << 20;

@@ -22,6 +22,7 @@ use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
 use ringmain_base::{NodeId, TopicPartition};
 use ringmain_cluster::MetadataImage;
+use ringmain_io::executor;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 

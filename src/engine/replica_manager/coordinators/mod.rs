@@ -42,18 +42,18 @@ use ringmain_base::log::{debug, warn};
 use super::{Replica, ReplicaManager};
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{PartitionError, flaw};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::timers::Timers;
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::Text;
 use ringmain_coordinator::records::Encoded;
 use ringmain_io::disk::local_task;
+use ringmain_io::executor;
 use ringmain_io::local::{Notify, OneshotReceiver};
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 use outbox::Outbox;
 
@@ -115,11 +115,7 @@ pub trait Kind: Sized + 'static {
     fn catch_up(_: &Coordinators<Self>, _: &Rc<Hosted<Self>>) {}
     /// Whether the output reveals nothing that a crash could undo, and so need not wait for the commit.
     fn can_skip_commit(output: &Self::Output) -> bool;
-    fn deliver(
-        host: &Coordinators<Self>,
-        hosted: &Rc<Hosted<Self>>,
-        output: Self::Output,
-    );
+    fn deliver(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>, output: Self::Output);
     /// Called when the machine is unloaded. Fails its pending requests and those in `outputs`.
     fn abandon(&self, machine: &mut Self::Machine, outputs: Vec<Self::Output>);
     /// Updates the usage metrics after an event.

@@ -6,10 +6,10 @@ use super::groups::Groups;
 use super::{Condition, Coordinators, Hosted, Kind};
 use crate::partition::PartitionError;
 use crate::replica_manager::hooks::ReplicaEvent;
+use ringmain_base::TimestampMs;
 use ringmain_io::local::OneshotReceiver;
 use ringmain_protocol::marker::{EndMarker, MARKER_BYTES};
 use ringmain_storage::log_manager::PartitionKey;
-use ringmain_base::TimestampMs;
 
 impl Coordinators<Groups> {
     /// Ends a transaction after all earlier decisions: its offsets take effect or are discarded. The returned future

@@ -138,11 +138,7 @@ impl Kind for Transactions {
         false
     }
 
-    fn deliver(
-        host: &Coordinators<Self>,
-        hosted: &Rc<Hosted<Self>>,
-        output: Output,
-    ) {
+    fn deliver(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>, output: Output) {
         let kind = host.kind();
         match output {
             Output::Reply(caller, reply) => kind.reply(caller, reply),
@@ -207,11 +203,7 @@ impl Coordinators<Transactions> {
     }
 
     /// Handles a request for a transactional id of the partition. Requests are processed in call order.
-    pub fn take(
-        &self,
-        key: PartitionKey,
-        request: Request,
-    ) -> impl Future<Output = Reply> + use<> {
+    pub fn take(&self, key: PartitionKey, request: Request) -> impl Future<Output = Reply> + use<> {
         let refusal = request.refuse(TransactionError::NotCoordinator);
         let (sender, reply) = oneshot();
         let hosted = self.hosted(key);

@@ -19,15 +19,15 @@ use crate::replica_manager::core_moves::{
     Departed, MoveRefusal, all_shards, check_image, hold_calls, release_calls, send_departed,
 };
 use ringmain_base::ShardId;
+use ringmain_base::TimestampMs;
+use ringmain_base::time::monotonic_now;
+use ringmain_io::executor;
 use ringmain_io::local::{Permit, oneshot};
 use ringmain_io::ring::across_threads;
 use ringmain_placement::log_dirs::DirIndex;
 use ringmain_placement::log_dirs::file::is_in_doubt;
 use ringmain_storage::log::copy::CopyError;
 use ringmain_storage::log_manager::{FormerLog, moves_of};
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The timeout for each disk's part while calls are held. It doubles with each attempt, so that a slow disk eventually
 /// succeeds.
@@ -211,8 +211,7 @@ impl<C: Core> Job<'_, C> {
                     source.logs.keep_as_stray(partition.log().dir()).await?;
                 } else {
                     let folder = source.using_ballast(|| partition.log().retire()).await?;
-                    (source.pending_deletions)
-                        .add_folder(folder, partition.file_delete_delay_ms());
+                    (source.pending_deletions).add_folder(folder, partition.file_delete_delay_ms());
                 }
                 paths.unmark_source(source.disk()).await
             };

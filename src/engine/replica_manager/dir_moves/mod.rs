@@ -22,18 +22,18 @@ use super::{OTHER_RESERVE_BYTES, Replica, Store};
 use crate::partition::PartitionError;
 use crate::partition::derived_state::Replayed;
 use ringmain_base::PartitionKey;
+use ringmain_base::time::monotonic_now;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_io::local::join_all;
 use ringmain_io::ring::across_threads;
+use ringmain_io::shard_disk::ShardDisk;
 use ringmain_placement::log_dirs::failure::is_last_copy;
 use ringmain_placement::log_dirs::moves::{Claim, Move, Progress};
 use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_storage::dir_moves::MovePaths;
 use ringmain_storage::log::RESERVE_PART;
 use ringmain_storage::log::copy::{CopyError, LogCopy};
-use ringmain_io::shard_disk::ShardDisk;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The number of replicas that a core copies concurrently. Each uses two steps' worth of memory.
 const COPIES_AT_A_TIME: usize = 2;
@@ -409,13 +409,7 @@ impl<C: Core> Job<'_, C> {
     /// The rest of the copy must leave the target's reserve free, or its replicas would refuse appends.
     async fn check_target_space(&self) -> Result<(), Stop> {
         let target = self.mover.dirs.get(self.target);
-        let Ok(space) = self
-            .mover
-            .dirs
-            .disk(self.target)
-            .space(&target.path)
-            .await
-        else {
+        let Ok(space) = self.mover.dirs.disk(self.target).space(&target.path).await else {
             return Ok(());
         };
         let commit_log_bytes = self.mover.shard.replicas().config().commit_log_bytes;

@@ -10,14 +10,14 @@ use tokio::sync::Semaphore;
 
 use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::hooks::ReplicaEvent;
+use ringmain_base::TimestampMs;
 use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
+use ringmain_io::executor;
+use ringmain_io::executor::Task;
 use ringmain_io::ring::across_threads;
 use ringmain_storage::{CompactionThrottle, KEY_BYTES};
-use ringmain_io::executor::Task;
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// How often a throttled compaction checks whether it has been cancelled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -82,11 +82,7 @@ struct Pass {
 }
 
 /// Skips partitions that another pass is compacting.
-async fn compact_all(
-    partitions: ReplicaManager,
-    table: Table,
-    has_ended: Rc<Cell<bool>>,
-) {
+async fn compact_all(partitions: ReplicaManager, table: Table, has_ended: Rc<Cell<bool>>) {
     for (key, partition) in partitions.online() {
         let parts = if partition.log().config().is_compacted {
             table.parts

@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use crate::replica_manager::{Replica, ReplicaManager, Store};
-use ringmain_storage::log_manager::Slot;
 use ringmain_io::executor;
+use ringmain_storage::log_manager::Slot;
 
 impl ReplicaManager {
     /// Called at startup, when the partitions are open and have no roles yet.
@@ -29,7 +29,8 @@ impl ReplicaManager {
             {
                 // Detached, so that a write in progress ends before the one at shutdown begins.
                 let (this, store) = (self.clone(), Rc::clone(store));
-                executor::spawn_local(async move { this.save_high_watermarks(&store).await }).detach();
+                executor::spawn_local(async move { this.save_high_watermarks(&store).await })
+                    .detach();
             }
         }
     }

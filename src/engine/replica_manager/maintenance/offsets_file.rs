@@ -45,11 +45,7 @@ impl OffsetsFile {
         self.writing.free() == 0
     }
 
-    pub async fn save(
-        &self,
-        store: &Store,
-        offset_of: impl Fn(&Replica) -> Option<SavedOffset>,
-    ) {
+    pub async fn save(&self, store: &Store, offset_of: impl Fn(&Replica) -> Option<SavedOffset>) {
         let _permit = self.writing.acquire(1).await;
         for key in store.logs.take_changed(self.reader) {
             match store.logs.get(key) {

@@ -14,9 +14,9 @@ use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::id_map::IdMap;
 use ringmain_base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
 use ringmain_base::{PartitionKey, TimestampMs};
-use ringmain_storage::changed::Reader;
-use ringmain_io::shard_disk::ShardDisk;
 use ringmain_io::executor;
+use ringmain_io::shard_disk::ShardDisk;
+use ringmain_storage::changed::Reader;
 
 /// Evicting recovered producers frees the budget divided by this, so that not every new producer triggers an eviction.
 const HEADROOM_DIVISOR: usize = 8;

@@ -10,16 +10,16 @@ use crate::replica_manager::core::Core;
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
+use ringmain_base::TimestampMs;
 use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_base::time::monotonic_now;
 use ringmain_cluster::PartitionImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::local_task;
+use ringmain_io::executor;
 use ringmain_io::local::Notify;
 use ringmain_placement::log_dirs::LogDir;
 use ringmain_storage::log_manager::Slot;
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const SINGLE_NODE_INTERVAL: Duration = Duration::from_secs(1);
@@ -156,7 +156,12 @@ impl ReplicaManager {
                 store.repairs.scrub(&pace).await;
                 let next_at = monotonic_now().saturating_add(config.disks.scrub_interval);
                 loop {
-                    executor::sleep(next_at.saturating_sub(monotonic_now()).min(ARRIVALS_INTERVAL)).await;
+                    executor::sleep(
+                        next_at
+                            .saturating_sub(monotonic_now())
+                            .min(ARRIVALS_INTERVAL),
+                    )
+                    .await;
                     if monotonic_now() >= next_at {
                         break;
                     }
@@ -189,7 +194,10 @@ impl ReplicaManager {
     async fn rebuild(&self, store: &Store, key: PartitionKey) {
         self.observe(key, ReplicaEvent::Rebuilding);
         if let Some(topic) = self.image().topic_by_id(key.topic_id)
-            && store.repairs.set_aside(key, &topic.name, monotonic_now()).await
+            && store
+                .repairs
+                .set_aside(key, &topic.name, monotonic_now())
+                .await
         {
             self.0
                 .metrics
@@ -206,5 +214,7 @@ impl ReplicaManager {
 }
 
 fn paced(bytes_per_second: f64) -> impl AsyncFn(u64) {
-    async move |bytes| executor::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
+    async move |bytes| {
+        executor::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
+    }
 }

@@ -8,15 +8,15 @@ use ringmain_base::log::warn;
 
 use crate::replica_manager::{Replica, ReplicaManager};
 use ringmain_base::id_map::IdMap;
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{NodeId, Offset, PartitionKey};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::IsrChange;
 use ringmain_config::cluster::ClusterConfig;
+use ringmain_io::executor;
 use ringmain_io::local::Permit;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::Slot;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 

@@ -11,11 +11,11 @@ use ringmain_base::log::{info, warn};
 
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::{ReplicaManager, Store, events};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_io::disk::Disk;
-use ringmain_storage::log_manager::Slot;
 use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
+use ringmain_storage::log_manager::Slot;
 
 /// Kafka runs the first retention check this long after startup, whatever the interval.
 const INITIAL_DELAY_MS: u64 = 30_000;

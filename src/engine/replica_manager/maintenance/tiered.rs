@@ -18,9 +18,9 @@ use ringmain_base::timers::Timers;
 use ringmain_cluster::TopicImage;
 use ringmain_config::BrokerConfig;
 use ringmain_config::tier::is_tiered;
+use ringmain_io::executor;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_tier::writers::Access;
-use ringmain_io::executor;
 
 /// Changes are batched for this long, so that not every commit wakes the task.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);

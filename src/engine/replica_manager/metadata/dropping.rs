@@ -13,11 +13,11 @@ use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use ringmain_base::{PartitionKey, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::disk::{Disk, LocalTask, local_task};
+use ringmain_io::executor;
 use ringmain_io::local::{Semaphore, join_all};
+use ringmain_io::shard_disk::ShardDisk;
 use ringmain_storage::log_manager::Slot;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
-use ringmain_io::shard_disk::ShardDisk;
-use ringmain_io::executor;
 
 impl ReplicaManager {
     pub(crate) async fn drop_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
@@ -64,11 +64,7 @@ impl ReplicaManager {
     }
 
     /// Removes the given replicas from the log store, and returns the remaining disk work.
-    pub(crate) fn drop_from(
-        &self,
-        store: &Rc<Store>,
-        keys: &[PartitionKey],
-    ) -> Option<LocalTask> {
+    pub(crate) fn drop_from(&self, store: &Rc<Store>, keys: &[PartitionKey]) -> Option<LocalTask> {
         let (mut tasks, mut slots) = (Vec::new(), Vec::new());
         for &key in keys {
             tasks.extend(store.logs.forget_departed(key).map(executor::spawn_local));
@@ -96,12 +92,7 @@ impl ReplicaManager {
         }))
     }
 
-    pub(crate) async fn drop_slot(
-        &self,
-        store: &Store,
-        key: PartitionKey,
-        slot: Slot<Replica>,
-    ) {
+    pub(crate) async fn drop_slot(&self, store: &Store, key: PartitionKey, slot: Slot<Replica>) {
         match &slot {
             Slot::Online(partition) => self.retire(store, partition, key).await,
             Slot::Offline(offline) => {

@@ -9,13 +9,13 @@ use crate::partition::PartitionSetup;
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::maintenance::tiered;
 use crate::replica_manager::{ReplicaManager, Store};
+use ringmain_base::TimestampMs;
 use ringmain_base::{LeaderEpoch, PartitionKey};
 use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::TopicConfig;
 use ringmain_io::disk::{Disk, local_task};
-use ringmain_storage::log_manager::{Slot, StartupScan};
-use ringmain_base::TimestampMs;
 use ringmain_io::executor;
+use ringmain_storage::log_manager::{Slot, StartupScan};
 
 /// A replica that is to be opened.
 type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);

@@ -15,9 +15,9 @@ use futures_lite::future::or;
 
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::{PartitionKey, ShardId};
-use ringmain_storage::log_manager::Slot;
-use ringmain_io::executor::Task;
 use ringmain_io::executor;
+use ringmain_io::executor::Task;
+use ringmain_storage::log_manager::Slot;
 
 /// The postponed work of one log store.
 pub(crate) struct Postponed {

@@ -13,9 +13,9 @@ use ringmain_cluster::MetadataImage;
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::{MarkerSerial, ReplicaId};
 use crate::partition::{Partition, PartitionSetup};
-use ringmain_io::shard_disk::ShardDisk;
-use ringmain_io::executor;
 use ringmain_base::time::monotonic_now;
+use ringmain_io::executor;
+use ringmain_io::shard_disk::ShardDisk;
 
 impl ReplicaManager {
     /// `None` until this process has registered.
@@ -126,7 +126,8 @@ impl ReplicaManager {
             }
             self.observe(key, ReplicaEvent::Changing);
             // A truncation holds up a new leader epoch until its disk responds.
-            let following = partition.follow_image(&image, config.node_id, incarnation, monotonic_now());
+            let following =
+                partition.follow_image(&image, config.node_id, incarnation, monotonic_now());
             let has_changed = store.until_stalled(following).await;
             store
                 .postponed

@@ -14,14 +14,14 @@ use super::{ShareError, ShareHost};
 use crate::partition::share::dead_letters::{ENABLE, LetterBatch, Letters, check_topic};
 use crate::partition::share::window::Archiving;
 use crate::partition::state::Isolation;
+use ringmain_base::TimestampMs;
 use ringmain_base::{NodeId, Offset, PartitionKey};
 use ringmain_cluster::controller::NewTopic;
 use ringmain_config::TopicConfig;
 use ringmain_config::share::DeadLetterConfig;
+use ringmain_io::executor;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_observability::share::Counts;
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_BYTES_MAX: usize = 1 << 20;

@@ -23,17 +23,17 @@ use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::Replica;
 use crate::replica_manager::hooks::ReplicaEvent;
+use ringmain_base::TimestampMs;
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_config::share::{OffsetReset, ShareConfig};
 use ringmain_coordinator::Text;
 use ringmain_coordinator::memory::Charge;
 use ringmain_coordinator::share::state::{Fence, StateRequest, StateResponse};
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_io::local::{Notify, Semaphore};
 use ringmain_observability::share::{Counts, GroupCounters};
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The bytes charged to the coordinators' budget for a share-partition and its task, excluding its runs of record
 /// states.
@@ -147,10 +147,7 @@ impl Hosted {
     }
 
     /// Returns the partition, if this core has led it continuously.
-    pub(crate) fn replica<C: ShareHost>(
-        &self,
-        shard: &C,
-    ) -> Result<Replica, PartitionError> {
+    pub(crate) fn replica<C: ShareHost>(&self, shard: &C) -> Result<Replica, PartitionError> {
         let replica = shard.leading(self.key)?;
         let is_current = replica.leading_since() == self.leading_since && !self.has_departed.get();
         is_current
@@ -191,12 +188,7 @@ impl Hosted {
     }
 
     /// Releases expired locks and skips deleted records.
-    pub(crate) fn expire<C: ShareHost>(
-        &self,
-        shard: &C,
-        replica: &Replica,
-        config: &ShareConfig,
-    ) {
+    pub(crate) fn expire<C: ShareHost>(&self, shard: &C, replica: &Replica, config: &ShareConfig) {
         self.with(shard, |it| {
             if it
                 .window
@@ -306,7 +298,9 @@ impl Hosted {
             let request = StateRequest { fence, write: None };
             match shard.access_state(&self.group, self.key, request).await {
                 StateResponse::Loaded(stored) => {
-                    shard.replicas().observe(self.key, ReplicaEvent::ShareStateLoaded);
+                    shard
+                        .replicas()
+                        .observe(self.key, ReplicaEvent::ShareStateLoaded);
                     break (fence, stored);
                 }
                 StateResponse::Fenced => return Err(PartitionError::NotLeader.into()),
@@ -421,8 +415,7 @@ impl Hosted {
             // Boxed, so that an idle share-partition uses no memory for this future.
             match Box::pin(shard.access_state(&self.group, self.key, request)).await {
                 StateResponse::Written => {
-                    self.write_time
-                        .set(monotonic_now().saturating_sub(sent_at));
+                    self.write_time.set(monotonic_now().saturating_sub(sent_at));
                     self.state
                         .borrow_mut()
                         .iter_mut()

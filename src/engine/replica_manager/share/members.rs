@@ -12,12 +12,12 @@ use crate::partition::PartitionError;
 use crate::partition::consumers::subscriptions::Notifier;
 use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspect};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::Text;
-use ringmain_protocol::share::{Acknowledgement, AcquiredRange};
 use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
+use ringmain_protocol::share::{Acknowledgement, AcquiredRange};
 
 /// The limit on reads of one partition in one call. If they only skip aborted records, a wakeup continues the scan.
 const READS_MAX: usize = 8;
@@ -246,8 +246,7 @@ impl Acquire {
                     Box::pin(hosted.measure(shard, from, isolation(config), enough)).await;
                 return Ok(());
             }
-            if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now()))
-                != Some(true)
+            if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now())) != Some(true)
             {
                 acquired.lease_wait = hosted.write_time.get().min(config.write_timeout);
                 acquired.keeps_position =

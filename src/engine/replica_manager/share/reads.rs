@@ -16,8 +16,8 @@ use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::memory::{Charge, MemoryBudget};
 use ringmain_io::disk::{Disk, Extent};
-use ringmain_storage::{AbortedTransaction, BatchView};
 use ringmain_io::shard_disk::ShardDisk;
+use ringmain_storage::{AbortedTransaction, BatchView};
 
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -170,9 +170,7 @@ impl Hosted {
                         .is_none());
             let mut parts = Vec::with_capacity(read.extents.len());
             for extent in read.extents {
-                let bytes = extent
-                    .bytes::<<ShardDisk as Disk>::File>()
-                    .await;
+                let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
                 parts.push(bytes.map_err(|error| StorageError::Read(error.to_string()))?);
             }
             let bytes = match parts.len() {

@@ -12,10 +12,10 @@ use futures_lite::future::or;
 use crate::partition::{PartitionError, StorageError};
 use crate::replica_manager::{ReplicaManager, Store};
 use ringmain_base::{PartitionKey, TopicId};
+use ringmain_io::executor;
 use ringmain_placement::log_dirs::DirIndex;
 use ringmain_placement::log_dirs::assignment::Assignment;
 use ringmain_placement::log_dirs::failure::{name_of, or_disk_change};
-use ringmain_io::executor;
 
 /// The replicas in failed directories that a shard is responsible for, with their names.
 pub(crate) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;

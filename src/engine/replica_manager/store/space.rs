@@ -7,12 +7,12 @@ use std::sync::Arc;
 use ringmain_base::log::warn;
 
 use crate::replica_manager::Store;
+use ringmain_base::TimestampMs;
 use ringmain_io::ballast::{Need, STEP_BYTES};
 use ringmain_io::disk::Disk;
+use ringmain_io::shard_disk;
 use ringmain_storage::error::is_full;
 use ringmain_storage::log::RESERVE_PART;
-use ringmain_base::TimestampMs;
-use ringmain_io::shard_disk;
 
 /// The space for a replica's folder and small files; also what a startup adds to those and to the checkpoints.
 const REPLICA_BYTES: u64 = 16 << 10;

@@ -67,9 +67,9 @@ impl<S: Service<File>> Acceptor<S> {
     pub async fn run(self: Rc<Self>, listener: Listener) {
         /// Gives connections time to close after a failure such as EMFILE.
         const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-        let (acceptors, this) = (self.connections.shard.acceptors(), Rc::downgrade(&self));
+        let (acceptors, this) = (&self.connections.clients.acceptors, Rc::downgrade(&self));
         acceptors.register(self.security.name(), this);
-        let mut turn = usize::from(self.connections.shard.id().0);
+        let mut turn = usize::from(self.connections.clients.mailbox.id().0);
         loop {
             match listener.accept().await {
                 Ok(socket) => {
@@ -124,7 +124,7 @@ impl<S: Service<File>> Acceptor<S> {
         ticket: Ticket,
         packed_core: Option<ShardId>,
     ) {
-        let shard = Rc::clone(&self.connections.shard);
+        let clients = Rc::clone(&self.connections.clients);
         let identified = Box::pin(self.accept_unless_client(&socket, &ticket));
         let established = match ticket.eviction.or(identified).await {
             Some(Some(established)) => established,
@@ -136,7 +136,7 @@ impl<S: Service<File>> Acceptor<S> {
             .await
             .is_err()
         {
-            shard.metrics().connection_rejected();
+            clients.metrics.connection_rejected();
         }
     }
 
@@ -146,8 +146,10 @@ impl<S: Service<File>> Acceptor<S> {
         socket: &Rc<Socket>,
         ticket: &Ticket,
     ) -> Option<Established> {
-        let (shard, connection_limit) =
-            (&self.connections.shard, &self.connections.connection_limit);
+        let (clients, connection_limit) = (
+            &self.connections.clients,
+            &self.connections.connection_limit,
+        );
         let _place = connection_limit.take();
         // Checked before the handshake, whose cost these limits bound. Without TLS, they apply to clients only.
         let _permit = if self.security.protocol().has_tls() {
@@ -155,7 +157,7 @@ impl<S: Service<File>> Acceptor<S> {
                 .connection_quotas
                 .admit_unidentified(socket.peer().ip());
             if permit.is_none() {
-                shard.metrics().connection_rejected();
+                clients.metrics.connection_rejected();
             }
             if permit.is_none() || self.throttle_address(socket).await.is_err() {
                 socket.shutdown();
@@ -174,7 +176,14 @@ impl<S: Service<File>> Acceptor<S> {
         };
         let first = executor::timeout(UNDECIDED_TIME_MAX, established.transport.peek()).await;
         match first {
-            Ok(Ok(Some(byte))) if byte == peer::MAGIC[0] => accept_peer(shard, established).await,
+            Ok(Ok(Some(byte))) if byte == peer::MAGIC[0] => {
+                accept_peer(
+                    &clients.peers,
+                    established.transport,
+                    &established.principal,
+                )
+                .await
+            }
             Ok(Ok(Some(byte))) if byte == console_link::MAGIC[0] => match self.console.clone() {
                 Some(console) => console.accept_remote(established).await,
                 None => socket.shutdown(),
@@ -200,12 +209,12 @@ impl<S: Service<File>> Acceptor<S> {
             .admit(self.security.name(), socket.peer().ip())
             .await
         else {
-            connections.shard.metrics().connection_rejected();
+            connections.clients.metrics.connection_rejected();
             return socket.shutdown();
         };
         let (id, unsent) = connections.admit(&socket, Some(permit));
         executor::spawn_local(async move {
-            connections.shard.metrics().connection_opened();
+            connections.clients.metrics.connection_opened();
             let login = Box::pin(self.log_in(&socket, established, ticket.as_ref(), &unsent));
             let logged_in = match &ticket {
                 Some(ticket) => ticket.eviction.or(login).await.flatten(),
@@ -222,7 +231,7 @@ impl<S: Service<File>> Acceptor<S> {
                 context,
                 session: Rc::new(session),
                 unsent,
-                affinity: match (packed_core, connections.shard.id()) {
+                affinity: match (packed_core, connections.clients.mailbox.id()) {
                     (Some(packed_core), host) => {
                         Affinity::on_host(packed_core, host, monotonic_now())
                     }
@@ -260,7 +269,7 @@ impl<S: Service<File>> Acceptor<S> {
         let mut context = ConnectionContext { peer, principal };
         let session = Session::new(
             Rc::clone(&self.service),
-            Rc::clone(&self.connections.shard),
+            Rc::clone(&self.connections.clients),
             &self.security,
             socket,
         );
@@ -285,7 +294,7 @@ impl<S: Service<File>> Acceptor<S> {
                 ticket.wait_for_handshake(self.wait_for_workers(lane)).await;
             }
         };
-        let metrics = self.connections.shard.metrics();
+        let metrics = &self.connections.clients.metrics;
         establish(&self.security, socket, lane, turn, metrics).await
     }
 
@@ -301,13 +310,18 @@ impl<S: Service<File>> Acceptor<S> {
 
     /// Applies the `connection_creation_rate` of the client's address.
     async fn throttle_address(&self, socket: &Socket) -> Result<(), OverRate> {
-        let (shard, address) = (&self.connections.shard, socket.peer().ip());
-        let Some(rate) = shard.security_image().quotas.connection_rate(address) else {
+        let (clients, address) = (&self.connections.clients, socket.peer().ip());
+        let Some(rate) = clients
+            .view
+            .security_image()
+            .quotas
+            .connection_rate(address)
+        else {
             return Ok(());
         };
-        let buckets = shard.security().quota_buckets();
+        let buckets = clients.security.quota_buckets();
         let Some(delay) = buckets.admit_connection(address, rate, Instant::now()) else {
-            shard.metrics().connection_rejected();
+            clients.metrics.connection_rejected();
             // Slows down a client that would reconnect immediately.
             executor::sleep(CONNECTION_DELAY_MAX).await;
             return Err(OverRate);

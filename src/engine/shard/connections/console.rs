@@ -23,7 +23,7 @@ use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::Transport;
 use crate::net::{ConnectionContext, Service};
-use crate::shard::core::Shard;
+use crate::shard::connections::Clients;
 use crate::shard::registry_link::RegistryLink;
 use ringmain_config::schema_registry;
 use ringmain_io::executor;
@@ -60,11 +60,16 @@ pub(in crate::shard) struct ConsoleServer<S> {
 impl<S: Service<File>> ConsoleServer<S> {
     /// Serves this node's console, while this core is in no pool.
     pub async fn accept_local(self: Rc<Self>) {
-        let shard = &self.connections.shard;
-        shard.peers().registered.pass().await;
+        let clients = &self.connections.clients;
+        clients.peers.registered.pass().await;
         loop {
-            let changed = shard.layout_state().changed.notified();
-            if shard.layout().pool_of_shard(shard.id()).is_some() {
+            let changed = clients.view.layout_changed.notified();
+            if clients
+                .view
+                .layout()
+                .pool_of_shard(clients.mailbox.id())
+                .is_some()
+            {
                 changed.await;
                 continue;
             }
@@ -78,7 +83,8 @@ impl<S: Service<File>> ConsoleServer<S> {
                 Some(Err(_)) => return,
                 None => continue,
             };
-            let Ok(socket) = Socket::attach(descriptor.into(), SocketAddr::new(user.address, 0)) else {
+            let Ok(socket) = Socket::attach(descriptor.into(), SocketAddr::new(user.address, 0))
+            else {
                 continue;
             };
             let transport = Transport::plain(Rc::new(socket));
@@ -88,14 +94,14 @@ impl<S: Service<File>> ConsoleServer<S> {
 
     /// Admits a connection on the inter-broker listener whose first byte marks it as a console's.
     pub async fn accept_remote(self: Rc<Self>, established: Established) {
-        let (shard, mut transport) = (&self.connections.shard, established.transport);
-        let admitted = admit(shard, &mut transport, &established.principal);
+        let (clients, mut transport) = (&self.connections.clients, established.transport);
+        let admitted = admit(clients, &self.link, &mut transport, &established.principal);
         let admitted = executor::timeout(HANDSHAKE_TIMEOUT, admitted).await;
         match admitted.unwrap_or(Err(PeerError::TimedOut)) {
             Ok(purpose) => executor::spawn_local(self.serve(transport, purpose)).detach(),
             Err(error) => {
                 if matches!(error, PeerError::Login(PeerLoginError::Refused(_))) {
-                    shard.metrics().count_failed_authentication();
+                    clients.metrics.count_failed_authentication();
                 }
                 debug!(peer = %transport.socket().peer(), %error, "a console's connection ended in its handshake");
                 transport.shutdown();
@@ -156,7 +162,8 @@ async fn relay(
 }
 
 async fn admit(
-    shard: &Shard,
+    clients: &Clients,
+    link: &ConsoleLink,
     transport: &mut Transport,
     certified: &str,
 ) -> Result<Purpose, PeerError> {
@@ -166,21 +173,26 @@ async fn admit(
         .write_all_gathered(&[&console_link::preamble()])
         .await?;
     console_link::VERSIONS.negotiate(theirs)?;
-    let (security, address) = (shard.security(), transport.socket().peer().ip());
+    let (security, address) = (&clients.security, transport.socket().peer().ip());
     let caller = |principal| Caller { principal, address };
     let listener = security.inter_broker();
     let principal = peer_login::admit(transport, security, listener, caller(certified)).await?;
     let (hello, _) = PeerReader::new(transport, REQUEST_BYTES_MAX)
         .next::<Hello>()
         .await?;
-    let verdict = check(shard, &hello, caller(&principal));
+    let verdict = check(clients, link, &hello, caller(&principal));
     peer::send(transport, &verdict).await?;
     verdict.map_err(PeerError::Refused)?;
     Ok(hello.purpose)
 }
 
-fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String> {
-    let (image, node) = (shard.image(), shard.replicas().config().node_id);
+fn check(
+    clients: &Clients,
+    link: &ConsoleLink,
+    hello: &Hello,
+    caller: Caller<'_>,
+) -> Result<(), String> {
+    let (image, node) = (clients.view.image(), clients.replicas.config().node_id);
     if *hello.cluster_id != **image.cluster_id() || hello.to != node {
         return Err(format!(
             "its address is that of node {node} of cluster {}; check advertised.listeners",
@@ -189,8 +201,8 @@ fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String>
     }
     // A principal that may alter ACLs can grant itself any permission, so it gains nothing by impersonation.
     if matches!(hello.purpose, Purpose::Kafka(_) | Purpose::Registry)
-        && !shard
-            .security()
+        && !clients
+            .security
             .authorize_on_cluster(caller, "console", Operation::Alter)
     {
         return Err(format!(
@@ -199,7 +211,7 @@ fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String>
             advice_on_node_rights(caller.principal)
         ));
     }
-    if matches!(hello.purpose, Purpose::Registry) && shard.registry().is_none() {
+    if matches!(hello.purpose, Purpose::Registry) && link.registry.is_none() {
         return Err(format!(
             "node {node} runs no schema registry; set `{}` on it",
             schema_registry::LISTEN

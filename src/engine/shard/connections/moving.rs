@@ -23,7 +23,7 @@ use crate::net::connection::{ServiceState, serve_until_paused};
 use crate::net::frame_reader::{DetachedReader, FrameReader};
 use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, Service};
 use crate::shard::calls::{Lane, Pending};
-use crate::shard::core::Shard;
+use crate::shard::connections::Clients;
 use ringmain_base::ShardId;
 use ringmain_io::executor;
 use ringmain_io::socket::{Socket, SocketHandle};
@@ -94,11 +94,11 @@ impl<S: Service<File>> Acceptor<S> {
     /// outside the listener's pool, `turn` picks a core of the pool to stand in for it. Waits for the other core, so
     /// that its limits also slow this core's accepts.
     pub(super) async fn pass_on(&self, socket: &Socket, turn: usize) -> bool {
-        let (shard, listener) = (&self.connections.shard, self.security.name());
-        let layout = shard.layout();
+        let (clients, listener) = (&self.connections.clients, self.security.name());
+        let layout = clients.view.layout();
         let pool = layout.pool_of_listener(listener);
         let own = match layout.shards_of(pool) {
-            _ if layout.pool_of_shard(shard.id()) == pool => shard.id(),
+            _ if layout.pool_of_shard(clients.mailbox.id()) == pool => clients.mailbox.id(),
             shards => shards[turn % shards.len()],
         };
         // At the limit, a core closes its idlest connections to admit new ones, and a host core has the most active
@@ -106,17 +106,17 @@ impl<S: Service<File>> Acceptor<S> {
         let may_move = self.connections.may_move && !self.connections.connection_limit.is_reached();
         let host = layout.host_of(own);
         (may_move && host != own && self.pass_to(host, socket, Some(own)).await)
-            || (own != shard.id() && self.pass_to(own, socket, None).await)
+            || (own != clients.mailbox.id() && self.pass_to(own, socket, None).await)
     }
 
     async fn pass_to(&self, to: ShardId, socket: &Socket, packed_core: Option<ShardId>) -> bool {
-        let (shard, listener) = (&self.connections.shard, self.security.name());
+        let (clients, listener) = (&self.connections.clients, self.security.name());
         let Ok(handle) = socket.duplicate() else {
             return false;
         };
         let (listener, peer) = (listener.to_owned(), socket.peer());
-        let open = move |shard: &Rc<Shard>| -> Pending<bool> {
-            let acceptor = shard.acceptors().get(&listener);
+        let open = move |clients: &Rc<Clients>| -> Pending<bool> {
+            let acceptor = clients.acceptors.get(&listener);
             Box::pin(async move {
                 let Some((acceptor, socket)) = acceptor.zip(Socket::attach(handle, peer).ok())
                 else {
@@ -125,7 +125,7 @@ impl<S: Service<File>> Acceptor<S> {
                 acceptor.open_passed(socket, packed_core).await
             })
         };
-        let callee = shard.callee(to, Lane::Request);
+        let callee = clients.mailbox.callee(to, Lane::Request);
         callee.await.call(open, || false).await
     }
 
@@ -162,7 +162,7 @@ impl<S: Service<File>> Acceptor<S> {
             }
             end @ (FrameError::Length { .. } | FrameError::NoMemory { .. }) => {
                 // The request's header was never read, so its API is unknown.
-                self.connections.shard.metrics().count_error(-1);
+                self.connections.clients.metrics.count_error(-1);
                 request_log::invalid(peer, &end.to_string());
             }
             end @ FrameError::ClosedInFrame => request_log::invalid(peer, &end.to_string()),
@@ -178,12 +178,12 @@ impl<S: Service<File>> Acceptor<S> {
         unsent: &ConnectionUnsent,
         now: Duration,
     ) -> Option<ShardId> {
-        let (shard, usage) = (&self.connections.shard, unsent.usage());
-        let layout = shard.layout();
+        let (clients, usage) = (&self.connections.clients, unsent.usage());
+        let layout = clients.view.layout();
         let at = Position {
             layout: &layout,
             listener_pool: layout.pool_of_listener(self.security.name()),
-            here: shard.id(),
+            here: clients.mailbox.id(),
         };
         if !affinity.may_stay(at, &usage.bytes()) {
             return affinity.evict(at, id as usize, now);
@@ -196,7 +196,7 @@ impl<S: Service<File>> Acceptor<S> {
         {
             return None;
         }
-        let busy_percent = |of| shard.router().address(of).busy_percent();
+        let busy_percent = |of| clients.mailbox.address(of).busy_percent();
         affinity.end_window(at, &usage.take(), busy_percent, now)
     }
 
@@ -220,16 +220,16 @@ impl<S: Service<File>> Acceptor<S> {
     }
 
     fn depart(&self, client: Client<S>, departure: Departure) -> Result<(), FrameError> {
-        let (shard, to) = (&self.connections.shard, departure.to);
+        let (clients, to) = (&self.connections.clients, departure.to);
         let reader = client.reader.detach(departure.handle)?;
         let connection = self.connections.open.borrow_mut().remove(&client.id);
-        let layout = shard.layout();
-        let from_pool = layout.pool_of_shard(shard.id());
+        let layout = clients.view.layout();
+        let from_pool = layout.pool_of_shard(clients.mailbox.id());
         let moving = Moving {
             is_evicted: from_pool != layout.pool_of_listener(self.security.name())
                 && from_pool != layout.pool_of_shard(to),
             listener: self.security.name().to_owned(),
-            fallback: Some(shard.id()),
+            fallback: Some(clients.mailbox.id()),
             reader,
             principal: client.context.principal.to_string(),
             login: departure.login,
@@ -238,25 +238,25 @@ impl<S: Service<File>> Acceptor<S> {
             affinity: client.affinity,
             slot: connection.ok_or(FrameError::Closed)?.slot,
         };
-        debug!(peer = %client.context.peer, from = %shard.id(), %to, "moving a connection to another core");
-        shard.metrics().connection_departed();
-        shard.replicas().reach("connection moved");
-        send(shard, to, Box::new(moving));
+        debug!(peer = %client.context.peer, from = %clients.mailbox.id(), %to, "moving a connection to another core");
+        clients.metrics.connection_departed();
+        clients.replicas.reach("connection moved");
+        send(clients, to, Box::new(moving));
         Ok(())
     }
 }
 
-fn send(shard: &Shard, to: ShardId, moving: Box<Moving>) {
+fn send(clients: &Clients, to: ShardId, moving: Box<Moving>) {
     // Each connection has one such job at most.
-    let _ = shard.run_on(to, move |shard| {
-        let refused = match shard.acceptors().get(&moving.listener) {
+    let _ = clients.mailbox.run_on(to, move |clients: &Rc<Clients>| {
+        let refused = match clients.acceptors.get(&moving.listener) {
             Some(acceptor) => acceptor.adopt(moving),
             None => Some(moving),
         };
         if let Some(mut moving) = refused
             && let Some(fallback) = moving.fallback.take()
         {
-            send(shard, fallback, moving);
+            send(clients, fallback, moving);
         }
     });
 }
@@ -274,8 +274,8 @@ impl<S: Service<File>> Adopt for Acceptor<S> {
     }
 
     fn adopt(self: Rc<Self>, mut moving: Box<Moving>) -> Option<Box<Moving>> {
-        let (connections, shard) = (&self.connections, &self.connections.shard);
-        let unsent = ConnectionUnsent::new(Rc::clone(shard.unsent()));
+        let (connections, clients) = (&self.connections, &self.connections.clients);
+        let unsent = ConnectionUnsent::new(Rc::clone(clients.unsent()));
         let is_returning = moving.fallback.is_none();
         let is_attached = self.service.attach_connection(&unsent, &mut moving.service);
         if !is_attached && !is_returning && !moving.is_evicted {
@@ -292,7 +292,7 @@ impl<S: Service<File>> Adopt for Acceptor<S> {
             principal: moving.principal.into(),
         };
         let service = Rc::clone(&self.service);
-        let session = Session::new(service, Rc::clone(shard), &self.security, &socket);
+        let session = Session::new(service, Rc::clone(clients), &self.security, &socket);
         if let Some(login) = moving.login {
             session.resume(&context.principal, login);
         }
@@ -305,7 +305,7 @@ impl<S: Service<File>> Adopt for Acceptor<S> {
             unsent: Rc::clone(&unsent),
             slot: moving.slot,
         });
-        shard.metrics().connection_arrived(!is_returning);
+        clients.metrics.connection_arrived(!is_returning);
         let client = Client {
             id,
             reader,

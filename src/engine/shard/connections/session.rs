@@ -16,7 +16,7 @@ use crate::net::{
     ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, RequestBudget,
     SentBytes, Service, Started, reply,
 };
-use crate::shard::core::Shard;
+use crate::shard::connections::Clients;
 use crate::shard::messages::{ShardDisk, SharedFile};
 use ringmain_io::executor;
 use ringmain_io::socket::Socket;
@@ -107,14 +107,14 @@ pub(super) async fn establish(
 /// The broker's service behind one connection's SASL state.
 pub struct Session<S> {
     service: Rc<S>,
-    shard: Rc<Shard>,
+    clients: Rc<Clients>,
     sasl: Option<RefCell<SaslSession>>,
 }
 
 impl<S: Service<File>> Session<S> {
     pub fn new(
         service: Rc<S>,
-        shard: Rc<Shard>,
+        clients: Rc<Clients>,
         listener: &Arc<ListenerSecurity>,
         socket: &Socket,
     ) -> Self {
@@ -122,7 +122,7 @@ impl<S: Service<File>> Session<S> {
         let sasl = listener.protocol().has_sasl().then(sasl);
         Self {
             service,
-            shard,
+            clients,
             sasl,
         }
     }
@@ -197,7 +197,7 @@ impl<S: Service<File>> Session<S> {
         let principal = executor::timeout(LOGIN_TIME_MAX, exchange).await;
         context.principal =
             principal.map_err(|_| format!("no log-in within {LOGIN_TIME_MAX:?}"))??;
-        self.shard.metrics().count_successful_authentication();
+        self.clients.metrics.count_successful_authentication();
         Ok(())
     }
 }
@@ -209,7 +209,7 @@ impl<S> Drop for Session<S> {
             .as_ref()
             .is_some_and(|it| it.borrow().audit_pending_refusal())
         {
-            self.shard.metrics().count_failed_authentication();
+            self.clients.metrics.count_failed_authentication();
         }
     }
 }
@@ -234,7 +234,7 @@ impl<S: Service<File>> Service<File> for Session<S> {
         }
         if let Some((api, header)) = sasl.borrow().request_in(&frame.bytes) {
             let (observer, client_id) =
-                (self.shard.request_observer(), header.client_id.as_deref());
+                (self.clients.request_observer(), header.client_id.as_deref());
             charge
                 .trace()
                 .begin(observer, api, context.peer, &context.principal, client_id);
@@ -266,7 +266,7 @@ impl<S: Service<File>> Service<File> for Session<S> {
             Verdict::Respond(bytes) => respond(bytes),
             Verdict::Proceed => Outcome::Nothing,
             Verdict::Fail(response) => {
-                self.shard.metrics().count_failed_authentication();
+                self.clients.metrics.count_failed_authentication();
                 let delay = sasl.borrow().failure_delay();
                 executor::sleep(delay).await;
                 charge.mark_last();
@@ -279,7 +279,7 @@ impl<S: Service<File>> Service<File> for Session<S> {
                 }
             }
             Verdict::Close(reason) => {
-                self.shard.metrics().count_failed_authentication();
+                self.clients.metrics.count_failed_authentication();
                 sasl.borrow().audit("SASL", None, &reason);
                 Outcome::Close(reason)
             }

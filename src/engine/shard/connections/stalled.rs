@@ -26,7 +26,7 @@ const EXHAUSTED_TIME_MAX: Duration = Duration::from_secs(5);
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     /// Frees the memory of unsent replies when memory is short.
     pub(crate) async fn bound_unsent(self: Rc<Self>) {
-        let unsent = Rc::clone(self.shard.unsent());
+        let unsent = Rc::clone(self.clients.unsent());
         loop {
             if let Some(exhausted_for) = unsent.exhausted_for() {
                 self.close_largest(|it| {
@@ -55,7 +55,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
                     unsent.interrupt_fetches();
                 }
             }
-            (self.shard.metrics()).set_unsent_response_bytes(unsent.held_bytes() as u64);
+            (&self.clients.metrics).set_unsent_response_bytes(unsent.held_bytes() as u64);
             executor::tick(Duration::from_millis(stall_max.map_or(1_000, |_| 250))).await;
         }
     }
@@ -69,7 +69,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             .filter_map(|(id, it)| Some((freed_by(it)?, *id)));
         let mut holders: Vec<(usize, u64)> = holders.filter(|(bytes, _)| *bytes > 0).collect();
         holders.sort_compact();
-        let mut missing_bytes = self.shard.unsent().full_bytes() / 4;
+        let mut missing_bytes = self.clients.unsent().full_bytes() / 4;
         while missing_bytes > 0
             && let Some((bytes, id)) = holders.pop()
             && let Some(connection) = open.remove(&id)

@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 impl<S: Service<File>> Connections<S> {
     /// Any SCRAM session can switch to a token by re-authenticating.
     pub(super) fn watch_for_token(&self, id: u64, session: &Rc<Session<S>>) {
-        if self.shard.security().token_authority().is_some() && session.can_have_token() {
+        if self.clients.security.token_authority().is_some() && session.can_have_token() {
             let mut sessions = self.sasl_sessions.borrow_mut();
             sessions.push((id, Rc::downgrade(session)));
         }

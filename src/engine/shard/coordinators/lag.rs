@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::watermarks::query_leaders;
 use crate::replica_manager::coordinators::Hosted;
 use crate::replica_manager::coordinators::groups::{GroupCoordinators, Groups};
-use crate::shard::core::Shard;
+use crate::shard::coordinators::Coordinators;
 use crate::shard::replication::messages::ReadableRange;
 use ringmain_base::{NodeId, Offset, PartitionIndex, TopicId};
 use ringmain_cluster::image::NO_LEADER;
@@ -90,22 +90,26 @@ impl TopicRanges {
 }
 
 /// Runs until the task is dropped.
-pub(in crate::shard) async fn publish_lag(shard: Rc<Shard>) {
+pub(in crate::shard) async fn publish_lag(coordinators: Rc<Coordinators>) {
     let mut topics = HashMap::new();
     let mut pause = PAUSE_MIN;
     loop {
         executor::tick(pause).await;
         let started = Instant::now();
-        measure(&shard, &mut topics, started).await;
+        measure(&coordinators, &mut topics, started).await;
         pause = (10 * started.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX);
     }
 }
 
-async fn measure(shard: &Rc<Shard>, topics: &mut HashMap<TopicId, TopicRanges>, started: Instant) {
-    let (coordinators, image) = (shard.group_coordinators(), shard.image());
+async fn measure(
+    coordinators: &Rc<Coordinators>,
+    topics: &mut HashMap<TopicId, TopicRanges>,
+    started: Instant,
+) {
+    let (groups, image) = (&coordinators.groups, coordinators.view.image());
     let mut progress = Vec::new();
     let mut read: HashMap<TopicId, &TopicImage> = HashMap::new();
-    for hosted in coordinators.active() {
+    for hosted in groups.active() {
         let mut groups: Vec<GroupProgress> = Vec::new();
         while let Some(group) = next_group(&hosted, groups.last()) {
             let committed = group.offsets.iter().map(|(topic, _)| topic);
@@ -118,7 +122,7 @@ async fn measure(shard: &Rc<Shard>, topics: &mut HashMap<TopicId, TopicRanges>, 
         }
         progress.push((hosted, groups));
     }
-    refresh(shard, &read, topics).await;
+    refresh(coordinators, &read, topics).await;
     for (hosted, groups) in progress {
         let mut lags = Vec::with_capacity(groups.len());
         for group in groups {
@@ -126,13 +130,13 @@ async fn measure(shard: &Rc<Shard>, topics: &mut HashMap<TopicId, TopicRanges>, 
             executor::yield_if_needed().await;
         }
         if hosted.is_active() {
-            shard
-                .metrics()
+            coordinators
+                .metrics
                 .snapshots()
                 .publish_lag(hosted.key().partition, started, lags);
         }
     }
-    coordinators.withdraw_lag(shard.metrics());
+    groups.withdraw_lag(&coordinators.metrics);
 }
 
 fn next_group(hosted: &Hosted<Groups>, last: Option<&GroupProgress>) -> Option<GroupProgress> {
@@ -144,7 +148,7 @@ fn next_group(hosted: &Hosted<Groups>, last: Option<&GroupProgress>) -> Option<G
 
 /// Makes `topics` hold exactly the topics in `read`, with current ranges from their leaders.
 async fn refresh(
-    shard: &Rc<Shard>,
+    coordinators: &Rc<Coordinators>,
     read: &HashMap<TopicId, &TopicImage>,
     topics: &mut HashMap<TopicId, TopicRanges>,
 ) {
@@ -162,7 +166,7 @@ async fn refresh(
         }
         executor::yield_if_needed().await;
     }
-    for (key, range) in query_leaders(shard, by_leader).await {
+    for (key, range) in query_leaders(coordinators, by_leader).await {
         if let Some(ranges) = topics.get_mut(&key.topic_id)
             && let Some(known) = ranges.partitions.get_mut(key.partition as usize)
         {

@@ -11,7 +11,7 @@ use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_
 use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
-use crate::shard::core::Shard;
+use crate::shard::coordinators::Coordinators;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::REQUEST_TIMEOUT;
 use crate::shard::replication::messages::{ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse};
@@ -22,23 +22,23 @@ use ringmain_io::executor;
 use ringmain_protocol::marker::EndMarker;
 
 /// Runs as long as the shard does.
-pub(crate) async fn send_markers(shard: Rc<Shard>) {
-    markers::send_markers(shard).await;
+pub(crate) async fn send_markers(coordinators: Rc<Coordinators>) {
+    markers::send_markers(coordinators).await;
 }
 
-impl MarkerSender for Shard {
+impl MarkerSender for Coordinators {
     const MARKERS_PER_MESSAGE_MAX: usize = ITEMS_PER_MESSAGE_MAX;
 
     fn transactions(&self) -> &TransactionCoordinators {
-        self.transaction_coordinators()
+        &self.transactions
     }
 
     fn image(&self) -> Arc<MetadataImage> {
-        Shard::image(self)
+        self.view.image()
     }
 
     fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
-        self.replicas().next_marker_serial(coordinator_epoch)
+        self.replicas.next_marker_serial(coordinator_epoch)
     }
 
     fn send(
@@ -51,14 +51,19 @@ impl MarkerSender for Shard {
 }
 
 async fn send_to(
-    shard: Rc<Shard>,
+    coordinators: Rc<Coordinators>,
     leader: NodeId,
     markers: Vec<StampedMarker>,
 ) -> Vec<MarkerOutcome> {
-    if leader == shard.replicas().config().node_id {
-        return shard.fan_out(WriteMarkers, markers).await.await;
+    if leader == coordinators.replicas.config().node_id {
+        return coordinators
+            .mailbox
+            .fan_out(WriteMarkers, markers)
+            .await
+            .await;
     }
-    match shard
+    match coordinators
+        .peers
         .request_peer(leader, PeerRequest::Markers(markers))
         .await
     {
@@ -73,6 +78,7 @@ pub(crate) struct WriteMarkers;
 
 impl PartitionCall for WriteMarkers {
     const LANE: Lane = Lane::Marker;
+    type Receiver = Coordinators;
     type Item = StampedMarker;
     type Reply = MarkerOutcome;
 
@@ -80,11 +86,15 @@ impl PartitionCall for WriteMarkers {
         item.key
     }
 
-    fn start(self, shard: &Rc<Shard>, markers: Vec<StampedMarker>) -> Replies<MarkerOutcome> {
+    fn start(
+        self,
+        coordinators: &Rc<Coordinators>,
+        markers: Vec<StampedMarker>,
+    ) -> Replies<MarkerOutcome> {
         let append = |StampedMarker { key, marker, stamp }| {
-            let admitted = shard.replicas().get(key)?.admit_marker(stamp);
-            admitted.inspect_err(|_| shard.replicas().reach("stale marker refused"))?;
-            shard.append_marker(key, &marker)
+            let admitted = coordinators.replicas.get(key)?.admit_marker(stamp);
+            admitted.inspect_err(|_| coordinators.replicas.reach("stale marker refused"))?;
+            coordinators.append_marker(key, &marker)
         };
         let appended: Vec<Result<_, PartitionError>> = markers.into_iter().map(append).collect();
         Box::pin(async move {
@@ -107,6 +117,7 @@ pub(crate) struct EndTransactions;
 
 impl PartitionCall for EndTransactions {
     const LANE: Lane = Lane::Request;
+    type Receiver = Coordinators;
     type Item = (PartitionKey, EndMarker);
     type Reply = Result<(), PartitionError>;
 
@@ -114,8 +125,12 @@ impl PartitionCall for EndTransactions {
         item.0
     }
 
-    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let append = |(key, marker)| shard.append_marker(key, &marker);
+    fn start(
+        self,
+        coordinators: &Rc<Coordinators>,
+        items: Vec<Self::Item>,
+    ) -> Replies<Self::Reply> {
+        let append = |(key, marker)| coordinators.append_marker(key, &marker);
         let appended: Vec<_> = items.into_iter().map(append).collect();
         Box::pin(async move {
             let mut replies = Vec::with_capacity(appended.len());
@@ -133,23 +148,23 @@ impl PartitionCall for EndTransactions {
 
 type MarkerCommit = Pin<Box<dyn Future<Output = Result<(), PartitionError>>>>;
 
-impl Shard {
+impl Coordinators {
     /// Appends a marker immediately. Returns the future of [`confirm_marker`].
     pub(crate) fn append_marker(
         self: &Rc<Self>,
         key: PartitionKey,
         marker: &EndMarker,
     ) -> Result<MarkerCommit, PartitionError> {
-        let partition = self.writable(key, true)?;
+        let partition = self.peers.writable(key, true)?;
         // On an offsets partition, the marker goes through the group coordinator, which holds the transaction's
         // offsets.
-        let appended: MarkerCommit = match self.group_coordinators().end_transaction(key, marker) {
+        let appended: MarkerCommit = match self.groups.end_transaction(key, marker) {
             Some(committed) => Box::pin(committed),
             None => {
-                let admission = self.replicas().admission_cell();
+                let admission = self.replicas.admission_cell();
                 let appended = partition.append_marker(marker, admission, TimestampMs::now());
                 let event = ReplicaEvent::MarkerAppended(marker);
-                let appended = appended.map(|_| self.replicas().observe(key, event));
+                let appended = appended.map(|_| self.replicas.observe(key, event));
                 Box::pin(std::future::ready(appended))
             }
         };
@@ -157,8 +172,8 @@ impl Shard {
             CommitTarget::SyncedRecords(partition.log_end()),
             Some(monotonic_now() + REQUEST_TIMEOUT),
         );
-        let shard = Rc::clone(self);
-        let committed = async move { shard.wait_for_commit(&partition, wait).await };
+        let coordinators = Rc::clone(self);
+        let committed = async move { coordinators.peers.wait_for_commit(&partition, wait).await };
         Ok(Box::pin(confirm_marker(appended, committed)))
     }
 }

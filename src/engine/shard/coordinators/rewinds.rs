@@ -10,17 +10,17 @@ use futures_lite::future::or;
 use crate::replica_manager::coordinators::Hosted;
 use crate::replica_manager::coordinators::groups::Groups;
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
-use crate::shard::core::Shard;
+use crate::shard::coordinators::Coordinators;
 use crate::shard::replication::messages::{
     ITEMS_PER_MESSAGE_MAX, LeaderStart, PeerRequest, PeerResponse,
 };
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{LeaderEpoch, NodeId, PartitionKey, TimestampMs};
 use ringmain_cluster::TopicImage;
 use ringmain_cluster::image::NO_LEADER;
 use ringmain_coordinator::Text;
 use ringmain_coordinator::machine::Takeover;
 use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 /// The pause after a round that had work.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
@@ -33,6 +33,7 @@ pub(in crate::shard) struct ReadLeaderStarts;
 
 impl PartitionCall for ReadLeaderStarts {
     const LANE: Lane = Lane::Replication;
+    type Receiver = Coordinators;
     type Item = (PartitionKey, LeaderEpoch);
     type Reply = Option<LeaderStart>;
 
@@ -40,9 +41,13 @@ impl PartitionCall for ReadLeaderStarts {
         *key
     }
 
-    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+    fn start(
+        self,
+        coordinators: &Rc<Coordinators>,
+        items: Vec<Self::Item>,
+    ) -> Replies<Self::Reply> {
         replies_now(items.into_iter().map(|(key, epoch)| {
-            let replica = shard.replicas().get(key).ok()?;
+            let replica = coordinators.replicas.get(key).ok()?;
             replica.check_leadership(epoch).ok()?;
             let (log_end, began_at) = replica.leading_from();
             Some(LeaderStart {
@@ -62,13 +67,13 @@ impl PartitionCall for ReadLeaderStarts {
 type Checked = HashMap<PartitionKey, LeaderEpoch>;
 
 /// Runs until the task is dropped.
-pub(in crate::shard) async fn run_rewinds(shard: Rc<Shard>) {
+pub(in crate::shard) async fn run_rewinds(coordinators: Rc<Coordinators>) {
     let (mut checked, mut settled_version) = (Checked::new(), None);
     let mut known: Vec<Weak<Hosted<Groups>>> = Vec::new();
     loop {
-        let image_changed = shard.peers().image_changed.notified();
-        let (coordinators, version) = (shard.group_coordinators(), shard.image().version());
-        let (active, is_loading) = (coordinators.active(), coordinators.is_loading());
+        let image_changed = coordinators.peers.image_changed.notified();
+        let (groups, version) = (&coordinators.groups, coordinators.view.image().version());
+        let (active, is_loading) = (groups.active(), groups.is_loading());
         if !(active.iter()).all(|it| known.iter().any(|former| former.as_ptr() == Rc::as_ptr(it))) {
             (checked, settled_version) = (Checked::new(), None);
         }
@@ -78,7 +83,7 @@ pub(in crate::shard) async fn run_rewinds(shard: Rc<Shard>) {
             or(image_changed, executor::tick(IDLE_PAUSE)).await;
             continue;
         }
-        let is_settled = check_topics(&shard, active, &mut checked).await;
+        let is_settled = check_topics(&coordinators, active, &mut checked).await;
         settled_version = is_settled.then_some(version);
         executor::sleep(ROUND_PAUSE).await;
     }
@@ -86,14 +91,14 @@ pub(in crate::shard) async fn run_rewinds(shard: Rc<Shard>) {
 
 /// Returns false if a leader or a coordinator was not ready.
 async fn check_topics(
-    shard: &Rc<Shard>,
+    coordinators: &Rc<Coordinators>,
     active: Vec<Rc<Hosted<Groups>>>,
     checked: &mut Checked,
 ) -> bool {
-    let (coordinators, image) = (shard.group_coordinators(), shard.image());
+    let (groups, image) = (&coordinators.groups, coordinators.view.image());
     let mut by_topic = BTreeMap::<Text, Vec<_>>::new();
     for hosted in &active {
-        for topic in coordinators.committed_topics(hosted) {
+        for topic in groups.committed_topics(hosted) {
             by_topic.entry(topic).or_default().push(hosted);
         }
         executor::yield_if_needed().await;
@@ -116,9 +121,9 @@ async fn check_topics(
         }
         for (leader, items) in by_leader {
             for items in items.chunks(ITEMS_PER_MESSAGE_MAX) {
-                let is_done = match query_leader(shard, leader, items).await {
-                    Some(takeovers) if is_current(shard, topic) => (all_hosted.iter())
-                        .all(|hosted| coordinators.rewind_offsets(hosted, &name, &takeovers)),
+                let is_done = match query_leader(coordinators, leader, items).await {
+                    Some(takeovers) if is_current(coordinators, topic) => (all_hosted.iter())
+                        .all(|hosted| groups.rewind_offsets(hosted, &name, &takeovers)),
                     _ => false,
                 };
                 checked.extend(items.iter().copied().filter(|_| is_done));
@@ -131,22 +136,26 @@ async fn check_topics(
 }
 
 /// Whether the topic's name still refers to this topic.
-fn is_current(shard: &Shard, topic: &TopicImage) -> bool {
-    shard.image().topic_by_id(topic.id).is_some()
+fn is_current(coordinators: &Coordinators, topic: &TopicImage) -> bool {
+    coordinators.view.image().topic_by_id(topic.id).is_some()
 }
 
 /// Returns `None` unless `leader` leads all the partitions.
 async fn query_leader(
-    shard: &Rc<Shard>,
+    coordinators: &Rc<Coordinators>,
     leader: NodeId,
     items: &[(PartitionKey, LeaderEpoch)],
 ) -> Option<Vec<Takeover>> {
     let asked_at = TimestampMs::now();
-    let starts = if leader == shard.replicas().config().node_id {
-        shard.fan_out(ReadLeaderStarts, items.to_vec()).await.await
+    let starts = if leader == coordinators.replicas.config().node_id {
+        coordinators
+            .mailbox
+            .fan_out(ReadLeaderStarts, items.to_vec())
+            .await
+            .await
     } else {
         let request = PeerRequest::LeaderStarts(items.to_vec());
-        match shard.request_peer(leader, request).await? {
+        match coordinators.peers.request_peer(leader, request).await? {
             PeerResponse::LeaderStarts(starts) => starts,
             _ => return None,
         }

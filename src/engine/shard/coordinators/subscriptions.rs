@@ -12,10 +12,10 @@ use std::time::Duration;
 use ringmain_base::log::warn;
 
 use super::patterns;
-use crate::replica_manager::coordinators::groups::Groups;
-use crate::replica_manager::coordinators::{Coordinators, Hosted};
-use crate::shard::Shard;
+use crate::replica_manager::coordinators::Hosted;
+use crate::replica_manager::coordinators::groups::{GroupCoordinators, Groups};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
+use crate::shard::coordinators::Coordinators;
 use crate::shard::messages::PartitionKey;
 use ringmain_base::TimestampMs;
 use ringmain_coordinator::consumer::records::Matches;
@@ -48,6 +48,7 @@ pub(crate) struct TakeHeartbeat {
 impl PartitionCall for TakeHeartbeat {
     /// The call never waits, and must not queue behind produces.
     const LANE: Lane = Lane::Marker;
+    type Receiver = Coordinators;
     type Item = (PartitionKey, Box<ConsumerHeartbeat>);
     /// Whether the coordinator will reply.
     type Reply = bool;
@@ -56,8 +57,8 @@ impl PartitionCall for TakeHeartbeat {
         item.0
     }
 
-    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<bool> {
-        let (host, taken) = (shard.group_coordinators(), vec![true; items.len()]);
+    fn start(self, coordinators: &Rc<Coordinators>, items: Vec<Self::Item>) -> Replies<bool> {
+        let (host, taken) = (&coordinators.groups, vec![true; items.len()]);
         for (key, heartbeat) in items {
             let rights = Some(host.rights_of(self.sender.clone()));
             match host.hosted(key).filter(|it| it.is_active()) {
@@ -73,7 +74,7 @@ impl PartitionCall for TakeHeartbeat {
     }
 }
 
-impl Coordinators<Groups> {
+impl GroupCoordinators {
     /// Handles a request for a group of the partition. The reply goes to the caller, however long it takes.
     pub fn take(&self, key: PartitionKey, from: Caller, request: Request) {
         match (request, self.hosted(key).filter(|it| it.is_active())) {

@@ -7,17 +7,17 @@ use crate::replica_manager::coordinators::verification::{
     check_coordinator_epoch, check_marker_epochs, coordinator_of,
 };
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
-use crate::shard::core::Shard;
+use crate::shard::coordinators::Coordinators;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{PeerRequest, PeerResponse, Verdicts, Verify};
 use ringmain_base::{ProducerId, TopicId, TopicPartition};
 use ringmain_coordinator::transaction::messages::AddPartitions;
 use ringmain_coordinator::transaction::{Reply, Request, TransactionError};
 
-impl Shard {
+impl Coordinators {
     /// The caller must have taken its guards, so that any marker that arrives from now on voids them.
     pub(crate) async fn verify_partitions(self: &Rc<Self>, request: AddPartitions) -> Verdicts {
-        let image = self.image();
+        let image = self.view.image();
         let partitions = request.partitions.iter();
         let keys: Vec<_> = partitions.filter_map(|it| key_of(&image, it)).collect();
         let mut topic_ids: Vec<_> = keys.iter().map(|key| key.topic_id).collect();
@@ -27,12 +27,13 @@ impl Shard {
         };
         if coordinator.replicas.len() > 1 {
             let epochs = self
+                .mailbox
                 .fan_out(LastCoordinatorEpoch(request.producer.id), keys)
                 .await
                 .await;
             check_marker_epochs(coordinator, &epochs)?;
         }
-        if coordinator.leader == self.replicas().config().node_id {
+        if coordinator.leader == self.replicas.config().node_id {
             return self.add_partitions(request, topic_ids).await;
         }
         let request = PeerRequest::Verify(Verify {
@@ -47,7 +48,7 @@ impl Shard {
             verify_only: request.verify_only,
             topic_ids,
         });
-        match self.request_peer(coordinator.leader, request).await {
+        match self.peers.request_peer(coordinator.leader, request).await {
             Some(PeerResponse::Verify(verdicts)) => verdicts,
             _ => Err(TransactionError::NotAvailable),
         }
@@ -56,7 +57,7 @@ impl Shard {
     /// The coordinator's side of a request from another node.
     pub(crate) async fn verify_for_peer(&self, request: Verify) -> Verdicts {
         check_coordinator_epoch(
-            &self.image(),
+            &self.view.image(),
             &request.transactional_id,
             request.coordinator_epoch,
         )?;
@@ -95,6 +96,7 @@ struct LastCoordinatorEpoch(ProducerId);
 
 impl PartitionCall for LastCoordinatorEpoch {
     const LANE: Lane = Lane::Replication;
+    type Receiver = Coordinators;
     type Item = PartitionKey;
     type Reply = i32;
 
@@ -102,10 +104,10 @@ impl PartitionCall for LastCoordinatorEpoch {
         *key
     }
 
-    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<i32> {
+    fn start(self, coordinators: &Rc<Coordinators>, keys: Vec<PartitionKey>) -> Replies<i32> {
         let epoch = |key| {
-            shard
-                .replicas()
+            coordinators
+                .replicas
                 .get(key)
                 .map_or(Self::stopping(), |it| it.last_coordinator_epoch(self.0))
         };

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::shard::calls::{Lane, PartitionCall, Replies, all_of, replies_now};
-use crate::shard::core::Shard;
+use crate::shard::coordinators::Coordinators;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{
     ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse, ReadableRange,
@@ -24,6 +24,7 @@ pub(crate) struct ReadWatermarks;
 
 impl PartitionCall for ReadWatermarks {
     const LANE: Lane = Lane::Replication;
+    type Receiver = Coordinators;
     type Item = PartitionKey;
     type Reply = Option<ReadableRange>;
 
@@ -31,9 +32,13 @@ impl PartitionCall for ReadWatermarks {
         *key
     }
 
-    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
+    fn start(
+        self,
+        coordinators: &Rc<Coordinators>,
+        keys: Vec<PartitionKey>,
+    ) -> Replies<Self::Reply> {
         let range = |key| {
-            let partition = shard.replicas().get(key).ok()?;
+            let partition = coordinators.replicas.get(key).ok()?;
             Some(ReadableRange {
                 log_start: partition.earliest_offset(),
                 high_watermark: partition.confirmed_high_watermark()?,
@@ -49,28 +54,33 @@ impl PartitionCall for ReadWatermarks {
 
 /// Queries all leaders concurrently. Partitions whose leader does not respond in time are omitted.
 pub(crate) async fn query_leaders(
-    shard: &Rc<Shard>,
+    coordinators: &Rc<Coordinators>,
     by_leader: BTreeMap<NodeId, Vec<PartitionKey>>,
 ) -> Vec<(PartitionKey, ReadableRange)> {
     let start =
-        |(leader, keys)| executor::spawn_local(query_leader(Rc::clone(shard), leader, keys));
+        |(leader, keys)| executor::spawn_local(query_leader(Rc::clone(coordinators), leader, keys));
     let tasks = by_leader.into_iter().map(start).collect();
     all_of(tasks).await.concat()
 }
 
 async fn query_leader(
-    shard: Rc<Shard>,
+    coordinators: Rc<Coordinators>,
     leader: NodeId,
     keys: Vec<PartitionKey>,
 ) -> Vec<(PartitionKey, ReadableRange)> {
-    let is_local = leader == shard.replicas().config().node_id;
+    let is_local = leader == coordinators.replicas.config().node_id;
     let mut found = Vec::with_capacity(keys.len());
     let ask = async {
         for keys in keys.chunks(PARTITIONS_PER_REQUEST) {
             let ranges = if is_local {
-                shard.fan_out(ReadWatermarks, keys.to_vec()).await.await
+                coordinators
+                    .mailbox
+                    .fan_out(ReadWatermarks, keys.to_vec())
+                    .await
+                    .await
             } else {
-                match shard
+                match coordinators
+                    .peers
                     .request_peer(leader, PeerRequest::Watermarks(keys.to_vec()))
                     .await
                 {

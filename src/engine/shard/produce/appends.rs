@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use super::commits::AppendedBatch;
 use super::schema_checks::IdCheck;
 use crate::replica_manager::hooks::ReplicaEvent;
-use crate::shard::core::Shard;
 use crate::shard::mailbox::Stopping;
 use crate::shard::messages::{PartitionKey, ProduceItem, ShardDisk};
+use crate::shard::produce::ProducePath;
 
 use crate::partition::{Busy, Partition, PartitionError};
 use ringmain_base::TimestampMs;
@@ -123,7 +123,7 @@ impl AppendQueues {
     }
 }
 
-impl Shard {
+impl ProducePath {
     /// Appends or queues the batches of one call. An error among `items` is that batch's result.
     pub(crate) fn append_all(
         &self,
@@ -131,18 +131,19 @@ impl Shard {
     ) -> Appending {
         let now = TimestampMs::now();
         let started = (items.len() > 1).then(Instant::now);
-        let mut results = self.produces().spare_batches.take();
+        let mut results = self.produces.spare_batches.take();
         results.reserve_exact(items.len());
         let mut queued = Vec::new();
         let mut call: Option<CallPermits> = None;
         for (index, item) in items.enumerate() {
             results.push(item.and_then(|item| {
-                let must_wait = self.append_queues().is_busy(item.key)
+                let must_wait = self.append_queues.is_busy(item.key)
                     || started
                         .is_some_and(|started| index > 0 && started.elapsed() > CALL_TIME_MAX);
                 let outcome = match must_wait {
                     true => {
-                        self.writable(item.key, false)
+                        self.peers
+                            .writable(item.key, false)
                             .map_err(|error| self.refuse(&item, error))?;
                         Outcome::Deferred(item)
                     }
@@ -195,14 +196,14 @@ impl Shard {
         error: impl Into<PartitionError>,
         now: TimestampMs,
     ) -> PartitionError {
-        let partition = self.replicas().get(key).ok();
+        let partition = self.replicas.get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
-        let mut admission = self.replicas().admission();
+        let mut admission = self.replicas.admission();
         let error = error.into();
         let is_gap = matches!(error, PartitionError::OutOfOrderSequence { .. });
         let error = admission.refuse(key, header, knows, error, now);
         if is_gap && !matches!(error, PartitionError::OutOfOrderSequence { .. }) {
-            self.replicas().reach("sequence gap");
+            self.replicas.reach("sequence gap");
         }
         error
     }
@@ -222,7 +223,7 @@ impl Shard {
         let refuse =
             |error: PartitionError| self.refuse_batch(key, &header, error, TimestampMs::now());
         if let RecordsError::TooLarge { .. } | RecordsError::Records { .. } = error {
-            let partition = self.writable(key, requires_all).map_err(refuse)?;
+            let partition = self.peers.writable(key, requires_all).map_err(refuse)?;
             if let Some(produced) = partition.produced_before(&header) {
                 return Ok(AppendedBatch {
                     leader_epoch: partition.leader_epoch(),
@@ -240,7 +241,7 @@ impl Shard {
         item: ProduceItem,
         call: CallPermits,
     ) -> Result<OneshotReceiver<Appended>, PartitionError> {
-        let AppendQueues { queues, memory, .. } = self.append_queues();
+        let AppendQueues { queues, memory, .. } = &self.append_queues;
         let bytes = match item.records.len() {
             bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
             bytes => bytes.max(QUEUED_BATCH_BYTES_MIN),
@@ -249,7 +250,7 @@ impl Shard {
             return Err(self.refuse(&item, Busy::QueueFull));
         };
         let key = item.key;
-        let is_drained = self.append_queues().is_busy(key);
+        let is_drained = self.append_queues.is_busy(key);
         let (appended, receiver) = oneshot();
         let queued = Queued {
             item,
@@ -263,7 +264,7 @@ impl Shard {
             .or_default()
             .push_back(queued);
         if !is_drained {
-            executor::spawn_local(drain(self.weak(), key)).detach();
+            executor::spawn_local(drain(self.this.clone(), key)).detach();
         }
         Ok(receiver)
     }
@@ -274,6 +275,7 @@ impl Shard {
         now: TimestampMs,
     ) -> Result<Outcome, PartitionError> {
         let partition = self
+            .peers
             .writable(item.key, item.requires_all)
             .map_err(|error| self.refuse(&item, error))?;
         let (topic, validation) = (
@@ -324,6 +326,7 @@ impl Shard {
         long: &Semaphore,
     ) -> Appended {
         let partition = self
+            .peers
             .writable(item.key, item.requires_all)
             .map_err(|error| self.refuse(&item, error))?;
         let ProduceItem {
@@ -374,7 +377,7 @@ impl Shard {
         });
         confirmed.await.map_err(refuse)?;
         // The topic may have been deleted meanwhile, or another leader elected.
-        let partition = self.writable(key, requires_all).map_err(refuse)?;
+        let partition = self.peers.writable(key, requires_all).map_err(refuse)?;
         // The topic's settings may have changed, or the partition may have forgotten the original of this retry.
         let demanded = partition.schema_validation_of(&ingested.records);
         if demanded.is_on() && demanded != validation {
@@ -382,22 +385,6 @@ impl Shard {
             return Err(refuse(Busy::SchemaRegistry(reason.into()).into()));
         }
         self.append(key, partition, ingested, TimestampMs::now())
-    }
-
-    pub(crate) fn writable(
-        &self,
-        key: PartitionKey,
-        requires_all: bool,
-    ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
-        let partition = self.replicas().get(key)?;
-        // After a process pause, requests arrive before the next tick.
-        self.update_cut_off(key, &partition);
-        if requires_all {
-            partition.check_in_sync()?;
-        } else {
-            partition.check_writable()?;
-        }
-        Ok(partition)
     }
 
     pub(crate) fn append(
@@ -408,21 +395,23 @@ impl Shard {
         now: TimestampMs,
     ) -> Appended {
         let header = ingested.valid.header;
-        let evict_producers = || self.replicas().free_producer_budget(now);
-        self.replicas().observe(key, ReplicaEvent::Producing(&ingested.records));
+        let evict_producers = || self.replicas.free_producer_budget(now);
+        self.replicas
+            .observe(key, ReplicaEvent::Producing(&ingested.records));
         let produced = partition
             .append_admitted(
                 ingested,
-                self.replicas().admission_cell(),
+                self.replicas.admission_cell(),
                 evict_producers,
                 now,
             )
             .map_err(|error| self.refuse_batch(key, &header, error, now))?;
-        self.replicas().observe(key, ReplicaEvent::Produced(&produced));
+        self.replicas
+            .observe(key, ReplicaEvent::Produced(&produced));
         partition.count_cost(produced.bytes);
-        self.metrics()
+        self.metrics
             .count_append(produced.record_count, produced.bytes);
-        self.replicas().count_traffic(key, |traffic| {
+        self.replicas.count_traffic(key, |traffic| {
             traffic.in_bytes += produced.bytes;
             traffic.in_records += produced.record_count;
         });
@@ -431,7 +420,7 @@ impl Shard {
             flushed_ns: is_replicating.then(|| {
                 partition.time_flush(
                     produced.last_offset.next(),
-                    self.produces().spare_flush_times.take(),
+                    self.produces.spare_flush_times.take(),
                 )
             }),
             leader_epoch: partition.leader_epoch(),
@@ -448,22 +437,20 @@ fn deadline(time: Duration) -> impl Fn() -> bool {
 }
 
 /// Appends the queued batches of a partition in order.
-async fn drain(shard: Weak<Shard>, key: PartitionKey) {
+async fn drain(path: Weak<ProducePath>, key: PartitionKey) {
     let mut unyielded_since: Option<Instant> = None;
-    while let Some(shard) = shard.upgrade()
-        && let Some(queued) = shard.append_queues().pop(key)
+    while let Some(path) = path.upgrade()
+        && let Some(queued) = path.append_queues.pop(key)
     {
         let permit = queued.call.short.acquire(1).await;
         if unyielded_since.is_none_or(|since| since.elapsed() > CALL_TIME_MAX) {
             executor::yield_to_ring().await;
             unyielded_since = Some(Instant::now());
         }
-        let appended = match shard.append_if_cheap(queued.item, TimestampMs::now()) {
+        let appended = match path.append_if_cheap(queued.item, TimestampMs::now()) {
             Ok(Outcome::Appended(batch)) => Ok(batch),
             Ok(Outcome::Deferred(item)) => {
-                shard
-                    .append_by_worker(item, permit, &queued.call.long)
-                    .await
+                path.append_by_worker(item, permit, &queued.call.long).await
             }
             Err(error) => Err(error),
         };

@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::{Rc, Weak};
 
 use super::appends::{Appended, Appending};
-use crate::shard::core::Shard;
+use crate::shard::produce::ProducePath;
 
 use crate::partition::PartitionError;
 use crate::partition::producers::verification::{Guard, TransactionStart};
@@ -70,7 +70,7 @@ impl PendingVerifications {
     }
 }
 
-impl Shard {
+impl ProducePath {
     /// Appends the batches now, or queues them to be appended in order.
     pub(crate) fn append_transactional(
         &self,
@@ -78,13 +78,13 @@ impl Shard {
         items: &mut Vec<ProduceItem>,
     ) -> Appending {
         let now = TimestampMs::now();
-        let mut queues = self.pending_verifications().queues.borrow_mut();
+        let mut queues = self.pending_verifications.queues.borrow_mut();
         let queue = queues.get_mut(&transactional_id);
         if queue.is_none() && !items.iter().any(|item| self.guard(item, now).is_some()) {
             drop(queues);
             return self.append_all(items.drain(..).map(Ok));
         }
-        self.pending_verifications().expect(items);
+        self.pending_verifications.expect(items);
         let (sender, receiver) = oneshot();
         let waiting = Waiting {
             items: std::mem::take(items),
@@ -95,8 +95,8 @@ impl Shard {
             None => {
                 queues.insert(transactional_id.clone(), VecDeque::from([waiting]));
                 drop(queues); // the task may begin at once
-                let shard = self.weak();
-                executor::spawn_local(drain_queue(shard, transactional_id)).detach();
+                let path = self.this.clone();
+                executor::spawn_local(drain_queue(path, transactional_id)).detach();
             }
         }
         Appending::Later(receiver)
@@ -114,9 +114,9 @@ impl Shard {
             first_sequence: header.base_sequence,
             has_own_epoch: item.produce_version >= OWN_EPOCHS_FROM,
         };
-        let partition = self.writable(item.key, false).ok()?;
+        let partition = self.peers.writable(item.key, false).ok()?;
         let guard = partition.begin_verification(opening, now)?;
-        let config = self.replicas().config();
+        let config = self.replicas.config();
         if opening.has_own_epoch || config.transaction_partition_verification_enable {
             return Some((opening.producer, guard));
         }
@@ -137,7 +137,7 @@ impl Shard {
             let now = TimestampMs::now();
             let guards: Vec<_> = items.iter().map(|item| self.guard(item, now)).collect();
             let epoch_of = |item: &ProduceItem| {
-                Ok::<_, PartitionError>(self.writable(item.key, false)?.leader_epoch())
+                Ok::<_, PartitionError>(self.peers.writable(item.key, false)?.leader_epoch())
             };
             let epochs: Vec<_> = items.iter().map(epoch_of).collect();
             let verdicts = self.verify(transactional_id, &items, &guards).await;
@@ -157,7 +157,7 @@ impl Shard {
                         return Ok(());
                     };
                     verdict.unwrap_or(Err(PartitionError::Stopping))?;
-                    let partition = self.replicas().get(item.key)?;
+                    let partition = self.replicas.get(item.key)?;
                     partition.confirm(guard).inspect_err(|_| is_void = true)
                 });
             let outcomes: Vec<Result<(), PartitionError>> = outcomes.collect();
@@ -194,7 +194,7 @@ impl Shard {
                 .map(|_| Err(PartitionError::ForeignProducer))
                 .collect();
         }
-        let image = self.image();
+        let image = self.view.image();
         let name_of = |(item, _): (&ProduceItem, _)| {
             let topic = image.topic_by_id(item.key.topic_id)?;
             Some(TopicPartition {
@@ -219,7 +219,7 @@ impl Shard {
             verify_only: !has_own_epoch,
         };
         let count = request.partitions.len();
-        let answers = self.verify_partitions(request).await;
+        let answers = self.coordinators.verify_partitions(request).await;
         let refusal = |error| Err(verification_error(error, producer));
         match answers {
             Ok(answers) => answers
@@ -232,10 +232,10 @@ impl Shard {
 }
 
 /// Drains the queue of one transactional id, call by call.
-async fn drain_queue(shard: Weak<Shard>, transactional_id: Text) {
-    while let Some(shard) = shard.upgrade() {
+async fn drain_queue(path: Weak<ProducePath>, transactional_id: Text) {
+    while let Some(path) = path.upgrade() {
         let next = {
-            let mut queues = shard.pending_verifications().queues.borrow_mut();
+            let mut queues = path.pending_verifications.queues.borrow_mut();
             let next = queues
                 .get_mut(&transactional_id)
                 .and_then(VecDeque::pop_front);
@@ -248,8 +248,8 @@ async fn drain_queue(shard: Weak<Shard>, transactional_id: Text) {
             return;
         };
         let keys: Vec<PartitionKey> = items.iter().map(|item| item.key).collect();
-        let placed = shard.append_verified(&transactional_id, items).await;
-        shard.pending_verifications().settle(&keys);
+        let placed = path.append_verified(&transactional_id, items).await;
+        path.pending_verifications.settle(&keys);
         if let Ok(result) = placed.appended().await {
             // The connection may have closed; the batches are in the log regardless.
             let _ = appended.send(result);

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::partition::{Busy, PartitionError};
-use crate::shard::core::Shard;
+use crate::shard::produce::ProducePath;
 use crate::shard::registry_link::{RegistryLink, SchemaIdQuery, SchemaIdVerdict};
 use ringmain_base::TopicId;
 use ringmain_base::limits::{ALLOWED_SCHEMA_IDS_PER_CORE_MAX, SCHEMA_REGISTRY_TIMEOUT};
@@ -74,10 +74,10 @@ impl<'a> IdCheck<'a> {
     }
 }
 
-impl Shard {
+impl ProducePath {
     /// Whether [`Self::check_ids`] is conclusive, so that the registry need not be queried.
     pub(crate) fn can_judge_ids(&self, check: IdCheck<'_>) -> bool {
-        let knows_all = |registry| self.allowed_ids().unknown(registry, check).is_none();
+        let knows_all = |registry| self.allowed_ids.unknown(registry, check).is_none();
         !check.validation.is_on()
             || check.ids.check().is_err()
             || self.registry().is_none_or(knows_all)
@@ -93,12 +93,12 @@ impl Shard {
             true => Err(RecordsError::Invalid(format!(
                 "the topic validates schema ids, but node {} runs no schema registry; set `{}` on all brokers, or turn \
                  off the topic's confluent.key.schema.validation and confluent.value.schema.validation",
-                self.replicas().config().node_id,
+                self.replicas.config().node_id,
                 schema_registry::LISTEN
             ))),
             false => check.ids.check(),
         };
-        checked.inspect_err(|_| self.metrics().count_schema_refusal())
+        checked.inspect_err(|_| self.metrics.count_schema_refusal())
     }
 
     /// [`Self::check_ids`], then asks the registry about the ids that this core does not know.
@@ -108,16 +108,17 @@ impl Shard {
             return Ok(());
         };
         let topic = self
+            .view
             .image()
             .topic_by_id(check.topic)
             .map(|it| it.name.clone());
         let topic = topic.ok_or(PartitionError::NotHere)?;
-        let confirmed =
-            self.allowed_ids()
-                .confirm(registry, &topic, check, SCHEMA_REGISTRY_TIMEOUT);
+        let confirmed = self
+            .allowed_ids
+            .confirm(registry, &topic, check, SCHEMA_REGISTRY_TIMEOUT);
         confirmed.await.inspect_err(|error| {
             if !matches!(error, PartitionError::Busy(_)) {
-                self.metrics().count_schema_refusal();
+                self.metrics.count_schema_refusal();
             }
         })
     }

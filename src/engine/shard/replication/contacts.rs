@@ -2,13 +2,14 @@
 //! off](crate::partition::cut_off).
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::partition::{Partition, cut_off};
-use crate::shard::core::Shard;
+use crate::partition::{Partition, PartitionError, cut_off};
 use crate::shard::messages::{PartitionKey, ShardDisk};
+use crate::shard::replication::Peers;
 use ringmain_base::NodeId;
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
@@ -70,17 +71,46 @@ impl Contacts {
     }
 }
 
-impl Shard {
-    pub(crate) fn record_follower_contact(&self, node: NodeId) {
-        self.peers().follower_contacts.record(node);
+/// Three ping intervals of a replication connection.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+impl Peers {
+    pub(crate) fn has_leader_contact(&self, leader: NodeId) -> bool {
+        // A follower that has just moved to this core has no connection yet.
+        self.leader_contacts.is_within(leader, SILENCE_MAX)
     }
 
-    pub(crate) fn has_follower_contact(&self, node: NodeId, age: Duration) -> bool {
-        self.peers().follower_contacts.is_within(node, age)
+    pub(crate) fn record_leader_contact(&self, leader: NodeId) {
+        self.leader_contacts.record(leader);
+    }
+
+    /// Returns the replica if it accepts appends.
+    pub(crate) fn writable(
+        &self,
+        key: PartitionKey,
+        requires_all: bool,
+    ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
+        let partition = self.replicas.get(key)?;
+        // After a process pause, requests arrive before the next tick.
+        self.update_cut_off(key, &partition);
+        if requires_all {
+            partition.check_in_sync()?;
+        } else {
+            partition.check_writable()?;
+        }
+        Ok(partition)
+    }
+
+    pub(crate) fn record_follower_contact(&self, node: NodeId) {
+        self.follower_contacts.record(node);
+    }
+
+    pub(crate) fn has_follower_contact(&self, node: NodeId) -> bool {
+        self.follower_contacts.is_within(node, SILENCE_MAX)
     }
 
     fn node_contacts(&self) -> MutexGuard<'_, cut_off::Contacts> {
-        lock(&self.peers().follower_contacts.shared)
+        lock(&self.follower_contacts.shared)
     }
 
     /// Always false on a standalone node.
@@ -91,16 +121,16 @@ impl Shard {
     /// Whether this node leads the partition, on whichever core, and is cut off.
     pub(crate) fn is_cut_off(&self, key: PartitionKey) -> bool {
         self.lapsed_quorum_contact().is_some_and(|quorum| {
-            let replica = (key, self.replicas().config().node_id);
+            let replica = (key, self.replicas.config().node_id);
             self.node_contacts()
-                .is_cut_off(quorum, &self.image(), replica, monotonic_now())
+                .is_cut_off(quorum, &self.view.image(), replica, monotonic_now())
         })
     }
 
     /// Updates a replica's cut-off state. The next maintenance round then loads or unloads its coordinator.
     pub fn update_cut_off(&self, key: PartitionKey, partition: &Partition<ShardDisk>) {
         if partition.set_cut_off(!partition.is_sole_replica() && self.is_cut_off(key)) {
-            self.peers().has_cut_off_changed.set(true);
+            self.has_cut_off_changed.set(true);
         }
     }
 
@@ -110,8 +140,8 @@ impl Shard {
     }
 
     fn lapsed_quorum_contact(&self) -> Option<QuorumContact> {
-        let quorum = self.peers().quorum_contact.get()?.get();
-        let followers = self.peers().follower_contacts.own.borrow();
+        let quorum = self.quorum_contact.get()?.get();
+        let followers = self.follower_contacts.own.borrow();
         Some(quorum).filter(|it| followers.has_lost_quorum(*it, monotonic_now()))
     }
 }

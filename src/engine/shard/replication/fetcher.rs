@@ -19,14 +19,12 @@ use super::throttle::Throttle;
 use super::{LogLimit, handshake};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
-use crate::partition::fetch_plan::{
-    Applied, FetchPlan, FetchSettings, Next, Update,
-};
+use crate::partition::fetch_plan::{Applied, FetchPlan, FetchSettings, Next, Update};
 use crate::partition::replica::follower::FetchError;
 use crate::partition::replication::FetchOutcome;
 use crate::replica_manager::hooks::ReplicaEvent;
-use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use crate::shard::replication::Peers;
 use ringmain_base::id_map::IdMap;
 use ringmain_base::timers::Timers;
 use ringmain_base::{NodeId, TimestampMs};
@@ -42,7 +40,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct FetcherHandle(Rc<Fetcher>);
 
 struct Fetcher {
-    shard: Rc<Shard>,
+    peers: Rc<Peers>,
     leader: NodeId,
     dir: DirIndex,
     config: ClusterConfig,
@@ -63,19 +61,19 @@ struct Followed {
 }
 
 impl FetcherHandle {
-    pub fn start(shard: &Rc<Shard>, leader: NodeId, dir: DirIndex) -> Self {
+    pub fn start(peers: &Rc<Peers>, leader: NodeId, dir: DirIndex) -> Self {
         let fetcher = Rc::new(Fetcher {
-            shard: Rc::clone(shard),
+            peers: Rc::clone(peers),
             leader,
             dir,
-            config: shard.replicas().config().cluster.clone(),
+            config: peers.replicas.config().cluster.clone(),
             followed: RefCell::default(),
             due: KeyQueue::new(),
             retries: RefCell::default(),
             throttle: Throttle::new(
-                shard,
-                &shard.peers().quotas.follower,
-                shard.replicas().config().node_id,
+                peers,
+                &peers.quotas.follower,
+                peers.replicas.config().node_id,
             ),
             truncations: Semaphore::new(TRUNCATIONS_AT_A_TIME),
             stopped: Gate::closed(),
@@ -119,7 +117,7 @@ impl Fetcher {
             let was_served =
                 self.has_response.take() && matches!(error, PeerError::Closed | PeerError::Io(_));
             if !was_served && !self.stopped.is_open() && self.failures.allows() {
-                warn!(leader = self.leader.0, address = handshake::address_of(&self.shard, self.leader), %error, "cannot fetch from a leader; retrying");
+                warn!(leader = self.leader.0, address = handshake::address_of(&self.peers, self.leader), %error, "cannot fetch from a leader; retrying");
             }
             for followed in self.followed.borrow_mut().values_mut() {
                 followed.plan.handle_disconnected();
@@ -135,7 +133,7 @@ impl Fetcher {
     fn settings(&self) -> FetchSettings {
         FetchSettings {
             backoff_max: self.config.replica_fetch_backoff,
-            pipelined_bytes_min: self.shard.replicas().hooks().pipelined_bytes_min(),
+            pipelined_bytes_min: self.peers.replicas.hooks().pipelined_bytes_min(),
         }
     }
 
@@ -144,9 +142,9 @@ impl Fetcher {
             partition_bytes_max: self.config.replica_fetch_bytes_max,
             response_bytes_max: self.config.replica_fetch_response_bytes_max,
         };
-        let restarted = handshake::restarted(&self.shard, self.leader);
+        let restarted = handshake::restarted(&self.peers, self.leader);
         let (transport, _) = self
-            .unless_stopped(handshake::connect(&self.shard, self.leader, purpose))
+            .unless_stopped(handshake::connect(&self.peers, self.leader, purpose))
             .await?;
         let (this, sending) = (Rc::clone(self), transport.clone());
         let sending = executor::spawn_local(async move {
@@ -211,12 +209,12 @@ impl Fetcher {
     fn update_of(&self, key: PartitionKey) -> Option<PositionUpdate> {
         let mut all = self.followed.borrow_mut();
         let Some(partition) = self
-            .shard
-            .replicas()
+            .peers
+            .replicas
             .get(key)
             .ok()
             .filter(|it| it.leader() == Some(self.leader))
-            .filter(|_| self.shard.replicas().dir_with(key) == Some(self.dir))
+            .filter(|_| self.peers.replicas.dir_with(key) == Some(self.dir))
         else {
             all.remove(&key);
             return None;
@@ -227,7 +225,7 @@ impl Fetcher {
         let passes_throttle = || self.throttle.admits(key, &position, &followed.waker);
         let is_fetch = followed.plan.poll(position, passes_throttle)? == Update::Fetch;
         if is_fetch && position.flushed < position.end.offset {
-            self.shard.replicas().reach("fetch during a flush");
+            self.peers.replicas.reach("fetch during a flush");
         }
         Some(PositionUpdate {
             key,
@@ -246,7 +244,7 @@ impl Fetcher {
                 self.unless_stopped(reader.next::<Vec<Fetched>>()),
             );
             let (responses, mut batches) = next.await.map_err(|_| PeerError::TimedOut)??;
-            self.shard.record_leader_contact(self.leader);
+            self.peers.record_leader_contact(self.leader);
             self.has_response.set(true);
             for fetched in responses {
                 let length = usize::try_from(fetched.batch_bytes)
@@ -256,7 +254,7 @@ impl Fetcher {
                 let batches = batches.split_to(length);
                 self.throttle.record(fetched.key, fetched.batch_bytes);
                 if length > 0 {
-                    let partitions = self.shard.replicas();
+                    let partitions = &self.peers.replicas;
                     partitions
                         .count_traffic(fetched.key, |it| it.replication_in_bytes += length as u64);
                 }
@@ -274,13 +272,13 @@ impl Fetcher {
                         drop(permit);
                     })
                     .detach();
-                } else if self.shard.replicas().log_dirs().has_map() {
+                } else if self.peers.replicas.log_dirs().has_map() {
                     // Runs in a task, because it must not be cancelled, and the fetcher must outlive a disk that hangs
                     // and is replaced.
                     let (this, key) = (Rc::clone(self), fetched.key);
                     let mut applying =
                         executor::spawn_local(async move { this.apply(fetched, batches).await });
-                    let partitions = self.shard.replicas();
+                    let partitions = &self.peers.replicas;
                     if partitions.unless_stalled(key, &mut applying).await.is_err() {
                         applying.detach();
                     }
@@ -289,17 +287,17 @@ impl Fetcher {
                 }
                 executor::yield_if_needed().await;
             }
-            let replicas = self.shard.replicas();
+            let replicas = &self.peers.replicas;
             replicas.wait_for_capacity(|it| it.dir == self.dir).await;
         }
     }
 
     async fn apply(&self, Fetched { key, response, .. }: Fetched, batches: Bytes) {
         let (leader_epoch, batch_bytes) = (response.leader_epoch, batches.len());
-        let (result, position) = match self.shard.replicas().get(key) {
+        let (result, position) = match self.peers.replicas.get(key) {
             Ok(partition) if partition.leader() == Some(self.leader) => {
                 let known = partition.producer_count();
-                let replicas = self.shard.replicas();
+                let replicas = &self.peers.replicas;
                 replicas.observe(key, ReplicaEvent::Fetched(&response.outcome));
                 let result = partition
                     .apply_fetched(response, batches, TimestampMs::now())
@@ -314,7 +312,7 @@ impl Fetcher {
         if let Err(FetchError::Failed(reason)) = &result
             && self.failures.allows()
         {
-            let image = self.shard.image();
+            let image = self.peers.view.image();
             let topic = image.topic_by_id(key.topic_id).map(|topic| &*topic.name);
             warn!(
                 topic,
@@ -334,12 +332,12 @@ impl Fetcher {
             match followed.plan.handle_applied(applied, &self.settings()) {
                 Next::Fetch => followed.waker.wake_by_ref(),
                 Next::RetryAfter(pause) => {
-                    self.shard.replicas().reach("fetch backoff");
+                    self.peers.replicas.reach("fetch backoff");
                     self.retries.borrow_mut().set(key, Instant::now() + pause);
                     followed.waker.wake_by_ref();
                 }
-                Next::AwaitFlush => self.shard.replicas().reach("fetch waits for a flush"),
- Next::Ignore => {}
+                Next::AwaitFlush => self.peers.replicas.reach("fetch waits for a flush"),
+                Next::Ignore => {}
             }
         }
     }

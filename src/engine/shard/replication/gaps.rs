@@ -4,14 +4,15 @@ use std::rc::Rc;
 
 use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
-use crate::shard::core::Shard;
+use crate::shard::replication::Peers;
 use ringmain_base::PartitionKey;
 
 #[derive(Clone)]
-pub(super) struct ServeGap;
+pub(in crate::shard) struct ServeGap;
 
 impl PartitionCall for ServeGap {
     const LANE: Lane = Lane::Read;
+    type Receiver = Peers;
     type Item = GapRequest;
     type Reply = Option<GapResponse>;
 
@@ -19,12 +20,12 @@ impl PartitionCall for ServeGap {
         request.key
     }
 
-    fn start(self, shard: &Rc<Shard>, requests: Vec<GapRequest>) -> Replies<Self::Reply> {
-        let shard = Rc::clone(shard);
+    fn start(self, peers: &Rc<Peers>, requests: Vec<GapRequest>) -> Replies<Self::Reply> {
+        let peers = Rc::clone(peers);
         Box::pin(async move {
             let mut responses = Vec::new();
             for request in requests {
-                responses.push(match shard.replicas().get(request.key) {
+                responses.push(match peers.replicas.get(request.key) {
                     Ok(replica) => replica.serve_gap(request).await,
                     Err(_) => None,
                 });

@@ -13,8 +13,7 @@ use crate::net::dialing::first_success;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::{Detached, Transport};
-use crate::shard::connections::Established;
-use crate::shard::core::Shard;
+use crate::shard::replication::Peers;
 use ringmain_base::{NodeId, ShardId};
 use ringmain_io::executor;
 use ringmain_io::socket::Socket;
@@ -25,13 +24,13 @@ const HELLO_BYTES_MAX: usize = 4096;
 
 /// Returns the connection and its protocol version.
 pub(super) async fn connect(
-    shard: &Shard,
+    peers: &Peers,
     to: NodeId,
     purpose: Purpose,
 ) -> Result<(Transport, u16), PeerError> {
-    let image = shard.replicas().image();
-    let (from, registration) = shard
-        .replicas()
+    let image = peers.replicas.image();
+    let (from, registration) = peers
+        .replicas
         .own_id()
         .zip(image.registration(to))
         .ok_or(PeerError::Closed)?;
@@ -39,13 +38,13 @@ pub(super) async fn connect(
         cluster_id: image.cluster_id().to_string(),
         from,
         to,
-        shard: shard.id().0,
+        shard: peers.mailbox.id().0,
         purpose,
     };
     let (endpoint, hello) = (&registration.inter_broker, &hello);
     let attempt = |address| async move {
-        let (transport, version) = peer::connect(endpoint, address, shard.security()).await?;
-        let pool = own_pool(shard).unwrap_or_default();
+        let (transport, version) = peer::connect(endpoint, address, &peers.security).await?;
+        let pool = own_pool(peers).unwrap_or_default();
         let head = peer::encode(hello, pool.len() as u64)?;
         transport
             .write_all_gathered(&[&head[..], pool.as_bytes()])
@@ -75,10 +74,10 @@ pub(super) async fn connect(
     .await
 }
 
-fn own_pool(shard: &Shard) -> Option<String> {
-    let layout = shard.layout();
+fn own_pool(peers: &Peers) -> Option<String> {
+    let layout = peers.view.layout();
     layout
-        .pool_name(layout.pool_of_shard(shard.id()))
+        .pool_name(layout.pool_of_shard(peers.mailbox.id()))
         .map(str::to_owned)
 }
 
@@ -86,23 +85,24 @@ fn own_pool(shard: &Shard) -> Option<String> {
 /// process, which may be hung with its sockets open. Also resolves when this core's pool has changed, because `node`
 /// chooses the serving core by that pool.
 pub(super) fn restarted(
-    shard: &Rc<Shard>,
+    peers: &Rc<Peers>,
     node: NodeId,
 ) -> impl Future<Output = Result<Infallible, PeerError>> + use<> {
-    let epoch_on = move |shard: &Shard| shard.image().registration(node).map(|it| it.epoch);
-    let (shard, first) = (Rc::clone(shard), epoch_on(shard));
-    let pool = own_pool(&shard);
+    let epoch_on = move |peers: &Peers| peers.view.image().registration(node).map(|it| it.epoch);
+    let (peers, first) = (Rc::clone(peers), epoch_on(peers));
+    let pool = own_pool(&peers);
     async move {
-        while epoch_on(&shard) == first && own_pool(&shard) == pool {
-            shard.peers().image_changed.notified().await;
+        while epoch_on(&peers) == first && own_pool(&peers) == pool {
+            peers.image_changed.notified().await;
         }
         Err(PeerError::Closed)
     }
 }
 
 /// A node's inter-broker address, for messages.
-pub(super) fn address_of(shard: &Shard, node: NodeId) -> String {
-    shard
+pub(super) fn address_of(peers: &Peers, node: NodeId) -> String {
+    peers
+        .view
         .image()
         .registration(node)
         .map(|it| it.inter_broker.to_string())
@@ -111,96 +111,95 @@ pub(super) fn address_of(shard: &Shard, node: NodeId) -> String {
 
 /// Admits a connection whose first byte marks it as a peer's, reads its hello, and passes it to the shard that will
 /// serve it.
-pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
-    let Established {
-        mut transport,
-        principal,
-    } = established;
+pub(crate) async fn accept_peer(peers: &Peers, mut transport: Transport, principal: &str) {
     let socket = Rc::clone(transport.socket());
     let passed = within_timeout(async {
         let version = peer::accept(&transport).await?;
-        let (security, address) = (shard.security(), socket.peer().ip());
-        let caller = Caller {
-            principal: &principal,
-            address,
-        };
+        let (security, address) = (&peers.security, socket.peer().ip());
+        let caller = Caller { principal, address };
         peer_login::admit(&mut transport, security, security.inter_broker(), caller).await?;
         debug!(version, "accepted a broker's connection");
         let (hello, pool) = PeerReader::new(&transport, HELLO_BYTES_MAX)
             .next::<Hello>()
             .await?;
         let detached = transport.detach()?;
-        let owner = serving_shard(shard, &hello, &pool);
+        let owner = serving_shard(peers, &hello, &pool);
         let pool = pool.to_vec();
-        let job = move |shard: &Rc<Shard>| {
-            executor::spawn_local(serve(Rc::clone(shard), detached, hello, pool)).detach()
+        let job = move |peers: &Rc<Peers>| {
+            executor::spawn_local(serve(Rc::clone(peers), detached, hello, pool)).detach()
         };
-        shard.run_on(owner, job).map_err(|_| PeerError::Closed)
+        peers
+            .mailbox
+            .run_on(owner, job)
+            .map_err(|_| PeerError::Closed)
     });
     if let Err(error) = passed.await {
         if matches!(error, PeerError::Login(PeerLoginError::Refused(_))) {
-            shard.metrics().count_failed_authentication();
+            peers.metrics.count_failed_authentication();
         }
-        close(shard, &socket, &error);
+        close(peers, &socket, &error);
     }
 }
 
-fn serving_shard(shard: &Shard, hello: &Hello, pool: &[u8]) -> ShardId {
-    let listener = shard.security().inter_broker().name();
-    let chosen = shard.layout().shard_for_peer(listener, hello.shard, pool);
-    let chosen = chosen.unwrap_or(ShardId(hello.shard % shard.shard_count()));
+fn serving_shard(peers: &Peers, hello: &Hello, pool: &[u8]) -> ShardId {
+    let listener = peers.security.inter_broker().name();
+    let chosen = peers
+        .view
+        .layout()
+        .shard_for_peer(listener, hello.shard, pool);
+    let chosen = chosen.unwrap_or(ShardId(hello.shard % peers.mailbox.shard_count()));
     match hello.purpose {
-        Purpose::Fetch { .. } => shard.layout().host_of(chosen),
+        Purpose::Fetch { .. } => peers.view.layout().host_of(chosen),
         Purpose::Requests => chosen,
     }
 }
 
-async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>) {
+async fn serve(peers: Rc<Peers>, detached: Detached, hello: Hello, pool: Vec<u8>) {
     let Ok(transport) = detached.attach() else {
         return;
     };
     let socket = transport.socket();
-    let place = shard.peers().connection_permits.try_acquire(1);
+    let place = peers.connection_permits.try_acquire(1);
     let serving = async {
-        let response = check(&shard, &hello, place.is_some());
+        let response = check(&peers, &hello, place.is_some());
         peer::send(&transport, &response).await?;
         response.map_err(PeerError::Refused)?;
-        socket.detect_dead_peer(shard.replicas().config().cluster.replica_socket_timeout)?;
+        socket.detect_dead_peer(peers.replicas.config().cluster.replica_socket_timeout)?;
         match hello.purpose {
             Purpose::Fetch {
                 partition_bytes_max,
                 response_bytes_max,
             } => {
                 session::serve(
-                    &shard,
+                    &peers,
                     &transport,
                     session::Serve::new(hello.from, partition_bytes_max, response_bytes_max),
                 )
                 .await
             }
-            Purpose::Requests => requests::serve(&shard, &transport).await,
+            Purpose::Requests => requests::serve(&peers, &transport).await,
         }
     };
     let stopping = async {
-        shard.peers().stopping.pass().await;
+        peers.stopping.pass().await;
         Err(PeerError::Closed)
     };
     // If the serving core changes, close; the peer reconnects. While a change is being published, the accepting core's
     // choice stands.
     let misplaced = async {
         loop {
-            shard.layout_state().changed.notified().await;
-            if serving_shard(&shard, &hello, &pool) != shard.id() {
+            peers.view.layout_changed.notified().await;
+            if serving_shard(&peers, &hello, &pool) != peers.mailbox.id() {
                 return Err(PeerError::Closed);
             }
         }
     };
     let Err(error) = or(serving, or(stopping, misplaced)).await;
-    close(&shard, socket, &error);
+    close(&peers, socket, &error);
 }
 
-fn check(shard: &Shard, hello: &Hello, has_permit: bool) -> Result<(), String> {
-    let (image, node) = (shard.image(), shard.replicas().config().node_id);
+fn check(peers: &Peers, hello: &Hello, has_permit: bool) -> Result<(), String> {
+    let (image, node) = (peers.view.image(), peers.replicas.config().node_id);
     let (from, to) = (hello.from.node, hello.to);
     if *hello.cluster_id != **image.cluster_id() {
         return Err(format!(
@@ -222,9 +221,9 @@ fn check(shard: &Shard, hello: &Hello, has_permit: bool) -> Result<(), String> {
     Ok(())
 }
 
-fn close(shard: &Shard, socket: &Socket, error: &PeerError) {
+fn close(peers: &Peers, socket: &Socket, error: &PeerError) {
     socket.shutdown();
-    if !matches!(error, PeerError::Closed | PeerError::Io(_)) && shard.peers().refusals.allows() {
+    if !matches!(error, PeerError::Closed | PeerError::Io(_)) && peers.refusals.allows() {
         warn!(peer = %socket.peer(), %error, "closing a connection on the inter-broker listener");
     } else {
         debug!(peer = %socket.peer(), %error, "a broker's connection ended");

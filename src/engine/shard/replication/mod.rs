@@ -5,8 +5,10 @@
 //!
 //! Deliberately absent: decisions. They are in `partition`.
 
+mod commits;
 pub(crate) mod contacts;
 mod fetcher;
+pub(crate) mod follower_reads;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod gaps;
@@ -20,24 +22,31 @@ pub(super) mod status;
 mod throttle;
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::connections::ConsoleLink;
+use super::base::Base;
+use super::calls::Pending;
+use super::mailbox::Mailbox;
+use super::metadata_view::MetadataView;
+use crate::partition::cut_off;
+use crate::replica_manager::ReplicaManager;
 use contacts::{Contacts, NodeContacts, SharedQuorumContact};
-use ringmain_base::{NodeId, TopicId};
+use messages::{PeerRequest, PeerResponse};
+use ringmain_base::NodeId;
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
+use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_io::local::{Gate, Notify, Semaphore};
+use ringmain_observability::ShardMetrics;
 use ringmain_observability::rate_limit::RateLimit;
-use ringmain_placement::log_dirs::LogDirs;
 use ringmain_security::node::NodeSecurity;
 
-pub use throttle::ReplicationQuotas;
+pub(super) use gaps::ServeGap;
 pub(super) use handshake::accept_peer;
 pub(super) use maintenance::replicate;
+use throttle::ReplicationQuotas;
 
 /// How long a marker or a verification may take before it is retried.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,37 +56,44 @@ const PEER_CONNECTIONS_PER_CORE_MAX: usize = 1024;
 
 type LogLimit = RateLimit<1, 10>;
 
-/// Ties the shards to their node's control plane.
+/// Starts a request of another broker. Resolves when it has its place in the order of requests.
+pub(super) type HandleRequest = Box<dyn Fn(PeerRequest) -> Pending<Pending<PeerResponse>>>;
+
+/// What the shards of a node share about other brokers.
 #[derive(Clone)]
-pub struct ClusterLink {
-    pub incarnation: Incarnation,
-    /// If the channel is full, the change is sent again later.
-    pub isr_changes: flume::Sender<Vec<IsrChange>>,
-    pub quorum_contact: Arc<SharedQuorumContact>,
-    pub follower_contacts: NodeContacts,
-    pub leader_contacts: NodeContacts,
-    /// The index of the inter-broker listener; `None` on a node that takes no peers.
-    pub peer_listener: Option<usize>,
-    pub security: Arc<NodeSecurity>,
-    pub console: ConsoleLink,
-    /// Startup drops these topics' remaining commit log entries.
-    pub deleted_topics: Arc<BTreeSet<TopicId>>,
-    pub log_dirs: Arc<LogDirs>,
-    pub tier: Option<super::tiering::TierLink>,
-    pub share_sessions: crate::replica_manager::share::SharedSessions,
-    pub replication_quotas: ReplicationQuotas,
+pub struct NodePeers {
+    leader_contacts: NodeContacts,
+    follower_contacts: NodeContacts,
+    quotas: ReplicationQuotas,
+}
+
+impl NodePeers {
+    pub fn new(session_timeout: Duration) -> Self {
+        let contacts = || Arc::new(cut_off::Contacts::new(session_timeout).into());
+        Self {
+            leader_contacts: contacts(),
+            follower_contacts: contacts(),
+            quotas: ReplicationQuotas::default(),
+        }
+    }
 }
 
 /// One shard's state about other brokers.
-pub(super) struct Peers {
+pub struct Peers {
+    mailbox: Rc<Mailbox>,
+    view: Rc<MetadataView>,
+    replicas: ReplicaManager,
+    metrics: Arc<ShardMetrics>,
+    security: Arc<NodeSecurity>,
+    handle_request: HandleRequest,
     /// Opens when requests see an image with this process's registration. Earlier images may be arbitrarily stale.
     pub registered: Gate,
-    pub leader_contacts: Contacts,
-    pub follower_contacts: Contacts,
+    leader_contacts: Contacts,
+    follower_contacts: Contacts,
     /// Unset on a single node.
-    pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
+    quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
     /// Whether a replica's cut-off state has changed since the last maintenance round.
-    pub has_cut_off_changed: Cell<bool>,
+    has_cut_off_changed: Cell<bool>,
     /// Opens when the shard stops, which ends the connections.
     stopping: Gate,
     /// Also notified when replicas have moved here from another core.
@@ -90,26 +106,35 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub fn new(
-        session_timeout: Duration,
-        node_leader_contacts: NodeContacts,
-        node_contacts: NodeContacts,
-        quotas: ReplicationQuotas,
-    ) -> Self {
-        Self {
+    pub(super) fn new(base: &Base, node: NodePeers, handle_request: HandleRequest) -> Rc<Self> {
+        let Base {
+            mailbox,
+            view,
+            replicas,
+            metrics,
+            security,
+        } = base.clone();
+        let session_timeout = replicas.config().cluster.session_timeout;
+        Rc::new(Self {
+            mailbox,
+            view,
+            replicas,
+            metrics,
+            security,
+            handle_request,
             registered: Gate::closed(),
-            leader_contacts: Contacts::new(session_timeout, node_leader_contacts),
-            follower_contacts: Contacts::new(session_timeout, node_contacts),
+            leader_contacts: Contacts::new(session_timeout, node.leader_contacts),
+            follower_contacts: Contacts::new(session_timeout, node.follower_contacts),
             quorum_contact: OnceCell::new(),
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),
             image_changed: Notify::new(),
-            quotas,
+            quotas: node.quotas,
             connection_permits: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),
             clients: RefCell::default(),
             refusals: LogLimit::default(),
             request_failures: LogLimit::default(),
-        }
+        })
     }
 
     pub fn follow(&self, image: &MetadataImage, is_registered: bool) {

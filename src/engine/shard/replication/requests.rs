@@ -4,22 +4,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::rc::Rc;
 
 use futures_lite::future::or;
 use ringmain_base::log::warn;
 
-use super::gaps::ServeGap;
 use super::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse, Purpose};
 use super::{REQUEST_TIMEOUT, handshake, live_epoch};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
-use crate::shard::coordinators::ReadLeaderStarts;
-use crate::shard::coordinators::markers::WriteMarkers;
-use crate::shard::coordinators::watermarks::ReadWatermarks;
-use crate::shard::core::Shard;
-use crate::shard::mirrors::ListLinked;
+use crate::shard::replication::Peers;
 use ringmain_base::NodeId;
 use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_io::executor;
@@ -40,7 +34,7 @@ pub(super) struct Client {
     closed: Gate,
 }
 
-impl Shard {
+impl Peers {
     /// Returns `None` if the node is fenced, unreachable or too slow. The node may still execute the request, even
     /// later.
     pub(in crate::shard) async fn request_peer(
@@ -61,13 +55,14 @@ impl Shard {
     }
 
     fn client(self: &Rc<Self>, node: NodeId) -> Option<Rc<Client>> {
-        let peers = self.peers();
+        let peers = self;
         if let Some(client) = peers.clients.borrow().get(&node)
             && !client.closed.is_open()
         {
             return Some(Rc::clone(client));
         }
-        let broker_epoch = live_epoch(&self.image(), node).filter(|_| !peers.stopping.is_open())?;
+        let broker_epoch =
+            live_epoch(&self.view.image(), node).filter(|_| !peers.stopping.is_open())?;
         let (unsent, queue) = flume::bounded(IN_PROGRESS_MAX);
         let client = Rc::new(Client {
             broker_epoch,
@@ -91,12 +86,12 @@ impl Client {
 
     async fn run(
         self: Rc<Self>,
-        shard: Rc<Shard>,
+        peers: Rc<Peers>,
         node: NodeId,
         queue: flume::Receiver<(u64, PeerRequest)>,
     ) {
         let exchange = async {
-            let (transport, version) = handshake::connect(&shard, node, Purpose::Requests).await?;
+            let (transport, version) = handshake::connect(&peers, node, Purpose::Requests).await?;
             or(
                 self.send(&transport, version, queue),
                 self.receive(&transport),
@@ -108,8 +103,8 @@ impl Client {
             Err(PeerError::Closed)
         })
         .await;
-        if !matches!(error, PeerError::Closed) && shard.peers().request_failures.allows() {
-            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions, share groups, lag or repair; retrying");
+        if !matches!(error, PeerError::Closed) && peers.request_failures.allows() {
+            warn!(node = node.0, address = handshake::address_of(&peers, node), %error, "cannot reach a broker for transactions, share groups, lag or repair; retrying");
         }
         self.close();
     }
@@ -156,19 +151,19 @@ async fn send_responses(
 }
 
 pub(super) async fn serve(
-    shard: &Rc<Shard>,
+    peers: &Rc<Peers>,
     transport: &Transport,
 ) -> Result<Infallible, PeerError> {
     let (responses, queue) = flume::bounded(IN_PROGRESS_MAX);
     or(
-        receive_requests(shard, transport, responses),
+        receive_requests(peers, transport, responses),
         send_responses(transport, queue),
     )
     .await
 }
 
 async fn receive_requests(
-    shard: &Rc<Shard>,
+    peers: &Rc<Peers>,
     transport: &Transport,
     responses: flume::Sender<(u64, PeerResponse)>,
 ) -> Result<Infallible, PeerError> {
@@ -197,65 +192,12 @@ async fn receive_requests(
                 .map_err(|_| PeerError::Closed)?;
             continue;
         };
-        let (response, responses) = (start(shard, request).await, responses.clone());
+        let (response, responses) = ((peers.handle_request)(request).await, responses.clone());
         executor::spawn_local(async move {
             // The connection may have ended.
             let _ = responses.send_async((id, response.await)).await;
             drop(permit);
         })
         .detach();
-    }
-}
-
-/// Markers are started here, in the order of their serial numbers.
-async fn start(
-    shard: &Rc<Shard>,
-    request: PeerRequest,
-) -> Pin<Box<dyn Future<Output = PeerResponse>>> {
-    match request {
-        PeerRequest::Markers(markers) => {
-            let outcomes = shard.fan_out(WriteMarkers, markers).await;
-            Box::pin(async { PeerResponse::Markers(outcomes.await) })
-        }
-        PeerRequest::Watermarks(keys) => {
-            let ranges = shard.fan_out(ReadWatermarks, keys).await;
-            Box::pin(async { PeerResponse::Watermarks(ranges.await) })
-        }
-        PeerRequest::LeaderStarts(items) => {
-            let starts = shard.fan_out(ReadLeaderStarts, items).await;
-            Box::pin(async { PeerResponse::LeaderStarts(starts.await) })
-        }
-        PeerRequest::LinkedOffsets(linked) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move { PeerResponse::LinkedOffsets(shard.commit_linked(linked).await) })
-        }
-        PeerRequest::ListLinked(key, after) => {
-            let pages = shard.fan_out(ListLinked, vec![(key, after)]).await;
-            Box::pin(async { PeerResponse::ListLinked(pages.await.pop().flatten()) })
-        }
-        PeerRequest::ShareState(group, key, request) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move {
-                PeerResponse::ShareState(
-                    shard
-                        .access_local_share_state(&group.into(), key, request)
-                        .await,
-                )
-            })
-        }
-        PeerRequest::DeadLetters(key, batch) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move {
-                PeerResponse::DeadLetters(shard.append_dead_letters(key, &batch).await)
-            })
-        }
-        PeerRequest::Gap(request) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move { PeerResponse::Gap(shard.call_one(ServeGap, request).await) })
-        }
-        PeerRequest::Verify(request) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move { PeerResponse::Verify(shard.verify_for_peer(request).await) })
-        }
     }
 }

@@ -17,8 +17,8 @@ use crate::net::transport::Transport;
 use crate::partition::replica::serving::{FollowerMessage, Served};
 use crate::partition::replication::{FetchOutcome, Need, Position, ReplicaId};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
-use crate::shard::core::Shard;
 use crate::shard::messages::{PartitionKey, ShardDisk};
+use crate::shard::replication::Peers;
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::FETCH_RESPONSE_BYTES_MAX;
 use ringmain_base::time::monotonic_now;
@@ -39,7 +39,7 @@ pub(super) struct Parked {
 }
 
 struct Session<'a> {
-    shard: &'a Rc<Shard>,
+    peers: &'a Rc<Peers>,
     transport: &'a Transport,
     call: Serve,
     parked: RefCell<HashMap<PartitionKey, Parked>>,
@@ -49,17 +49,17 @@ struct Session<'a> {
 }
 
 pub(super) async fn serve(
-    shard: &Rc<Shard>,
+    peers: &Rc<Peers>,
     transport: &Transport,
     call: Serve,
 ) -> Result<Infallible, PeerError> {
     let session = Session {
-        shard,
+        peers,
         transport,
         call,
         parked: RefCell::default(),
         due: KeyQueue::new(),
-        throttle: Throttle::new(shard, &shard.peers().quotas.leader, call.from.node),
+        throttle: Throttle::new(peers, &peers.quotas.leader, call.from.node),
         pinged: Gate::closed(),
     };
     or(
@@ -74,18 +74,19 @@ impl Session<'_> {
         let mut reader = PeerReader::new(self.transport, MESSAGE_BYTES_MAX);
         loop {
             let (updates, _) = reader.next::<Vec<PositionUpdate>>().await?;
-            self.shard.record_follower_contact(self.call.from.node);
+            self.peers.record_follower_contact(self.call.from.node);
             if updates.is_empty() {
                 self.pinged.open();
             }
             updates.iter().for_each(|update| self.park(update));
             if self.parked.borrow().len()
-                > self.shard.image().partition_count() + UNKNOWN_PARTITIONS_MAX
+                > self.peers.view.image().partition_count() + UNKNOWN_PARTITIONS_MAX
             {
                 return Err(PeerError::Malformed("too many unknown partitions"));
             }
             drop(
-                self.shard
+                self.peers
+                    .mailbox
                     .fan_out(RecordProgress(self.call.from), updates)
                     .await,
             );
@@ -133,7 +134,12 @@ impl Session<'_> {
                         .admits(fetch.key, &fetch.position, &fetch.waker)
                 })
                 .collect();
-            let served = self.shard.fan_out(self.call, fetches.clone()).await.await;
+            let served = self
+                .peers
+                .mailbox
+                .fan_out(self.call, fetches.clone())
+                .await
+                .await;
             let (mut responses, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
             for (fetch, served) in fetches.into_iter().zip(served) {
                 let Some((response, extents)) = served else {
@@ -156,7 +162,7 @@ impl Session<'_> {
                 let batch_bytes = extents.iter().map(Extent::len).sum();
                 self.throttle.record(fetch.key, batch_bytes);
                 if batch_bytes > 0 {
-                    let partitions = self.shard.replicas();
+                    let partitions = &self.peers.replicas;
                     partitions
                         .count_traffic(fetch.key, |it| it.replication_out_bytes += batch_bytes);
                 }
@@ -176,7 +182,7 @@ impl Session<'_> {
                     batches,
                 )
                 .await?;
-                let metrics = self.shard.metrics();
+                let metrics = &self.peers.metrics;
                 metrics.count_fetched_from_files(sent.spliced, sent.read, 0);
                 metrics.count_fetched_from_memory(bytes - sent.spliced - sent.read);
             }
@@ -190,6 +196,7 @@ struct RecordProgress(ReplicaId);
 
 impl PartitionCall for RecordProgress {
     const LANE: Lane = Lane::Replication;
+    type Receiver = Peers;
     type Item = PositionUpdate;
     type Reply = ();
 
@@ -197,10 +204,10 @@ impl PartitionCall for RecordProgress {
         update.key
     }
 
-    fn start(self, shard: &Rc<Shard>, updates: Vec<PositionUpdate>) -> Replies<()> {
-        let (image, now) = (shard.image(), monotonic_now());
+    fn start(self, peers: &Rc<Peers>, updates: Vec<PositionUpdate>) -> Replies<()> {
+        let (image, now) = (peers.view.image(), monotonic_now());
         for PositionUpdate { key, position, .. } in &updates {
-            if let Ok(partition) = shard.replicas().get(*key) {
+            if let Ok(partition) = peers.replicas.get(*key) {
                 // The response to the follower's fetch reports the error.
                 let _ = partition.record_progress(FollowerMessage {
                     from: self.0,
@@ -237,6 +244,7 @@ impl Serve {
 
 impl PartitionCall for Serve {
     const LANE: Lane = Lane::Replication;
+    type Receiver = Peers;
     type Item = Parked;
     type Reply = Option<Served<ShardDisk>>;
 
@@ -244,8 +252,8 @@ impl PartitionCall for Serve {
         fetch.key
     }
 
-    fn start(self, shard: &Rc<Shard>, fetches: Vec<Parked>) -> Replies<Self::Reply> {
-        let shard = Rc::clone(shard);
+    fn start(self, peers: &Rc<Peers>, fetches: Vec<Parked>) -> Replies<Self::Reply> {
+        let peers = Rc::clone(peers);
         Box::pin(async move {
             let (mut replies, mut bytes) = (Vec::with_capacity(fetches.len()), 0);
             for Parked {
@@ -254,7 +262,7 @@ impl PartitionCall for Serve {
                 waker,
             } in &fetches
             {
-                let served = match shard.replicas().get(*key) {
+                let served = match peers.replicas.get(*key) {
                     _ if bytes >= self.response_bytes_max => {
                         waker.wake_by_ref();
                         None
@@ -263,18 +271,18 @@ impl PartitionCall for Serve {
                         if position.need == Need::Summary {
                             // Expire first, or the follower would keep overdue producers for another full expiration
                             // period.
-                            let expiration_ms = shard.replicas().config().producer_id_expiration_ms;
+                            let expiration_ms = peers.replicas.config().producer_id_expiration_ms;
                             partition.expire_producers(TimestampMs::now(), expiration_ms);
                         }
                         let message = FollowerMessage {
                             from: self.from,
                             position,
-                            image: &shard.image(),
+                            image: &peers.view.image(),
                             now: monotonic_now(),
                         };
                         let served =
                             partition.serve_fetch(message, self.partition_bytes_max, waker);
-                        let served = shard.replicas().unless_stalled(*key, served).await;
+                        let served = peers.replicas.unless_stalled(*key, served).await;
                         served.unwrap_or_else(|_| {
                             Some((position.respond(FetchOutcome::Stale), Vec::new()))
                         })

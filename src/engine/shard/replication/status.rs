@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::shard::core::Shard;
+use crate::replica_manager::ReplicaManager;
 use crate::shard::messages::PartitionKey;
 use ringmain_base::NodeId;
 use ringmain_cluster::reports::ReplicaReport;
@@ -28,8 +28,7 @@ pub struct ReplicaLag {
 }
 
 impl ReplicaStatus {
-    pub(in crate::shard) fn of(shard: &Shard) -> Self {
-        let partitions = shard.replicas();
+    pub(in crate::shard) fn of(partitions: &ReplicaManager) -> Self {
         let report = partitions.report();
         let has_one_disk = !partitions.log_dirs().has_map();
         let mut status = Self {

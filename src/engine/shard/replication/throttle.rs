@@ -13,8 +13,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use crate::partition::replication::Position;
-use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use crate::shard::replication::Peers;
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
@@ -141,7 +141,7 @@ impl Listed {
 }
 
 pub(super) struct Throttle {
-    shard: Rc<Shard>,
+    peers: Rc<Peers>,
     quota: Arc<Quota>,
     follower: NodeId,
     waiting: RefCell<Queue>,
@@ -153,9 +153,9 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub fn new(shard: &Rc<Shard>, quota: &Arc<Quota>, follower: NodeId) -> Self {
+    pub fn new(peers: &Rc<Peers>, quota: &Arc<Quota>, follower: NodeId) -> Self {
         Self {
-            shard: Rc::clone(shard),
+            peers: Rc::clone(peers),
             quota: Arc::clone(quota),
             follower,
             waiting: RefCell::default(),
@@ -199,7 +199,7 @@ impl Throttle {
     pub async fn run<E>(&self) -> Result<Infallible, E> {
         let mut checked_version = None;
         loop {
-            let version = self.shard.image().version();
+            let version = self.peers.view.image().version();
             if checked_version.replace(version) != Some(version) {
                 let mut waiting = self.waiting.borrow_mut();
                 waiting
@@ -232,7 +232,7 @@ impl Throttle {
     }
 
     fn applies_to(&self, key: PartitionKey) -> bool {
-        let image = self.shard.image();
+        let image = self.peers.view.image();
         let Some((topic, _)) = image
             .partition(key)
             .filter(|(_, it)| !it.isr.contains(&self.follower))
@@ -244,7 +244,8 @@ impl Throttle {
     }
 
     fn is_added(&self, key: PartitionKey) -> bool {
-        self.shard
+        self.peers
+            .view
             .image()
             .reassignment(key)
             .is_some_and(|it| it.adds(self.follower))
@@ -254,12 +255,14 @@ impl Throttle {
         let Some(list) = topic.overrides.get(self.quota.replicas_setting) else {
             return false;
         };
-        let ((parsed_at, lists), version) =
-            (&mut *self.lists.borrow_mut(), self.shard.image().version());
+        let ((parsed_at, lists), version) = (
+            &mut *self.lists.borrow_mut(),
+            self.peers.view.image().version(),
+        );
         if std::mem::replace(parsed_at, version) != version {
             lists.clear();
         }
-        let parse = || Listed::parse(list, self.shard.replicas().config().node_id);
+        let parse = || Listed::parse(list, self.peers.replicas.config().node_id);
         lists
             .entry(topic.id)
             .or_insert_with(parse)
@@ -268,7 +271,7 @@ impl Throttle {
 
     /// The limits for listed replicas and for reassignments.
     fn rates(&self) -> [Option<u64>; 2] {
-        let throttles = &self.shard.replicas().config().throttles;
+        let throttles = &self.peers.replicas.config().throttles;
         [(self.quota.rate)(throttles), throttles.reassignment]
     }
 }

@@ -14,6 +14,7 @@ use ringmain_protocol::share::Acknowledgement;
 
 impl PartitionCall for Acquire {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = (PartitionKey, Notifier);
     type Reply = Result<Acquired, ShareError>;
 
@@ -36,6 +37,7 @@ pub(crate) struct PassOn(pub Text);
 
 impl PartitionCall for PassOn {
     const LANE: Lane = Lane::Read;
+    type Receiver = Shard;
     type Item = PartitionKey;
     type Reply = ();
 
@@ -52,6 +54,7 @@ impl PartitionCall for PassOn {
 
 impl PartitionCall for Acknowledge {
     const LANE: Lane = Lane::Client;
+    type Receiver = Shard;
     type Item = (PartitionKey, Vec<Acknowledgement>);
     type Reply = Result<(), ShareError>;
 
@@ -70,6 +73,7 @@ impl PartitionCall for Acknowledge {
 
 impl PartitionCall for Release {
     const LANE: Lane = Lane::Client;
+    type Receiver = Shard;
     type Item = PartitionKey;
     type Reply = ();
 

@@ -1,8 +1,7 @@
-//! The shard's side of `replica_manager::share`: [`calls`] from other cores, access to the `coordinator` and to
+//! The shard's side of `replica_manager::share`: [`calls`] from other cores, access to the coordinator and to
 //! dead-letter topics, and [`sessions`].
 
 pub(crate) mod calls;
-mod coordinator;
 pub mod sessions;
 
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use ringmain_base::NodeId;
 use ringmain_coordinator::Text;
 use ringmain_coordinator::share::state::{StateRequest, StateResponse};
 use ringmain_protocol::records::RecordsError;
+use std::rc::Rc;
 
 const APPEND_TIMEOUT_MS: i32 = 5_000;
 
@@ -31,7 +31,7 @@ impl ShareHost for Shard {
     }
 
     fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
-        self.writable(key, false)
+        self.peers().writable(key, false)
     }
 
     async fn access_state(
@@ -40,7 +40,9 @@ impl ShareHost for Shard {
         key: PartitionKey,
         request: StateRequest,
     ) -> StateResponse {
-        self.strong().access_share_state(group, key, request).await
+        self.coordinators()
+            .access_share_state(group, key, request)
+            .await
     }
 
     async fn send_dead_letters(
@@ -53,7 +55,7 @@ impl ShareHost for Shard {
             return Some(self.append_dead_letters(key, &batch).await);
         }
         let request = PeerRequest::DeadLetters(key, batch.into());
-        match self.strong().request_peer(leader, request).await? {
+        match self.peers().request_peer(leader, request).await? {
             PeerResponse::DeadLetters(appended) => Some(appended),
             _ => None,
         }
@@ -74,7 +76,7 @@ impl Shard {
             produce_version: 13,
             requires_all: true,
         };
-        let mut producing = Producing::new(self.strong());
+        let mut producing = Producing::new(Rc::clone(self.produce_path()));
         producing.push(item);
         producing.start(call, Vec::new()).await;
         match &producing.finished().await.results[0] {

@@ -34,7 +34,11 @@ impl Shard {
     /// Resolves when later calls find the session's records available.
     pub(crate) async fn release_share_session(&self, group: Text, session: &Session) {
         let release = Release(group, session.holder);
-        drop(self.fan_out(release, session.partitions.to_vec()).await);
+        drop(
+            self.mailbox()
+                .fan_out(release, session.partitions.to_vec())
+                .await,
+        );
     }
 }
 
@@ -45,14 +49,16 @@ impl Drop for Connection {
         };
         let ended = shard.shares().sessions().disconnect(self.id);
         // Runs as a job, because the executor itself may be shutting down, in which case its locks disappear with it.
-        let _ = shard.run_on(shard.id(), move |shard| {
-            let shard = Rc::clone(shard);
-            executor::spawn_local(async move {
-                for (group, session) in ended {
-                    shard.release_share_session(group, &session).await;
-                }
-            })
-            .detach();
-        });
+        let _ = shard
+            .mailbox()
+            .run_on(shard.id(), move |shard: &Rc<Shard>| {
+                let shard = Rc::clone(shard);
+                executor::spawn_local(async move {
+                    for (group, session) in ended {
+                        shard.release_share_session(group, &session).await;
+                    }
+                })
+                .detach();
+            });
     }
 }

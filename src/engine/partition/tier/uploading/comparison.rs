@@ -10,10 +10,10 @@ use super::Step;
 use crate::partition::tier::TierHost;
 use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_storage::BatchView;
 use ringmain_tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
 use ringmain_tier::store::Store;
-use ringmain_io::executor;
 
 /// The local batches that are still to be compared.
 struct Cursor {

@@ -12,13 +12,13 @@ use ringmain_base::log::warn;
 use super::Step;
 use crate::partition::tier::TierHost;
 use ringmain_base::Offset;
+use ringmain_base::TimestampMs;
 use ringmain_io::disk::Disk;
 use ringmain_tier::inspect::{Listing, newest_manifest};
 use ringmain_tier::keys::{CLAIMED, Stamp};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::rebuild::Rebuild;
 use ringmain_tier::writers::Access;
-use ringmain_base::TimestampMs;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// Returns true if it committed something, or if the check must be repeated.

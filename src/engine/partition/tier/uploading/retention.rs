@@ -2,12 +2,12 @@
 
 use super::Step;
 use crate::partition::tier::{self, Span, TierHost};
+use ringmain_base::TimestampMs;
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_io::disk::Disk;
 use ringmain_storage::Retention;
 use ringmain_storage::log::Age;
 use ringmain_tier::manifest::Manifest;
-use ringmain_base::TimestampMs;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// Applies `retention.*` to both tiers, and closes an idle segment. Without its manifest, the tier expires as a whole.

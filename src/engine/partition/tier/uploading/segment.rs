@@ -9,15 +9,15 @@ use crate::partition::replica::bytes_of;
 use crate::partition::tier::TierHost;
 use crate::partition::tier::replica::producers_after;
 use ringmain_base::Offset;
+use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
 use ringmain_io::disk::{Disk, Extent};
+use ringmain_io::executor;
 use ringmain_io::scheduler::IoClass;
 use ringmain_storage::{BatchView, DerivedState};
 use ringmain_tier::keys::Stamp;
 use ringmain_tier::manifest::{Meta, Object};
 use ringmain_tier::store::{Store, Upload};
-use ringmain_base::TimestampMs;
-use ringmain_io::executor;
 
 /// The bytes that the core reads and validates between two yields.
 const READ_BYTES: u64 = 256 << 10;

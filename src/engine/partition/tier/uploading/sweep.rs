@@ -4,15 +4,15 @@ use ringmain_base::log::warn;
 
 use super::Step;
 use crate::partition::tier::{Garbage, TierHost};
+use ringmain_base::time::monotonic_now;
 use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 use ringmain_tier::catalog::load_restored_end;
 use ringmain_tier::inspect::Listing;
 use ringmain_tier::keys::{CLAIMED, base_of_key};
 use ringmain_tier::manifest::Manifest;
 use ringmain_tier::store::{Store, StoreError};
 use ringmain_tier::writers::Access;
-use ringmain_io::executor;
-use ringmain_base::time::monotonic_now;
 
 const KEYS_PER_PAUSE: usize = 1024;
 

@@ -39,7 +39,7 @@ impl FakeRegistry {
             deletions: 0.into(),
             last_writer: None.into(),
         });
-        leader.shard.set_registry(Arc::clone(&link));
+        leader.shard.produce_path().set_registry(Arc::clone(&link));
         set_validation(leader, VALUES);
         Self { link, queries }
     }
@@ -79,7 +79,10 @@ fn send_batch(leader: &Leader, batch: Bytes) -> Appending {
         produce_version: 9,
         requires_all: true,
     };
-    leader.shard.append_all([Ok(item)].into_iter())
+    leader
+        .shard
+        .produce_path()
+        .append_all([Ok(item)].into_iter())
 }
 
 fn send(leader: &Leader, ids: &[i32]) -> Appending {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::commits::AppendedBatch;
+use super::produce::commits::AppendedBatch;
 use crate::partition::PartitionError;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::core::Shard;
@@ -101,12 +101,17 @@ impl Shard {
         timeout: Duration,
     ) -> Result<(), AppendIfError> {
         let rules = Inspect(|it| it.ingest(PRODUCE_VERSION, TimestampMs::now()));
-        let ingest = self.call_one(rules, expected.key).await.map_err(refusal)?;
+        let ingest = self
+            .mailbox()
+            .call_one(rules, expected.key)
+            .await
+            .map_err(refusal)?;
         let ingested = workers::run(workers::Lane::Short, move || ingest.run(batch)).await;
         let call = AppendIf {
             deadline: monotonic_now().saturating_add(timeout),
         };
-        self.call_one(call, (expected, ingested.map_err(refusal)?))
+        self.mailbox()
+            .call_one(call, (expected, ingested.map_err(refusal)?))
             .await
     }
 
@@ -115,14 +120,18 @@ impl Shard {
         expected: Expected,
         ingested: Ingested,
     ) -> Result<AppendedBatch, AppendIfError> {
-        let partition = self.writable(expected.key, false).map_err(refusal)?;
+        let partition = self
+            .peers()
+            .writable(expected.key, false)
+            .map_err(refusal)?;
         if partition.leader_epoch() != expected.leader_epoch
             || partition.log_end() != expected.log_end
         {
             return Err(AppendIfError::Conflict);
         }
         partition.check_in_sync().map_err(refusal)?;
-        self.append(expected.key, partition, ingested, TimestampMs::now())
+        self.produce_path()
+            .append(expected.key, partition, ingested, TimestampMs::now())
             .map_err(refusal)
     }
 }
@@ -134,6 +143,7 @@ struct AppendIf {
 
 impl PartitionCall for AppendIf {
     const LANE: Lane = Lane::Client;
+    type Receiver = Shard;
     type Item = (Expected, Ingested);
     type Reply = Result<(), AppendIfError>;
 
@@ -164,7 +174,9 @@ async fn committed(
     batch: AppendedBatch,
     deadline: Duration,
 ) -> Result<(), AppendIfError> {
-    let waited = shard.wait_for_commit(&batch.partition, batch.commit_wait(deadline));
+    let waited = shard
+        .peers()
+        .wait_for_commit(&batch.partition, batch.commit_wait(deadline));
     (waited.await).map_err(|error| AppendIfError::Unknown(error.to_string()))
 }
 

@@ -3,14 +3,14 @@
 use std::rc::Rc;
 
 use crate::shard::calls::{Lane, Pending};
-use crate::shard::core::Shard;
+use crate::shard::coordinators::Coordinators;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{PeerRequest, PeerResponse};
 use ringmain_coordinator::share::messages::Outcome;
 use ringmain_coordinator::share::state::{StateRequest, StateResponse};
 use ringmain_coordinator::{Decision, GroupCoordinator, GroupError, Text};
 
-impl Shard {
+impl Coordinators {
     /// Runs `decide` on the group's coordinator, if that is on this node. Resolves when its records are committed.
     pub async fn coordinate_share<T: Send + 'static>(
         &self,
@@ -39,18 +39,23 @@ impl Shard {
     ) -> Outcome<T> {
         let key = self.partition_of(group).ok_or(GroupError::NotCoordinator)?;
         let group = group.clone();
-        let start = move |shard: &Rc<Self>| -> Pending<Outcome<T>> {
-            Box::pin(shard.group_coordinators().decide_share(
-                key,
-                may_write,
-                move |machine, out| decide(machine, &group, out),
-            ))
+        let start = move |coordinators: &Rc<Self>| -> Pending<Outcome<T>> {
+            Box::pin(
+                coordinators
+                    .groups
+                    .decide_share(key, may_write, move |machine, out| {
+                        decide(machine, &group, out)
+                    }),
+            )
         };
-        let callee = self.callee(self.owner_of(key), Lane::Commit).await;
+        let callee = self
+            .mailbox
+            .callee(self.mailbox.owner_of(key), Lane::Commit)
+            .await;
         callee.call(start, || Err(GroupError::NotCoordinator)).await
     }
 
-    pub(super) async fn access_share_state(
+    pub(in crate::shard) async fn access_share_state(
         self: &Rc<Self>,
         group: &Text,
         key: PartitionKey,
@@ -60,11 +65,12 @@ impl Shard {
         let Some(home) = self.partition_of(group) else {
             return StateResponse::Unavailable;
         };
-        let coordinator = self.image().partition(home).map(|(_, it)| it.leader);
-        let Some(node) = coordinator.filter(|it| *it != self.replicas().config().node_id) else {
+        let coordinator = self.view.image().partition(home).map(|(_, it)| it.leader);
+        let Some(node) = coordinator.filter(|it| *it != self.replicas.config().node_id) else {
             return self.access_local_share_state(group, key, request).await;
         };
         match self
+            .peers
             .request_peer(
                 node,
                 PeerRequest::ShareState(group.to_string(), key, request),

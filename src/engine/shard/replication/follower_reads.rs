@@ -4,27 +4,12 @@
 //! keeps it in sync. So both the leader and the follower also require recent contact with each other.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use crate::partition::replica::ReadInfo;
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
-use crate::shard::core::Shard;
 use crate::shard::messages::{PartitionKey, ReadItem};
+use crate::shard::replication::Peers;
 use ringmain_base::NodeId;
-
-/// Three ping intervals of a replication connection.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
-
-impl Shard {
-    pub(crate) fn has_leader_contact(&self, leader: NodeId) -> bool {
-        // A follower that has just moved to this core has no connection yet.
-        self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
-    }
-
-    pub(crate) fn record_leader_contact(&self, leader: NodeId) {
-        self.peers().leader_contacts.record(leader);
-    }
-}
 
 /// Asks leaders which of these nodes a consumer should read from.
 #[derive(Clone)]
@@ -32,6 +17,7 @@ pub(crate) struct SelectReplica(pub Vec<NodeId>);
 
 impl PartitionCall for SelectReplica {
     const LANE: Lane = Lane::Client;
+    type Receiver = Peers;
     type Item = ReadItem;
     type Reply = Option<(NodeId, ReadInfo)>;
 
@@ -39,11 +25,10 @@ impl PartitionCall for SelectReplica {
         item.key
     }
 
-    fn start(mut self, shard: &Rc<Shard>, items: Vec<ReadItem>) -> Replies<Self::Reply> {
-        self.0
-            .retain(|node| shard.has_follower_contact(*node, SILENCE_MAX));
+    fn start(mut self, peers: &Rc<Peers>, items: Vec<ReadItem>) -> Replies<Self::Reply> {
+        self.0.retain(|node| peers.has_follower_contact(*node));
         let select = |item: &ReadItem| {
-            shard.replicas().get(item.key).ok()?.preferred_read_replica(
+            peers.replicas.get(item.key).ok()?.preferred_read_replica(
                 item.offset,
                 item.leader_epoch,
                 &self.0,
