@@ -95,6 +95,20 @@ fn some_folders_do_without_dependencies_of_their_crate() {
 }
 
 #[test]
+fn the_parts_of_a_shard_do_not_name_it() {
+    let files = ["base", "calls", "mailbox", "metadata_view"];
+    let parts = ["replication", "coordinators", "produce", "connections"];
+    let mut found = files_with("engine/shard", ".rs", "::Shard;");
+    found.extend(files_with("engine/shard", ".rs", "<Shard>"));
+    assert!(!found.is_empty());
+    found.retain(|file| {
+        let module = file.split(['/', '.']).nth(2).unwrap();
+        files.contains(&module) || parts.contains(&module)
+    });
+    assert_eq!(found, [""; 0]);
+}
+
+#[test]
 fn only_io_has_glommio_and_unsafe_code() {
     let crates_with = |text| files_with("", "Cargo.toml", text);
     assert_eq!(crates_with("glommio"), ["io/Cargo.toml"]);

@@ -15,6 +15,7 @@ mod leader;
 mod moving;
 mod producer_expiry;
 pub(super) mod role;
+pub(super) mod role_state;
 pub mod serving;
 #[cfg(test)]
 mod storage_tests;
@@ -55,7 +56,8 @@ use ringmain_storage::{
 };
 
 use commit::CommitTarget;
-use role::{Replication, RoleState};
+use role::Replication;
+use role_state::RoleState;
 
 pub use cost::Cost;
 pub(crate) use moving::PartitionParts;

@@ -3,6 +3,7 @@
 //! Caches stay full, so a packed core gives up what its host core gains. The other budgets refuse or delay work when
 //! they are full. A packed core keeps those, because the node spreads before the host core has used more than its own.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use super::ReplicaManager;
@@ -106,25 +107,59 @@ impl Budgets {
     }
 }
 
-impl ReplicaManager {
+/// The settings and the lending that a core's budgets follow from.
+pub(crate) struct CoreBudgets {
+    config: Cell<CoreConfig>,
+    internal: InternalBudgets,
+    open_segment_count: usize,
+    lending: Cell<Lending>,
+}
+
+impl CoreBudgets {
+    pub fn new(config: CoreConfig, internal: InternalBudgets, open_segment_count: usize) -> Self {
+        Self {
+            config: Cell::new(config),
+            internal,
+            open_segment_count,
+            lending: Cell::default(),
+        }
+    }
+
+    pub fn config(&self) -> CoreConfig {
+        self.config.get()
+    }
+
+    /// Returns the former settings.
+    pub(super) fn replace_config(&self, config: CoreConfig) -> CoreConfig {
+        self.config.replace(config)
+    }
+
     /// Returns the budgets before lending and borrowing.
-    pub(crate) fn own_budgets(&self) -> Budgets {
-        let (internal, open_segment_count) = self.0.fixed_budgets.get();
-        Budgets::new(self.core_config(), internal, open_segment_count)
+    pub fn own(&self) -> Budgets {
+        Budgets::new(self.config(), self.internal, self.open_segment_count)
     }
 
-    /// Returns the effective budgets.
+    pub fn lending(&self) -> Lending {
+        self.lending.get()
+    }
+
+    /// The caller must then resize the budgets of the shard, its storage and its producers.
+    pub fn set_lending(&self, lending: Lending) {
+        self.lending.set(lending);
+    }
+
+    pub fn effective(&self) -> Budgets {
+        self.own().lent(self.lending())
+    }
+}
+
+impl ReplicaManager {
+    pub(crate) fn core_budgets(&self) -> &CoreBudgets {
+        &self.0.budgets
+    }
+
     pub(crate) fn budgets(&self) -> Budgets {
-        self.own_budgets().lent(self.lending())
-    }
-
-    pub(crate) fn lending(&self) -> Lending {
-        self.0.lending.get()
-    }
-
-    /// The caller must then resize the shard's budgets, and call [`Self::follow_budgets`].
-    pub(crate) fn set_lending(&self, lending: Lending) {
-        self.0.lending.set(lending);
+        self.0.budgets.effective()
     }
 
     /// Resizes the storage and producer state budgets that differ from `former`.

@@ -16,7 +16,7 @@ use ringmain_io::ring::across_threads;
 /// How long a core waits for the other cores to open their replicas, before it exposes the replicas to clients.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A shard, or a simulated one.
+/// The shard, which is a layer above.
 pub trait Core: Sized + 'static {
     type TierHost: TierHost;
 

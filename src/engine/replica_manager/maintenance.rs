@@ -140,7 +140,7 @@ impl ReplicaManager {
             }
         };
         let settled = async {
-            let lock = self.0.image_lock.acquire(1).await;
+            let lock = self.0.applied.lock().acquire(1).await;
             self.finish_late_changes().await;
             lock
         };

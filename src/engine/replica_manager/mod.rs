@@ -1,9 +1,8 @@
-//! The replicas of one core: their startup, roles, maintenance, moves and removal. The shards and the cluster
-//! simulation both run this code, each on its own [`Runtime`].
+//! The replicas of one core: their startup, roles, maintenance, moves and removal.
 //!
 //! | files | what |
 //! |---|---|
-//! | [`core`], [`hooks`] | the interfaces to the shard or the simulation |
+//! | [`core`], [`hooks`] | the interfaces to the shard, and to the simulation's checks |
 //! | [`startup`] | from the folders on disk to open logs |
 //! | [`store`] | the logs on one disk, which may stall, fail or fill up |
 //! | `budgets` | the core's memory and descriptors, which packing lends |
@@ -15,9 +14,7 @@
 //!
 //! Deliberately absent: threads, mailboxes and sockets.
 //!
-//! **Invariant:** this code gets its clock, tasks, disks and process exit from its runtime, and reaches other cores
-//! only through `Core`. Two runs of a simulation seed differ only in the rate limits of log lines and the names of
-//! folders that are set aside.
+//! **Invariant:** this code reaches other cores only through `Core`.
 
 pub(crate) mod budgets;
 pub mod coordinators;
@@ -35,38 +32,37 @@ pub mod share;
 pub mod startup;
 mod store;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::partition::derived_state::Replayed;
-use crate::partition::admission::Admission;
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::routes::Routes;
+use budgets::CoreBudgets;
+use maintenance::producers::ProducerAdmission;
+pub(crate) use maintenance::replication::Rounds;
 use maintenance::tiered::TieredKeys;
-use maintenance::{producers, replication};
+use metadata::applied::AppliedImage;
+use metrics::ReplicaMetrics;
 use ringmain_base::TimestampMs;
 use ringmain_base::{PartitionKey, ShardId};
+use ringmain_cluster::TopicImage;
 use ringmain_cluster::reports::Incarnation;
-use ringmain_cluster::{MetadataImage, TopicImage};
-use ringmain_config::memory::InternalBudgets;
-use ringmain_config::per_core::CoreConfig;
 use ringmain_config::{BrokerConfig, TopicConfig};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::{Notify, Semaphore};
 use ringmain_io::shard_disk::ShardDisk;
 use ringmain_observability::ShardMetrics;
-use ringmain_observability::snapshot::PartitionSnapshots;
-use ringmain_observability::traffic::CoreTraffic;
 use ringmain_placement::log_dirs::LogDirs;
 use ringmain_storage::Log;
-use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::{LogOwner, Slot};
 use startup::StoreSetup;
 pub use store::Store;
-use store::StoreList;
-use store::failure::{FailedReplicas, FailureScan};
+use store::failed_replicas::FailedReplicas;
+pub use store::list::Stores;
+pub(crate) use store::totals::DiskUse;
 
 pub use metadata::settings::broker_config;
 
@@ -101,49 +97,26 @@ pub struct ManagerParts {
 }
 
 struct Inner {
-    core_config: Cell<CoreConfig>,
-    /// The budgets that have no setting, and the limit on open segments.
-    fixed_budgets: Cell<(InternalBudgets, usize)>,
-    lending: Cell<budgets::Lending>,
-    commit_log_bytes: usize,
-    dirs: Arc<LogDirs>,
-    stores: StoreList,
-    /// Notified when a log store was added, or a failed log store has opened a replica.
-    stores_changed: Notify,
-    /// Notified when a disk move may be ready to run on this core.
-    disk_moves_changed: Notify,
-    /// Kept to create the log store on a replacement disk.
-    store_setup: OnceCell<StoreSetup>,
-    failed: RefCell<FailedReplicas>,
-    /// `None` while no directory has failed.
-    failure_scan: RefCell<Option<FailureScan>>,
-    /// [`LogDirs::rebuild_count`] as of the last image.
-    rebuild_count: Cell<u64>,
-    /// If set, the next image update also does the [`postponed`] work.
-    is_catching_up: Cell<bool>,
-    /// The effective settings as of the newest image. This core's own copy, so that requests share no reference count
-    /// with other cores.
-    config: RefCell<Arc<BrokerConfig>>,
-    /// The image whose topics the slots follow.
-    image: RefCell<MetadataImage>,
-    /// Held while an image is applied, a replica moves or is rebuilt, and the logs close.
-    image_lock: Semaphore,
     shard: ShardId,
+    dirs: Arc<LogDirs>,
     routes: Rc<Routes>,
     hooks: Rc<dyn Hooks>,
     metrics: Arc<ShardMetrics>,
-    traffic: CoreTraffic,
-    admission: RefCell<Admission>,
-    incarnation: Incarnation,
+    stores: Stores,
+    /// Kept to create the log store on a replacement disk.
+    store_setup: StoreSetup,
+    failed: RefCell<FailedReplicas>,
+    applied: AppliedImage,
+    budgets: CoreBudgets,
+    producers: ProducerAdmission,
+    replica_metrics: ReplicaMetrics,
+    tiered: TieredKeys,
+    /// Notified when a disk move may be ready to run on this core.
+    disk_moves_changed: Notify,
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
-    tiered: TieredKeys,
     /// The number of transaction marker serials that this core has assigned.
     marker_count: Cell<u64>,
-    saving_log_starts: Semaphore,
-    last_round: RefCell<replication::LastRound>,
-    producer_counts: RefCell<producers::ProducerCounts>,
-    snapshots: RefCell<PartitionSnapshots>,
 }
 
 /// The bytes that appends must leave free in addition to the size of the commit logs, for checkpoints, metadata,
@@ -152,7 +125,7 @@ pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
 
 impl ReplicaManager {
     /// Nothing is open yet.
-    pub fn new(parts: ManagerParts, stores: Vec<Rc<Store>>, config: &BrokerConfig) -> Self {
+    fn new(parts: ManagerParts, stores: Vec<Rc<Store>>, setup: StoreSetup) -> Self {
         let ManagerParts {
             shard,
             dirs,
@@ -161,58 +134,51 @@ impl ReplicaManager {
             hooks,
             incarnation,
         } = parts;
-        let core_config = config.of_core(metrics.core());
-        let open_segment_count = stores.iter().map(|it| it.storage.files.max()).sum();
-        let mut admission = Admission::default();
-        admission.update(0, core_config.producer_state_bytes, TimestampMs::now());
-        Self(Rc::new(Inner {
-            dirs,
-            stores: StoreList::new(stores),
-            stores_changed: Notify::new(),
-            disk_moves_changed: Notify::new(),
-            store_setup: OnceCell::new(),
+        let core_config = setup.config.of_core(metrics.core());
+        let this = Self(Rc::new(Inner {
+            stores: Stores::new(stores),
             failed: RefCell::default(),
-            failure_scan: RefCell::default(),
-            rebuild_count: Cell::new(0),
-            is_catching_up: Cell::new(false),
-            core_config: Cell::new(core_config),
-            fixed_budgets: Cell::new((config.internal_budgets(1), open_segment_count)),
-            lending: Cell::default(),
-            commit_log_bytes: config.commit_log_bytes as usize,
-            config: RefCell::new(Arc::new(config.clone())),
-            image: RefCell::new(MetadataImage::empty("")),
-            image_lock: Semaphore::new(1),
+            applied: AppliedImage::new(BrokerConfig::clone(&setup.config), incarnation),
+            budgets: CoreBudgets::new(core_config, setup.budgets, setup.open_segments_max),
+            producers: ProducerAdmission::default(),
+            replica_metrics: ReplicaMetrics::new(shard, Arc::clone(&metrics)),
+            tiered: TieredKeys::default(),
+            disk_moves_changed: Notify::new(),
+            lost: RefCell::default(),
+            marker_count: Cell::new(0),
+            store_setup: setup,
             shard,
+            dirs,
             routes,
             hooks,
             metrics,
-            traffic: CoreTraffic::default(),
-            admission: RefCell::new(admission),
-            incarnation,
-            lost: RefCell::default(),
-            tiered: TieredKeys::default(),
-            marker_count: Cell::new(0),
-            saving_log_starts: Semaphore::new(1),
-            last_round: RefCell::default(),
-            producer_counts: RefCell::default(),
-            snapshots: RefCell::default(),
-        }))
+        }));
+        (this.admission()).update(0, core_config.producer_state_bytes, TimestampMs::now());
+        this
+    }
+
+    pub fn stores(&self) -> &Stores {
+        &self.0.stores
+    }
+
+    pub fn online(&self) -> Vec<(PartitionKey, Replica)> {
+        self.stores().online()
     }
 
     /// Returns the broker's effective settings.
     pub fn config(&self) -> Arc<BrokerConfig> {
-        Arc::clone(&self.0.config.borrow())
+        Arc::clone(&self.0.applied.config())
     }
 
     pub(crate) fn topic_name(&self, key: PartitionKey) -> Option<Arc<str>> {
-        let image = self.0.image.borrow();
+        let image = self.0.applied.image();
         Some(Arc::clone(&image.topic_by_id(key.topic_id)?.name))
     }
 
     /// # Errors
     /// The partition is not here, or offline.
     pub fn get(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
-        match self.slot(key) {
+        match self.stores().slot(key) {
             Some(Slot::Online(partition)) => Ok(partition),
             Some(Slot::Offline(offline)) => Err(PartitionError::Offline {
                 reason: offline.reason.clone(),
@@ -226,13 +192,9 @@ impl ReplicaManager {
     }
 
     pub(crate) fn notify_consumers(&self, key: PartitionKey) {
-        if let Some(Slot::Online(partition)) = self.slot(key) {
+        if let Some(Slot::Online(partition)) = self.stores().slot(key) {
             partition.notify_consumers();
         }
-    }
-
-    fn slot(&self, key: PartitionKey) -> Option<Slot<Replica>> {
-        self.stores().iter().find_map(|store| store.logs.get(key))
     }
 
     /// Returns the failure reason if the directory of this node's replica has failed.
@@ -251,44 +213,23 @@ impl ReplicaManager {
     }
 
     pub fn image_lock(&self) -> &Semaphore {
-        &self.0.image_lock
+        self.0.applied.lock()
     }
 
     fn topic_config(&self, topic: &TopicImage) -> TopicConfig {
-        self.0.hooks.topic_config(&self.0.config.borrow(), topic)
+        self.0.hooks.topic_config(&self.0.applied.config(), topic)
     }
 
     pub(crate) fn log_dirs(&self) -> &Arc<LogDirs> {
         &self.0.dirs
     }
 
-    pub fn online(&self) -> Vec<(PartitionKey, Replica)> {
-        let mut online = self.stores()[0].logs.online();
-        for store in &self.stores()[1..] {
-            online.extend(store.logs.online());
-        }
-        online
-    }
-
-    /// Returns the replicas that have changed, arrived or left since the reader's last call. A replica that has moved
-    /// to another disk may appear twice.
-    fn take_changed(&self, reader: Reader) -> Vec<PartitionKey> {
-        let stores = self.stores().iter();
-        stores.flat_map(|it| it.logs.take_changed(reader)).collect()
-    }
-
-    /// Marks the replica as changed for the reader's next call.
-    fn mark_changed(&self, reader: Reader, key: PartitionKey) {
-        if let Some(store) = self.store_with(key) {
-            store.storage.changed.keep(reader, [key]);
-        }
-    }
-
     /// Applies back-pressure: resolves when the logs have memory for more data. Data that the commit log holds may wait
     /// for write-back to its segments; any more means that producers are faster than the device. Waits only for the log
     /// stores for which `is_used` holds.
     pub(crate) async fn wait_for_capacity(&self, is_used: impl Fn(&Store) -> bool) {
-        let bytes_max = || self.budgets().requests + self.0.commit_log_bytes;
+        let bytes_max =
+            || self.budgets().requests + self.0.store_setup.config.commit_log_bytes as usize;
         let is_behind = |store: &Rc<Store>| {
             let storage = &store.storage;
             storage.unwritten_bytes() > bytes_max()

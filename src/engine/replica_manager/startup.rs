@@ -152,10 +152,8 @@ impl ReplicaManager {
         deleted: &BTreeSet<TopicId>,
     ) -> Result<Self, String> {
         let (stores, mut found) = readers.open_stores(setup.clone()).await?;
-        let this = Self::new(parts, stores, &setup.config);
         let image = std::mem::replace(&mut setup.image, Arc::new(MetadataImage::empty("")));
-        (this.0.fixed_budgets).set((setup.budgets, setup.open_segments_max));
-        this.0.store_setup.get_or_init(|| setup);
+        let this = Self::new(parts, stores, setup);
         for logged in found.iter_mut().map(|it| &mut it.logged.partitions) {
             logged.retain(|(topic_id, _), _| !deleted.contains(topic_id));
         }
@@ -227,9 +225,7 @@ impl ReplicaManager {
     /// to recover, it need not wait for the other shards. An error fails the directory.
     pub(crate) async fn add_store(&self, dir: DirIndex, reader: Arc<StartupReader>) {
         let dirs = self.log_dirs();
-        let Some(setup) = self.0.store_setup.get() else {
-            return;
-        };
+        let setup = &self.0.store_setup;
         let Some(position) = dirs.get(dir).position_of(setup.shard) else {
             return;
         };

@@ -1,10 +1,13 @@
 //! A log store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions.
 //! A shard has one log store, or one for each of its disks if there are more disks than cores.
 
+pub(crate) mod failed_replicas;
 pub(crate) mod failure;
+pub(crate) mod list;
 pub(crate) mod space;
+pub(crate) mod totals;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -64,24 +67,6 @@ pub struct Store {
     pub(super) expired_producers: OffsetsFile,
     /// The contents of `expired_producers`, kept until startup has opened the partitions.
     pub(super) saved_expiry: RefCell<SavedOffsets>,
-}
-
-/// A shard's log stores. A list is never modified, only linked to its successor, so that it can be borrowed across an
-/// await.
-pub(super) struct StoreList {
-    stores: Vec<Rc<Store>>,
-    next: OnceCell<Box<StoreList>>,
-}
-
-impl StoreList {
-    pub fn new(stores: Vec<Rc<Store>>) -> Self {
-        let next = OnceCell::new();
-        Self { stores, next }
-    }
-
-    fn latest(&self) -> &Self {
-        self.next.get().map_or(self, |it| it.latest())
-    }
 }
 
 impl Store {
@@ -195,38 +180,15 @@ impl Store {
 }
 
 impl ReplicaManager {
-    /// Never empty.
-    pub fn stores(&self) -> &[Rc<Store>] {
-        &self.0.stores.latest().stores
-    }
-
     /// Adds a started log store, replacing a failed one of the same directory.
     pub(crate) fn insert_store(&self, store: Rc<Store>) {
         self.close_failed_stores();
-        let list = self.0.stores.latest();
-        (list.stores.iter()).for_each(|it| store.logs.inherit_former(&it.logs));
-        if let Some(failed) = list.stores.iter().find(|it| it.dir == store.dir) {
-            store.storage.changed.inherit_marks(&failed.storage.changed);
-        }
-        let others = list.stores.iter().filter(|it| it.dir != store.dir);
-        let mut stores: Vec<_> = others.cloned().collect();
-        stores.push(store);
-        self.divide_budgets(&stores);
-        list.next.get_or_init(|| Box::new(StoreList::new(stores)));
-        self.0.stores_changed.notify_all();
+        self.0.stores.insert(store);
+        self.divide_budgets(self.stores());
     }
 
-    /// Returns the log store that has the partition, open or offline.
     pub fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store>> {
-        self.stores().iter().find(|it| it.logs.get(key).is_some())
-    }
-
-    /// The data directory in which this shard has the replica.
-    pub(crate) fn dir_with(&self, key: PartitionKey) -> Option<DirIndex> {
-        match self.stores() {
-            [only] => Some(only.dir),
-            _ => self.store_with(key).map(|it| it.dir),
-        }
+        self.stores().with(key)
     }
 
     /// Returns this shard's log store in the directory that the map assigns to the partition.
@@ -243,7 +205,7 @@ impl ReplicaManager {
     where
         F: Future<Output = T> + 'static,
     {
-        if let [only] = self.stores() {
+        if let [only] = &**self.stores() {
             return vec![work(self.clone(), Rc::clone(only), 0).await];
         }
         let stores = self.stores().iter().enumerate();

@@ -175,7 +175,7 @@ impl Shard {
 
     /// Returns the number of cores whose connection limits this core has, including itself.
     pub(crate) fn connection_cores(&self) -> usize {
-        1 + self.replicas().lending().with_connections
+        1 + self.replicas().core_budgets().lending().with_connections
     }
 
     /// Publishes the new image to requests. **Invariant:** all shards have opened their partitions. A producer that

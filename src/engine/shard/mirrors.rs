@@ -425,7 +425,7 @@ impl PartitionCall for AppendMirrored {
         let shard = Rc::clone(shard);
         Box::pin(async move {
             let (mut replies, mut waits) = (Vec::with_capacity(items.len()), Vec::new());
-            let dir_of = |(key, _): &Self::Item| shard.replicas().dir_with(*key);
+            let dir_of = |(key, _): &Self::Item| shard.replicas().stores().dir_with(*key);
             let dirs: Vec<_> = items.iter().filter_map(dir_of).collect();
             for (key, append) in items {
                 let (from, bytes) = (append.from, append.batches.len() as u64);

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::ShardsHandle;
 use super::core::Shard;
+use crate::replica_manager::DiskUse;
 use crate::replica_manager::budgets::Lending;
-use crate::replica_manager::metrics::DiskUse;
 use ringmain_base::ShardId;
 use ringmain_base::limits::DISK_THREADS_PER_EXECUTOR_MIN;
 use ringmain_base::sync::lock;
@@ -116,7 +116,7 @@ impl Shard {
         let shares = budgets.filter_map(|it| Some(it.bytes as f64 / it.limit_bytes?.max(1) as f64));
         let snapshot = self.metrics().snapshots().latest();
         let bytes = snapshot.traffic.in_bytes + snapshot.traffic.replication_in_bytes;
-        let mut disk = self.replicas().disk_use();
+        let mut disk = self.replicas().stores().disk_use();
         disk.log_members = disk.log_members.min(snapshot.partitions.count());
         Reading {
             at: Instant::now(),
@@ -124,7 +124,7 @@ impl Shard {
             delay: (!executor::is_dormant()).then(executor::thread_delay),
             memory: shares.fold(0.0, f64::max),
             written: snapshot.taken_at.map(|at| (at, bytes)),
-            tail_cache_bytes: self.replicas().own_budgets().tail_cache,
+            tail_cache_bytes: self.replicas().core_budgets().own().tail_cache,
             disk,
             runnable: f64::from(self.mailbox().address(self.id()).busy_percent()) / 100.0,
             wait: asked_at.elapsed(),
@@ -143,12 +143,13 @@ impl Shard {
         let packed_cores = || hosting.hosts.iter().filter(|it| *it.1 == id).map(|it| it.0);
         let moved_percent = |it: &ShardId| hosting.moved_percent.get(it).copied().unwrap_or(0);
         let former = replicas.budgets();
-        replicas.set_lending(Lending {
+        replicas.core_budgets().set_lending(Lending {
             is_packed: hosting.hosts.contains_key(&id),
             packed_cores: packed_cores().count(),
             moved_percent: moved_percent(&id) + packed_cores().map(moved_percent).sum::<usize>(),
             with_partitions,
-            with_connections: with_partitions.max(replicas.lending().with_connections),
+            with_connections: with_partitions
+                .max(replicas.core_budgets().lending().with_connections),
         });
         self.resize_budgets();
         self.view().set_hosts(hosting.hosts);
@@ -159,12 +160,15 @@ impl Shard {
 
     /// Must be called once a second. The connections of a formerly packed core leave only between two requests.
     pub(super) fn return_connection_budgets(&self) {
-        let mut lending = self.replicas().lending();
+        let mut lending = self.replicas().core_budgets().lending();
         let since = self.overdue_since.take();
         if lending.with_connections == lending.with_partitions {
             return;
         }
-        let (own, cores) = (self.replicas().own_budgets(), 1 + lending.with_partitions);
+        let (own, cores) = (
+            self.replicas().core_budgets().own(),
+            1 + lending.with_partitions,
+        );
         let are_needed = self.clients().request_budget().used_bytes() / cores > own.requests / 2
             || self.clients().unsent().held_bytes() / cores > own.responses / 2;
         let since = since.unwrap_or_else(Instant::now);
@@ -172,7 +176,7 @@ impl Shard {
             return self.overdue_since.set(Some(since));
         }
         lending.with_connections = lending.with_partitions;
-        self.replicas().set_lending(lending);
+        self.replicas().core_budgets().set_lending(lending);
         self.resize_budgets();
     }
 }

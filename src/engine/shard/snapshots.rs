@@ -23,11 +23,11 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>, dormant_load: DormantLoa
         let snapshot = ShardSnapshot {
             taken_at: Some(Instant::now()),
             traffic,
-            disk_writes: partitions.disk_writes(),
-            written_bytes_by_dir: partitions.written_bytes_by_dir(),
-            schedulers: partitions.schedulers(),
-            backlog: partitions.backlog(),
-            backlog_by_dir: partitions.backlog_by_dir(),
+            disk_writes: partitions.stores().disk_writes(),
+            written_bytes_by_dir: partitions.stores().written_bytes_by_dir(),
+            schedulers: partitions.stores().schedulers(),
+            backlog: partitions.stores().backlog(),
+            backlog_by_dir: partitions.stores().backlog_by_dir(),
             memory: shard.memory_use(),
             partitions: partitions.snapshots().await,
         };
@@ -42,7 +42,7 @@ impl Shard {
     /// Reports against the core's own budgets, excluding those borrowed from packed cores.
     pub(super) fn memory_use(&self) -> Vec<MemoryUse> {
         let (partitions, metrics) = (self.replicas(), self.metrics());
-        let (own, cores) = (partitions.own_budgets(), self.connection_cores());
+        let (own, cores) = (partitions.core_budgets().own(), self.connection_cores());
         let (requests, responses) = (self.clients().request_budget(), self.clients().unsent());
         let mut memory = vec![
             MemoryUse::new(

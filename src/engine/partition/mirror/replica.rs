@@ -200,7 +200,7 @@ impl<D: Disk> Partition<D> {
     }
 
     pub(crate) fn unsaved_log_start(&self) -> Option<Offset> {
-        let saved = self.replication.state.borrow().saved_log_start;
+        let saved = self.replication.state.borrow().flush.saved_log_start;
         Some(self.log_start()).filter(|start| *start > saved)
     }
 

@@ -25,8 +25,13 @@ impl<D: Disk> Partition<D> {
             return self.append_ingested(ingested, now);
         };
         evict_producers();
-        if self.replication.state.borrow().may_lose_committed {
-            let batches = &mut self.replication.state.borrow_mut().truncated_batches;
+        if self.replication.state.borrow().integrity.may_lose_committed {
+            let batches = &mut self
+                .replication
+                .state
+                .borrow_mut()
+                .integrity
+                .truncated_batches;
             if batches.delays(first, now) {
                 return Err(PartitionError::NotLeader);
             }
@@ -60,14 +65,24 @@ impl<D: Disk> Partition<D> {
     /// Must be called before the log is truncated to `end`.
     pub(super) fn note_truncated_batches(&self, end: Offset, now: TimestampMs) {
         let from = end.max(self.high_watermark());
-        let batches = &mut self.replication.state.borrow_mut().truncated_batches;
+        let batches = &mut self
+            .replication
+            .state
+            .borrow_mut()
+            .integrity
+            .truncated_batches;
         batches.note(&self.replayed.borrow().producers, from, now);
     }
 
     fn take_truncated_batch(&self, next: FirstBatch, now: TimestampMs) -> Option<FirstBatch> {
         let expired_below = self.replayed.borrow().producers.expired_below();
         let forgotten_below = expired_below.max(self.earliest_offset());
-        let batches = &mut self.replication.state.borrow_mut().truncated_batches;
+        let batches = &mut self
+            .replication
+            .state
+            .borrow_mut()
+            .integrity
+            .truncated_batches;
         batches.take(next, forgotten_below, now)
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Partition;
-use super::role::Role;
+use super::role_state::Role;
 use crate::partition::PartitionError;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
@@ -109,7 +109,7 @@ impl<D: Disk> Partition<D> {
         target: CommitTarget,
         timeout: Duration,
     ) -> Result<(), CommitError> {
-        let after = |time: Duration| Some(self.replication.state.borrow().now + time);
+        let after = |time: Duration| Some(self.replication.state.borrow().flush.ticked_at() + time);
         let wait = self.commit_wait(target, after(Duration::from_nanos(1)));
         match self.wait_for(wait).await {
             Err(CommitError::TimedOut) => {
@@ -176,7 +176,7 @@ impl<D: Disk> Partition<D> {
         }
         // Each tick wakes the waiter, which requests the next tick here.
         self.replication.changed.mark();
-        if replication.now >= wait.deadline? {
+        if replication.flush.ticked_at() >= wait.deadline? {
             return Some(Err(CommitError::TimedOut));
         }
         let needs_isr = !matches!(wait.target, CommitTarget::LogStart(_));

@@ -57,13 +57,13 @@ impl fmt::Display for Divergence {
 impl<D: Disk> Partition<D> {
     /// Not persisted: the next startup detects the divergence again.
     pub fn is_diverged(&self) -> bool {
-        self.replication.state.borrow().is_diverged
+        self.replication.state.borrow().integrity.is_diverged
     }
 
     pub(super) fn mark_diverged(&self, cause: Divergence) {
         error!(dir = %self.log.dir().display(), %cause,
             "a replica is from another history of the cluster, as after a restore; it is offline until another replica leads, and is then set aside and copied again");
-        self.replication.state.borrow_mut().is_diverged = true;
+        self.replication.state.borrow_mut().integrity.is_diverged = true;
         self.resign();
     }
 

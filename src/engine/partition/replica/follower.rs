@@ -6,7 +6,7 @@ use ringmain_base::log::{info, warn};
 use super::Partition;
 use super::copying::CopySource;
 use super::divergence::Divergence;
-use super::role::Role;
+use super::role_state::Role;
 use crate::partition::StorageError;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Need, Position, Watermarks};
 use crate::partition::tier::replica::Restart;
@@ -95,7 +95,7 @@ impl<D: Disk> Partition<D> {
         let Role::Follower(following) = &replication.role else {
             return None;
         };
-        if replication.is_suspended || self.log.is_broken() {
+        if replication.integrity.is_suspended || self.log.is_broken() {
             return None;
         }
         let durable = if flaw!(ProgressBeforeFlush) {
@@ -107,9 +107,10 @@ impl<D: Disk> Partition<D> {
             leader_epoch: self.leader_epoch(),
             end: self.end(),
             flushed: replication
+                .flush
                 .fsync_due_from
                 .map_or(durable, |from| from.min(durable)),
-            saved_log_start: replication.saved_log_start,
+            saved_log_start: replication.flush.saved_log_start,
             watermarks: following.watermarks,
             copy_began_at: following.copy_began_at,
             need: match following.need {
@@ -258,7 +259,7 @@ impl<D: Disk> Partition<D> {
 
     pub(in crate::partition) fn restart(&self) -> Option<Restart> {
         let restart = self.with_following(|it| it.restart)??;
-        let is_suspended = self.replication.state.borrow().is_suspended;
+        let is_suspended = self.replication.state.borrow().integrity.is_suspended;
         (restart.log_end == self.end() && !is_suspended).then_some(restart)
     }
 
@@ -293,7 +294,7 @@ impl<D: Disk> Partition<D> {
     }
 
     pub(crate) fn log_start_saved(&self, start: Offset) {
-        self.replication.state.borrow_mut().saved_log_start = start.min(self.log_start());
+        self.replication.state.borrow_mut().flush.saved_log_start = start.min(self.log_start());
         self.replication.wake_watchers();
     }
 
@@ -327,6 +328,7 @@ impl<D: Disk> Partition<D> {
             self.replication
                 .state
                 .borrow_mut()
+                .flush
                 .fsync_due_from
                 .get_or_insert(from);
         }
@@ -342,7 +344,14 @@ impl<D: Disk> Partition<D> {
     }
 
     async fn fsync_if_due(&self) -> Result<(), FetchError> {
-        if self.replication.state.borrow().fsync_due_from.is_none() {
+        if self
+            .replication
+            .state
+            .borrow()
+            .flush
+            .fsync_due_from
+            .is_none()
+        {
             return Ok(());
         }
         if self.config.borrow().flush_messages > 1 {
@@ -351,7 +360,7 @@ impl<D: Disk> Partition<D> {
                 .await
                 .map_err(failed)?;
         }
-        self.replication.state.borrow_mut().fsync_due_from = None;
+        self.replication.state.borrow_mut().flush.fsync_due_from = None;
         Ok(())
     }
 
@@ -366,7 +375,7 @@ impl<D: Disk> Partition<D> {
             .end_offset_for(common.epoch, log_end);
         let cut = common.offset.min(own.end_offset);
         let (from, until) = (cut.max(self.log_start()), self.high_watermark());
-        let may_lose_committed = self.replication.state.borrow().may_lose_committed;
+        let may_lose_committed = self.replication.state.borrow().integrity.may_lose_committed;
         if cut >= Offset::ZERO && from < until && !may_lose_committed {
             self.mark_diverged(Divergence::CommittedRecords { from, until });
             return Ok(());

@@ -1,6 +1,6 @@
 //! Fetching from followers (KIP-392): which replica the leader prefers, and when a follower serves consumers.
 
-use super::role::Role;
+use super::role_state::Role;
 use super::{Partition, PartitionRead, ReadInfo, SharedFile};
 use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
@@ -36,7 +36,7 @@ impl<D: Disk> Partition<D> {
             return None;
         };
         let (node, _) = leadership
-            .readable_followers(offset, replication.now)
+            .readable_followers(offset, replication.flush.ticked_at())
             .filter(|(node, _)| {
                 candidates.contains(node) && state.assignment().in_sync.contains(node)
             })

@@ -50,7 +50,7 @@ impl<D: Disk> Partition<D> {
 
     /// Lets readers skip these offsets. Returns false if they were already marked.
     pub(in crate::partition) fn mark_lost(&self, offsets: Range<Offset>) -> bool {
-        let lost = &mut self.replication.state.borrow_mut().lost_records;
+        let lost = &mut self.replication.state.borrow_mut().integrity.lost_records;
         let is_new = !lost.covers(&offsets);
         lost.insert(offsets);
         is_new
@@ -106,7 +106,7 @@ impl<D: Disk> Partition<D> {
         records: &PeerRecords,
     ) -> Result<CopiedBatches, Refusal> {
         let mut replication = self.replication.state.borrow_mut();
-        (replication.lost_records.0).retain(|it| !it.contains(&offsets.start));
+        (replication.integrity.lost_records.0).retain(|it| !it.contains(&offsets.start));
         drop(replication);
         let (mut replayed, state) = (self.replayed.borrow_mut(), self.state.borrow());
         let gap = Gap {
@@ -147,8 +147,14 @@ impl<D: Disk> Partition<D> {
         if !self.is_leader() {
             return Err(PartitionError::NotLeader);
         }
-        let is_lost =
-            self.is_sole_replica() || self.replication.state.borrow().lost_records.covers(&gap);
+        let is_lost = self.is_sole_replica()
+            || self
+                .replication
+                .state
+                .borrow()
+                .integrity
+                .lost_records
+                .covers(&gap);
         if is_lost && self.tier().is_none_or(|it| it.end.offset <= offset) {
             return Ok(Some(gap.end));
         }

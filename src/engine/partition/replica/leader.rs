@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::role::Role;
+use super::role_state::Role;
 use super::{Partition, Produced, saturated};
 use crate::partition::Busy;
 use crate::partition::error::PartitionError;

@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 
-use super::role::{Replication, RoleState};
+use super::role::Replication;
+use super::role_state::RoleState;
 use super::{Partition, PartitionSetup, first_log_config, log_events, truncation_floor};
 use crate::partition::LeaderEpochs;
 use crate::partition::admission::sequence_gaps::SequenceGaps;

@@ -1,24 +1,21 @@
 //! A replica's role, which follows the metadata image, and its periodic maintenance. Times are monotonic.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::task::Waker;
 use std::time::Duration;
 
 use super::Partition;
 use super::flush_times::FlushTimes;
 use super::follower::Following;
-use super::gaps::LostRecords;
+use super::role_state::{Role, RoleState, Tenure};
 use crate::partition::PartitionError;
-use crate::partition::admission::truncated::TruncatedBatches;
 use crate::partition::consumers::subscriptions::{Notifier, Subscriptions};
 use crate::partition::leadership::Leadership;
-use crate::partition::replication::{ReplicaId, Watermarks};
+use crate::partition::replication::ReplicaId;
 use crate::partition::state::Assignment;
-use crate::partition::tier::replica::Tiered;
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
+use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::{Incarnation, IsrChange, LogEnd};
-use ringmain_cluster::{MetadataImage, PartitionImage};
 use ringmain_io::disk::Disk;
 use ringmain_io::local::{Permit, Semaphore};
 use ringmain_storage::changed::ChangeFlag;
@@ -44,51 +41,6 @@ pub(in crate::partition) struct Replication {
     pub on_commit: Box<dyn Fn()>,
     /// Marked by every change that the core's periodic work must see. Waking a follower or a consumer also marks it.
     pub changed: ChangeFlag,
-}
-
-/// The part that moves to another core with the replica.
-#[derive(Debug, Clone, Default)]
-pub(in crate::partition) struct RoleState {
-    pub role: Role,
-    /// See [`Partition::leading_since`]. `None` stands for the current epoch.
-    leading_since: Option<LeaderEpoch>,
-    /// See [`Partition::leading_from`].
-    leading_from: (Offset, Duration),
-    pub(in crate::partition) image_version: i64,
-    /// Whether the image says that the replica awaits a rebuild. It may then be emptied, so it must not report
-    /// progress.
-    pub is_suspended: bool,
-    /// The log is from another history of the cluster, so the replica takes no role.
-    pub is_diverged: bool,
-    /// Whether a leader can lack committed records: after an unclean election, or with relaxed flushing.
-    pub may_lose_committed: bool,
-    pub truncated_batches: TruncatedBatches,
-    pub lost_records: LostRecords,
-    /// See [`crate::partition::cut_off`].
-    pub is_cut_off: bool,
-    /// Whether this is a mirror that accepts no more batches from its source.
-    pub is_sealed: bool,
-    /// The time of the last tick, which is long ago if the replica is idle.
-    pub now: Duration,
-    /// The watermarks at the last tick that woke the followers' fetches to send them.
-    pub announced: Option<Watermarks>,
-    /// The durable offset at which a pending flush was first seen, and that time.
-    flush_due: Option<(Offset, Duration)>,
-    pub saved_log_start: Offset,
-    /// With relaxed flushing, a follower reports no flushed offset above this until its next fsync.
-    pub fsync_due_from: Option<Offset>,
-    /// The last known end offsets of the replicas outside the ISR, from any epoch. Used only to report their lag.
-    pub last_known_ends: BTreeMap<NodeId, Offset>,
-    /// Set if the topic is tiered and the node has an object store.
-    pub tiered: Option<Box<Tiered>>,
-}
-
-#[derive(Debug, Clone, Default)]
-pub(in crate::partition) enum Role {
-    #[default]
-    None,
-    Leader(Box<Leadership>),
-    Follower(Box<Following>),
 }
 
 impl Replication {
@@ -179,23 +131,28 @@ impl<D: Disk> Partition<D> {
         if image.version() < replication.image_version
             || self.replication.has_moved.get()
             || self.log.is_broken()
-            || replication.is_diverged
+            || replication.integrity.is_diverged
         {
             return false;
         }
         replication.image_version = image.version();
         replication.is_sealed =
             (image.links().mirror(topic.id)).is_some_and(|it| !it.is_fetching());
-        replication.is_suspended = image
+        replication.integrity.is_suspended = image
             .replica_states(key)
             .is_some_and(|it| it.awaits_rebuild(node))
             && !flaw!(ProgressBeforeRebuild);
-        replication.may_lose_committed = image.may_lose_committed(topic, key);
+        replication.integrity.may_lose_committed = image.may_lose_committed(topic, key);
         if partition.replicas.len() == 1 {
             // A sole replica gets no more ticks.
-            replication.flush_due = None;
+            replication.flush.end_ticks();
         }
-        self.note_last_known_ends(&mut replication, image, partition);
+        let RoleState {
+            role,
+            last_known_ends,
+            ..
+        } = &mut *replication;
+        last_known_ends.update(key, (&self.state.borrow(), role), image, partition);
         self.state.borrow_mut().set_tier(image.tier(key));
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
         // The replica stays in its former epoch, without a role, until its log has been reset to the tier end.
@@ -224,10 +181,9 @@ impl<D: Disk> Partition<D> {
             let keeps_leading = matches!(replication.role, Role::Leader(_))
                 && leader == Some(node)
                 && leader_epoch.0 == former_epoch.0.saturating_add(1);
-            let since = replication.leading_since.unwrap_or(former_epoch);
-            replication.leading_since = keeps_leading.then_some(since);
-            if !keeps_leading {
-                replication.leading_from = (self.log_end(), now);
+            match keeps_leading {
+                true => replication.tenure.extend(former_epoch),
+                false => replication.tenure = Tenure::begin(self.log_end(), now),
             }
             replication.role = match leader {
                 None => Role::None,
@@ -272,37 +228,6 @@ impl<D: Disk> Partition<D> {
         is_new_epoch
     }
 
-    /// Must be called before `next` takes effect, because a replica that is down reports nothing to later leaders.
-    fn note_last_known_ends(
-        &self,
-        replication: &mut RoleState,
-        image: &MetadataImage,
-        next: &PartitionImage,
-    ) {
-        let (state, ends) = (self.state.borrow(), &mut replication.last_known_ends);
-        let former = state.assignment();
-        for node in former.in_sync.iter().filter(|it| !next.isr.contains(it)) {
-            // A follower has no records beyond its leader's.
-            let end = match former.leader == Some(*node) {
-                true => state.log_end(),
-                false => state.high_watermark(),
-            };
-            ends.insert(*node, end);
-        }
-        if let Role::Leader(leadership) = &replication.role {
-            let reported = leadership.reported();
-            ends.extend(reported.filter_map(|(node, flushed)| Some((node, flushed?))));
-        }
-        if let Some(states) = image.replica_states(self.key()) {
-            ends.extend(states.emptied.iter().map(|node| (*node, Offset::ZERO)));
-        }
-        ends.retain(|node, _| next.replicas.contains(node) && !next.isr.contains(node));
-        if ends.is_empty() {
-            // Frees the empty B-tree's root node.
-            ends.clear();
-        }
-    }
-
     /// Expires waits, sends followers the high watermark, and returns the ISR change to send. Must be called a few
     /// times a second unless the replica [is idle](Self::is_idle).
     pub(crate) fn tick(
@@ -314,11 +239,9 @@ impl<D: Disk> Partition<D> {
         let watermarks = self.is_leader().then(|| self.watermarks());
         let mut replication = self.replication.state.borrow_mut();
         let mut state = self.state.borrow_mut();
-        replication.now = now;
         let durable = state.durable();
         let is_flushing = durable < state.log_end() && !self.log.refuses_appends();
-        let unchanged = replication.flush_due.filter(|(from, _)| *from == durable);
-        replication.flush_due = is_flushing.then(|| unchanged.unwrap_or((durable, now)));
+        replication.flush.tick(durable, is_flushing, now);
         let watermarks_changed =
             std::mem::replace(&mut replication.announced, watermarks) != watermarks;
         let (mut change, mut moved) = (None, None);
@@ -346,7 +269,7 @@ impl<D: Disk> Partition<D> {
             Role::Follower(following) => {
                 state.is_in_sync()
                     && following.is_idle(state.log_start())
-                    && replication.saved_log_start >= state.log_start()
+                    && replication.flush.saved_log_start >= state.log_start()
             }
         };
         is_role_idle
@@ -396,10 +319,7 @@ impl<D: Disk> Partition<D> {
 
     /// How long ticks have seen unflushed records without a flush.
     pub(crate) fn flush_delay(&self) -> Duration {
-        let replication = self.replication.state.borrow();
-        replication.flush_due.map_or(Duration::ZERO, |(_, since)| {
-            replication.now.saturating_sub(since)
-        })
+        self.replication.state.borrow().flush.delay()
     }
 
     /// Ends the role of a replica that is deleted or closed, and fails the requests that wait for its followers.
@@ -463,14 +383,13 @@ impl<D: Disk> Partition<D> {
     /// For a leader: the first of the consecutive epochs in which it has led. Removing a follower begins a new epoch,
     /// but does not change this value.
     pub(crate) fn leading_since(&self) -> LeaderEpoch {
-        let since = self.replication.state.borrow().leading_since;
-        since.unwrap_or_else(|| self.leader_epoch())
+        (self.replication.state.borrow().tenure).first_epoch(self.leader_epoch())
     }
 
     /// For a leader: its log end when it began to lead in this process, and that time. Any higher offset that an
     /// earlier leader handed out was lost.
     pub(crate) fn leading_from(&self) -> (Offset, Duration) {
-        self.replication.state.borrow().leading_from
+        self.replication.state.borrow().tenure.start()
     }
 
     /// Whether the partition is known to have no other replica.

@@ -3,7 +3,7 @@
 use std::task::Waker;
 use std::time::Duration;
 
-use super::role::Role;
+use super::role_state::Role;
 use super::{Partition, SharedFile};
 use crate::partition::replication::{
     FetchOutcome, FetchResponse, Need, Position, ReplicaId, Watermarks,
@@ -127,7 +127,7 @@ impl<D: Disk> Partition<D> {
         };
         let lag = |(node, reported): (NodeId, Option<Offset>)| {
             let flushed = reported
-                .or_else(|| replication.last_known_ends.get(&node).copied())
+                .or_else(|| replication.last_known_ends.get(node))
                 .unwrap_or(state.epoch_start())
                 .clamp(state.log_start(), state.log_end());
             (node, state.log_end().0.abs_diff(flushed.0))

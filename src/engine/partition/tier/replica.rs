@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringmain_base::log::{error, info, warn};
 
 use crate::partition::Partition;
-use crate::partition::replica::role::RoleState;
+use crate::partition::replica::role_state::RoleState;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
@@ -142,7 +142,7 @@ impl<D: Disk> Partition<D> {
         let epochs = [self.epoch_before(tier.end.offset), tier.end.epoch];
         let differs = epochs[0] != epochs[1] && !epochs.contains(&LeaderEpoch::UNKNOWN);
         self.log_end() < tier.end.offset
-            || (differs && tier.has_records() && replication.may_lose_committed)
+            || (differs && tier.has_records() && replication.integrity.may_lose_committed)
     }
 
     /// Whether this follower is empty, and should copy only the records that are not uploaded (KIP-1023).

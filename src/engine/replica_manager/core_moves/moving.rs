@@ -32,7 +32,7 @@ impl ReplicaManager {
     /// The reason why the partition stays. It also stays if the future is dropped.
     pub(crate) async fn detach(&self, key: PartitionKey) -> Result<Departed, MoveRefusal> {
         let partition = self.get(key)?;
-        let topic = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
+        let topic = self.0.applied.image().topic_by_id(key.topic_id).cloned();
         let topic = topic.ok_or(MoveRefusal::TopicGone)?;
         let store = self.store_with(key).ok_or(PartitionError::NotHere)?;
         let next = moves_of(partition.log())
@@ -79,7 +79,7 @@ impl ReplicaManager {
         } in departed
         {
             self.admission().gaps.adopt(std::mem::take(&mut parts.gaps));
-            let known = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
+            let known = self.0.applied.image().topic_by_id(key.topic_id).cloned();
             let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
             let topic = known.unwrap_or(topic);
             let config = self.topic_config(&topic);

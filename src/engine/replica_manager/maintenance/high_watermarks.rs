@@ -37,7 +37,7 @@ impl ReplicaManager {
 
     pub(crate) async fn save_high_watermarks(&self, store: &Store) {
         let offset_of = |replica: &Replica| {
-            let image = self.0.image.borrow();
+            let image = self.0.applied.image();
             let (_, partition) = image.partition(replica.key())?;
             (partition.replicas.len() > 1).then(|| replica.high_watermark_to_save())
         };

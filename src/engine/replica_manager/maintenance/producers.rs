@@ -1,7 +1,7 @@
 //! Keeps the producer state of a shard's partitions within `ringmain.producer.state.bytes`, and prevents expired
 //! producers from reappearing.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::cmp::Reverse;
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use ringmain_base::log::warn;
 use crate::partition::Partition;
 use crate::partition::admission::Admission;
 use crate::partition::producers::expiry::ProducerBudget;
-use crate::replica_manager::{ReplicaManager, Store};
+use crate::replica_manager::{ReplicaManager, Store, Stores};
 use ringmain_base::id_map::IdMap;
 use ringmain_base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
 use ringmain_base::{PartitionKey, TimestampMs};
@@ -21,20 +21,38 @@ use ringmain_storage::changed::Reader;
 /// Evicting recovered producers frees the budget divided by this, so that not every new producer triggers an eviction.
 const HEADROOM_DIVISOR: usize = 8;
 
+/// The producers of a core's replicas.
 #[derive(Default)]
-pub(crate) struct ProducerCounts {
+pub(crate) struct ProducerAdmission {
+    admission: RefCell<Admission>,
     /// Only replicas that have producers.
-    by_replica: IdMap<PartitionKey, usize>,
-    total: usize,
+    counts: RefCell<IdMap<PartitionKey, usize>>,
+    total: Cell<usize>,
+}
+
+impl ProducerAdmission {
+    /// Recounts the producers of the replicas that have changed.
+    fn count(&self, stores: &Stores) -> usize {
+        let mut counts = self.counts.borrow_mut();
+        for key in stores.take_changed(Reader::ProducerCount) {
+            let count = stores.replica(key).map_or(0, |it| it.producer_count());
+            let former = match count {
+                0 => counts.remove(&key),
+                _ => counts.insert(key, count),
+            };
+            self.total.update(|it| it + count - former.unwrap_or(0));
+        }
+        self.total.get()
+    }
 }
 
 impl ReplicaManager {
     pub fn admission(&self) -> RefMut<'_, Admission> {
-        self.0.admission.borrow_mut()
+        self.admission_cell().borrow_mut()
     }
 
     pub fn admission_cell(&self) -> &RefCell<Admission> {
-        &self.0.admission
+        &self.0.producers.admission
     }
 
     pub(crate) fn producer_budget(&self) -> ProducerBudget {
@@ -87,25 +105,12 @@ impl ReplicaManager {
             .evicted(before - count, count, count > target);
     }
 
-    fn count_producers(&self) -> usize {
-        let mut counts = self.0.producer_counts.borrow_mut();
-        for key in self.take_changed(Reader::ProducerCount) {
-            let count = self.get(key).map_or(0, |it| it.producer_count());
-            let former = match count {
-                0 => counts.by_replica.remove(&key),
-                _ => counts.by_replica.insert(key, count),
-            };
-            counts.total = counts.total + count - former.unwrap_or(0);
-        }
-        counts.total
-    }
-
     /// Recounts the producers, evicts long-idle ones if there are too many or new producers were refused, and reports
     /// both.
     pub(crate) fn check_producer_budget(&self, now: TimestampMs) {
         let budget_bytes = self.budgets().producer_state;
         self.admission()
-            .update(self.count_producers(), budget_bytes, now);
+            .update(self.0.producers.count(self.stores()), budget_bytes, now);
         self.free_producer_budget(now);
         let mut admission = self.admission();
         let refused = admission.take_refused_count();
@@ -117,7 +122,7 @@ impl ReplicaManager {
                 .iter()
                 .map(|(_, it)| it.expire_producers(now, idle_ms))
                 .sum();
-            admission.evicted(evicted, self.count_producers(), true);
+            admission.evicted(evicted, self.0.producers.count(self.stores()), true);
             if is_refusing {
                 warn!(
                     budget_bytes,

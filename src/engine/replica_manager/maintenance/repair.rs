@@ -38,13 +38,11 @@ impl ReplicaManager {
         let (dirs, failed) = (&self.0.dirs, self.0.failed.borrow());
         let mut report = ReplicaReport {
             lost: self.lost(),
-            offline: failed.keys().copied().collect(),
+            offline: failed.iter().map(|it| it.0).collect(),
             ..ReplicaReport::default()
         };
-        let lost = failed
-            .iter()
-            .filter(|(_, (dir, _))| dirs.get(*dir).is_lost());
-        report.lost.extend(lost.map(|(key, _)| *key));
+        let lost = failed.iter().filter(|(_, dir)| dirs.get(*dir).is_lost());
+        report.lost.extend(lost.map(|(key, _)| key));
         report.unwritable.extend(self.unopened());
         let mut unrepaired = 0;
         for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
@@ -150,7 +148,7 @@ impl ReplicaManager {
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
         let rate = config.disks.scrub_bytes_per_second as f64 / stores as f64;
         if rate > 0.0 {
-            let cores = || 1.0 + self.lending().with_partitions as f64;
+            let cores = || 1.0 + self.core_budgets().lending().with_partitions as f64;
             let pace = async |bytes| paced(rate * cores())(bytes).await;
             loop {
                 store.repairs.scrub(&pace).await;
@@ -173,7 +171,7 @@ impl ReplicaManager {
 
     /// Starts only a few rebuilds at a time, because elections wait meanwhile. Returns false if no rebuild is needed.
     async fn start_rebuilds(&self, store: &Rc<Store>) -> bool {
-        let lock = Rc::new(self.0.image_lock.acquire(1).await);
+        let lock = Rc::new(self.0.applied.lock().acquire(1).await);
         if !store.is_ready() || store.postponed.is_behind.get() {
             return false;
         }

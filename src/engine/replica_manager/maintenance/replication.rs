@@ -14,21 +14,37 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::IsrChange;
 use ringmain_config::cluster::ClusterConfig;
 use ringmain_io::executor;
-use ringmain_io::local::Permit;
+use ringmain_io::local::{Permit, Semaphore};
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::Slot;
 
 const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-#[derive(Default)]
-pub(crate) struct LastRound {
+/// What the task that runs the rounds remembers from one to the next.
+pub(crate) struct Rounds {
+    saving_log_starts: Semaphore,
     image: Option<MetadataImage>,
     /// The leader of each follower replica.
     leaders: IdMap<PartitionKey, NodeId>,
     follower_counts: BTreeMap<NodeId, usize>,
 }
 
-impl LastRound {
+impl Rounds {
+    pub fn new() -> Self {
+        Self {
+            saving_log_starts: Semaphore::new(1),
+            image: None,
+            leaders: IdMap::default(),
+            follower_counts: BTreeMap::new(),
+        }
+    }
+
+    /// The nodes that this core fetches from, as of the last round.
+    pub fn followed_leaders(&self) -> Vec<NodeId> {
+        let followed = self.follower_counts.iter().filter(|(_, count)| **count > 0);
+        followed.map(|(leader, _)| *leader).collect()
+    }
+
     fn set_leader(&mut self, key: PartitionKey, leader: Option<NodeId>) {
         let former = match leader {
             Some(leader) => {
@@ -46,39 +62,40 @@ impl LastRound {
 impl ReplicaManager {
     /// Returns the changes that the leaders propose. First calls `visit` with each replicated partition of the round,
     /// and the node that it should fetch from. After a change of the brokers, the round covers all partitions.
-    pub async fn tick_replication(
+    pub(crate) async fn tick_replication(
         &self,
+        rounds: &mut Rounds,
         image: &MetadataImage,
         config: &ClusterConfig,
         mut visit: impl FnMut(&Replica, Option<NodeId>),
     ) -> Vec<IsrChange> {
         let (mut isr_changes, mut log_starts) = (Vec::new(), Vec::new());
-        let former = self.0.last_round.borrow_mut().image.replace(image.clone());
+        let former = rounds.image.replace(image.clone());
         if former.is_some_and(|it| !image.has_same_brokers_and_defaults(&it)) {
             self.tick_all_next();
         }
-        for key in self.take_changed(Reader::Replication) {
+        for key in self.stores().take_changed(Reader::Replication) {
             executor::yield_if_needed().await;
             let replica = self.get(key).ok().filter(|it| !it.is_sole_replica());
             let leader = replica
                 .as_ref()
                 .filter(|it| !it.is_leader())
                 .and_then(|it| it.leader());
-            self.0.last_round.borrow_mut().set_leader(key, leader);
+            rounds.set_leader(key, leader);
             let Some(replica) = replica else { continue };
             replica.set_announces_commits(config.has_rack_selector);
             visit(&replica, leader);
             isr_changes.extend(replica.tick(image, config.replica_lag_max, monotonic_now()));
             match replica.is_idle(image) {
                 true => replica.pause_ticks(),
-                false => self.mark_changed(Reader::Replication, key),
+                false => self.stores().mark_changed(Reader::Replication, key),
             }
             if leader.is_some() {
                 log_starts.extend(replica.follow_log_start().map(|start| (replica, start)));
             }
         }
         if !log_starts.is_empty()
-            && let Some(permit) = self.0.saving_log_starts.try_acquire(1)
+            && let Some(permit) = rounds.saving_log_starts.try_acquire(1)
         {
             executor::spawn_local(self.clone().save_log_starts(log_starts, permit)).detach();
         }
@@ -93,16 +110,6 @@ impl ReplicaManager {
                 .changed
                 .keep(Reader::Replication, store.logs.keys());
         }
-    }
-
-    /// The nodes that this core fetches from, as of the last round.
-    pub fn followed_leaders(&self) -> Vec<NodeId> {
-        let round = self.0.last_round.borrow();
-        let followed = round
-            .follower_counts
-            .iter()
-            .filter(|(_, count)| **count > 0);
-        followed.map(|(leader, _)| *leader).collect()
     }
 
     /// The replicas with records that they or their followers have not flushed.

@@ -48,8 +48,8 @@ impl ReplicaManager {
 
     pub(crate) fn is_assigned_elsewhere(&self, key: PartitionKey) -> bool {
         self.0
-            .image
-            .borrow()
+            .applied
+            .image()
             .is_assigned_elsewhere(key, self.config().node_id)
     }
 

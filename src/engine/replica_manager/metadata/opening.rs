@@ -29,19 +29,19 @@ impl ReplicaManager {
     /// clients.
     pub async fn apply(&self, image: &MetadataImage, found: &mut [StartupScan]) {
         let rebuild_count = self.0.dirs.rebuild_count();
-        let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
+        let has_rebuilds = self.0.applied.set_rebuild_count(rebuild_count);
         self.0.routes.follow_dirs(&self.0.dirs);
         // A replica of a forgotten directory is reopened only once its old slot is gone.
         self.close_failed_stores();
         let former_id = self.own_id();
-        let mut former = self.0.image.replace(image.clone());
+        let mut former = self.0.applied.replace_image(image);
         self.drop_deleted(&former, image).await;
         let unassigned = self.unassigned_since(&former, image);
         let former_config = self.config();
         let has_new_settings = self.follow_settings(image);
         let has_new_defaults =
             has_new_settings && !self.config().has_same_replica_settings(&former_config);
-        let is_catching_up = self.0.is_catching_up.take();
+        let is_catching_up = self.0.applied.take_catch_up();
         if has_new_defaults || has_rebuilds || is_catching_up || self.own_id() != former_id {
             // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
@@ -62,7 +62,7 @@ impl ReplicaManager {
                 }
                 let config = config.get_or_insert_with(|| self.topic_config(topic));
                 changed.push(key);
-                match self.slot(key) {
+                match self.stores().slot(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
                     Some(Slot::Offline(_)) => {}
                     // The replica is arriving from another disk.

@@ -98,7 +98,9 @@ impl ReplicaManager {
             keys.extend(all.filter(|key| homes.dir_of(*key).is_none()));
         }
         keys.retain(|key| {
-            self.exists(*key) && !self.is_assigned_elsewhere(*key) && self.slot(*key).is_none()
+            self.exists(*key)
+                && !self.is_assigned_elsewhere(*key)
+                && self.stores().slot(*key).is_none()
         });
         keys
     }
@@ -131,7 +133,7 @@ impl ReplicaManager {
                 self.0.metrics.partition_not_offline(&offline.folder);
             }
         }
-        self.0.is_catching_up.set(true);
+        self.0.applied.request_catch_up();
     }
 
     /// Must be called before the logs are closed.

@@ -20,14 +20,7 @@ use ringmain_io::shard_disk::ShardDisk;
 impl ReplicaManager {
     /// `None` until this process has registered.
     pub fn own_id(&self) -> Option<ReplicaId> {
-        let (node, image) = (self.0.config.borrow().node_id, self.0.image.borrow());
-        let registration = image
-            .registration(node)
-            .filter(|it| it.incarnation == self.0.incarnation)?;
-        Some(ReplicaId {
-            node,
-            broker_epoch: registration.epoch,
-        })
+        self.0.applied.own_id()
     }
 
     pub fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
@@ -41,7 +34,7 @@ impl ReplicaManager {
 
     /// Returns the image that the replicas follow. It is published to requests shortly afterwards.
     pub fn image(&self) -> MetadataImage {
-        self.0.image.borrow().clone()
+        self.0.applied.image().clone()
     }
 
     pub fn lost(&self) -> Vec<PartitionKey> {
@@ -51,8 +44,8 @@ impl ReplicaManager {
     /// Whether the partition exists on any node of the cluster.
     pub(crate) fn exists(&self, key: PartitionKey) -> bool {
         self.0
-            .image
-            .borrow()
+            .applied
+            .image()
             .topic_by_id(key.topic_id)
             .is_some_and(|topic| topic.partition(key.partition).is_some())
     }
@@ -65,8 +58,8 @@ impl ReplicaManager {
     ) -> Result<Partition<ShardDisk>, String> {
         let is_replicated = self
             .0
-            .image
-            .borrow()
+            .applied
+            .image()
             .topic_by_id(key.topic_id)
             .and_then(|topic| topic.partition(key.partition))
             .is_some_and(|it| it.replicas.len() > 1);
@@ -87,7 +80,7 @@ impl ReplicaManager {
         let mut budget = self.producer_budget();
         // One producer over the limit shows that the replay has exceeded the budget.
         budget.count_max += 1;
-        let was_mirror = self.0.image.borrow().links().was_mirror(key);
+        let was_mirror = self.0.applied.image().links().was_mirror(key);
         let bound = ReplayBound::Budget(budget);
         // Boxed, or the futures nest deeper than the compiler allows.
         Box::pin(Partition::open(&store.storage, setup, bound, was_mirror)).await
@@ -106,7 +99,7 @@ impl ReplicaManager {
     }
 
     pub async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
-        let incarnation = self.0.incarnation;
+        let incarnation = self.0.applied.incarnation();
         if self.own_id().is_some() {
             self.forget_lost().await;
         }

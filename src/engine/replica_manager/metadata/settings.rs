@@ -1,7 +1,5 @@
 //! Applies a core's settings to its running storage.
 
-use std::sync::Arc;
-
 use ringmain_base::log::error;
 
 use crate::replica_manager::ReplicaManager;
@@ -13,7 +11,7 @@ use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
 impl ReplicaManager {
     /// Returns this core's effective settings.
     pub(crate) fn core_config(&self) -> CoreConfig {
-        self.0.core_config.get()
+        self.0.budgets.config()
     }
 
     /// Applies the broker's dynamic settings. Returns true if they changed.
@@ -24,7 +22,7 @@ impl ReplicaManager {
         }
         match broker_config(image, &present) {
             Ok(config) => {
-                *self.0.config.borrow_mut() = Arc::new(config);
+                self.0.applied.set_config(config);
                 true
             }
             Err(problems) => {
@@ -42,7 +40,7 @@ impl ReplicaManager {
     pub(crate) async fn follow_core_config(&self) {
         let config = self.config().of_core(self.0.metrics.core());
         let former_budgets = self.budgets();
-        let former = self.0.core_config.replace(config);
+        let former = self.0.budgets.replace_config(config);
         if config.direct_bytes != former.direct_bytes {
             for store in self.stores() {
                 store.storage.set_direct_bytes_min(config.direct_bytes);

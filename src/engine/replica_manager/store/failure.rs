@@ -3,30 +3,16 @@
 //! A failed log store drops its partitions. From then on, the replica-to-directory map determines which are offline, as
 //! it does for a directory that had failed at startup.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use futures_lite::future::or;
 
 use crate::partition::{PartitionError, StorageError};
+use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::{ReplicaManager, Store};
-use ringmain_base::{PartitionKey, TopicId};
+use ringmain_base::PartitionKey;
 use ringmain_io::executor;
-use ringmain_placement::log_dirs::DirIndex;
-use ringmain_placement::log_dirs::assignment::Assignment;
-use ringmain_placement::log_dirs::failure::{name_of, or_disk_change};
-
-/// The replicas in failed directories that a shard is responsible for, with their names.
-pub(crate) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
-
-/// The inputs that the [`FailedReplicas`] were derived from.
-pub(crate) struct FailureScan {
-    /// The failure reason of each failed directory.
-    reasons: BTreeMap<DirIndex, String>,
-    rebuild_count: u64,
-    assignment: Assignment,
-}
+use ringmain_placement::log_dirs::failure::or_disk_change;
 
 impl Store {
     /// True even before the shard has handled the failure.
@@ -62,7 +48,7 @@ impl ReplicaManager {
     pub async fn watch_disks(&self, on_offline: impl Fn()) {
         while self.0.dirs.has_map() {
             let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
-            let changed = or_disk_change(self.0.stores_changed.notified(), devices);
+            let changed = or_disk_change(self.0.stores.changed.notified(), devices);
             for store in self.stores() {
                 let device = store.device.as_ref();
                 let is_stalled = device.is_some_and(|it| it.is_stalled());
@@ -84,7 +70,7 @@ impl ReplicaManager {
     /// Must be called when a log store has gained a replica, because its disk may have failed meanwhile.
     pub(crate) fn recheck_failure(&self, store: &Store) {
         if store.has_failed() {
-            self.0.stores_changed.notify_all();
+            self.0.stores.changed.notify_all();
         }
     }
 
@@ -97,8 +83,10 @@ impl ReplicaManager {
             };
             is_news |= !store.logs.has_failed();
             store.failed.open();
+            (store.logs.keys().into_iter())
+                .for_each(|key| self.observe(key, ReplicaEvent::Changing));
             for (key, folder) in store.repairs.fail(reason) {
-                if !self.0.failed.borrow().contains_key(&key) {
+                if !self.0.failed.borrow().contains(key) {
                     self.0.metrics.partition_not_offline(&folder);
                 }
                 is_news = true;
@@ -107,66 +95,15 @@ impl ReplicaManager {
         is_news
     }
 
-    /// Must be called after each image and each failure. While the set of failed directories is unchanged, it reads
-    /// only changed topics.
+    /// Must be called after each image and each failure.
     pub(crate) fn find_failed_replicas(&self) {
-        let (dirs, metrics) = (&self.0.dirs, &self.0.metrics);
-        let reasons: BTreeMap<DirIndex, String> = dirs
-            .iter()
-            .filter_map(|(at, dir)| Some((at, dir.offline_reason()?)))
-            .collect();
-        let last = self.0.failure_scan.take();
-        if reasons.is_empty() {
-            for (_, name) in self.0.failed.take().values() {
-                metrics.partition_not_offline(name);
-            }
-            return;
-        }
-        let (rebuild_count, homes) = (dirs.rebuild_count(), dirs.homes());
-        let assignment = Assignment {
-            image: self.image(),
-            replicas: Arc::clone(&homes.replicas),
-        };
-        let (mut failed, mut former) = (self.0.failed.take(), FailedReplicas::new());
-        let mut topics: Vec<TopicId> = Vec::new();
-        match last.filter(|it| it.reasons == reasons && it.rebuild_count == rebuild_count) {
-            Some(last) => {
-                for topic in assignment.topics_changed_since(&last.assignment) {
-                    let placed = last.assignment.replicas.of_topic(topic);
-                    former.extend(placed.filter_map(|(key, _)| failed.remove_entry(&key)));
-                    topics.push(topic);
-                }
-            }
-            None => {
-                former.append(&mut failed);
-                topics.extend(homes.replicas.topics());
-            }
-        }
-        let (image, node) = (&assignment.image, self.config().node_id);
-        for (key, index) in topics.iter().flat_map(|it| homes.replicas.of_topic(*it)) {
-            if let Some(reason) = reasons.get(&index)
-                && homes.home_of(key) == self.0.shard
-                && let Some((_, partition)) = image.partition(key)
-                && partition.replicas.contains(&node)
-            {
-                let known = former.remove(&key).map(|(_, name)| name);
-                let name = known.unwrap_or_else(|| {
-                    let name = name_of(image, key);
-                    metrics.partition_offline(&name, reason);
-                    name
-                });
-                failed.insert(key, (index, name));
-            }
-        }
-        for (_, name) in former.values() {
-            metrics.partition_not_offline(name);
-        }
-        self.0.failed.replace(failed);
-        self.0.failure_scan.replace(Some(FailureScan {
-            reasons,
-            rebuild_count,
-            assignment,
-        }));
+        let (dirs, replica) = (&self.0.dirs, (self.config().node_id, self.0.shard));
+        (self.0.failed.borrow_mut()).update(
+            dirs,
+            &self.0.applied.image(),
+            replica,
+            &self.0.metrics,
+        );
     }
 
     /// Abandons `work` if the partition's disk is stalled, because other partitions share the request or the
@@ -215,7 +152,7 @@ impl ReplicaManager {
     {
         let mut running: Vec<(Rc<Store>, _)> = Vec::new();
         loop {
-            let added = self.0.stores_changed.notified();
+            let added = self.0.stores.changed.notified();
             for store in self.stores() {
                 if !running.iter().any(|(known, _)| Rc::ptr_eq(known, store)) {
                     let (failed, work) =

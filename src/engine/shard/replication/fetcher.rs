@@ -214,7 +214,7 @@ impl Fetcher {
             .get(key)
             .ok()
             .filter(|it| it.leader() == Some(self.leader))
-            .filter(|_| self.peers.replicas.dir_with(key) == Some(self.dir))
+            .filter(|_| self.peers.replicas.stores().dir_with(key) == Some(self.dir))
         else {
             all.remove(&key);
             return None;

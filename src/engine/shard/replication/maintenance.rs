@@ -12,6 +12,7 @@ use super::contacts::SharedQuorumContact;
 use super::fetcher::FetcherHandle;
 use super::live_epoch;
 use crate::partition::Partition;
+use crate::replica_manager::Rounds;
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::messages::ShardDisk;
 use crate::shard::replication::Peers;
@@ -35,6 +36,7 @@ pub(crate) async fn replicate(
     let _saving =
         executor::spawn_local(async move { partitions.run_high_watermark_checkpoints().await });
     let mut fetchers = BTreeMap::new();
+    let mut rounds = Rounds::new();
     let mut was_cut_off = false;
     let mut were_silent: Vec<NodeId> = Vec::new();
     loop {
@@ -42,7 +44,7 @@ pub(crate) async fn replicate(
         let image = peers.view.image();
         // Idle replicas do not notice a lost quorum or a silent leader by themselves. While its leader is silent, a
         // follower stays in the round.
-        let mut silent = peers.replicas.followed_leaders();
+        let mut silent = rounds.followed_leaders();
         silent.retain(|leader| !peers.has_leader_contact(*leader));
         if peers.has_lost_quorum() || silent.iter().any(|it| !were_silent.contains(it)) {
             peers.replicas.tick_all_next();
@@ -54,7 +56,7 @@ pub(crate) async fn replicate(
             peers.replicas.observe(key, ReplicaEvent::Ticked);
             peers.update_cut_off(key, partition);
             cut_off += usize::from(partition.is_cut_off());
-            if let Some((leader, dir)) = leader.zip(peers.replicas.dir_with(key)) {
+            if let Some((leader, dir)) = leader.zip(peers.replicas.stores().dir_with(key)) {
                 if !peers.has_leader_contact(leader) {
                     partition.notify_consumers();
                 }
@@ -66,10 +68,10 @@ pub(crate) async fn replicate(
         };
         let isr_changes = peers
             .replicas
-            .tick_replication(&image, &config, visit)
+            .tick_replication(&mut rounds, &image, &config, visit)
             .await;
         peers.replicas.end_round(peers.mailbox.id(), &image);
-        let followed = peers.replicas.followed_leaders();
+        let followed = rounds.followed_leaders();
         fetchers.retain(|(leader, epoch, _), _| {
             followed.contains(leader) && *epoch == live_epoch(&image, *leader)
         });
