@@ -156,10 +156,8 @@ impl Load {
                 continue;
             };
             let exchange = async |connection: &mut Connection| -> Outcome<()> {
-                let (from, was_damaged) = (
-                    world.history(key).log_start,
-                    world.may_serve_damage(node, key),
-                );
+                let from = world.history(key).log_start;
+                let was_damaged = world.may_serve_damage(node, key, from);
                 let (fetches, batch) = (1 + world.below(4), world.random_batch());
                 for _ in 0..fetches {
                     connection

@@ -67,7 +67,7 @@ impl Consumer {
             .with_session_epoch(epoch)
             .with_min_bytes(1)
             .with_max_wait_ms(WAIT_MS_MAX);
-        let was_damaged = world.may_serve_damage(node, key);
+        let was_damaged = world.may_serve_damage(node, key, from);
         let response = self.client.call(node, FETCH_VERSION, &request).await?;
         check(response.error_code)?;
         for partition in response.responses.iter().flat_map(|it| &it.partitions) {

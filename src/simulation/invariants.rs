@@ -363,7 +363,12 @@ impl World {
         offsets: Range<Offset>,
         records: &[Record],
     ) {
-        let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete);
+        // A consumer passes the gap of a file that the operator has removed.
+        let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete)
+            && !self
+                .plan
+                .nodes()
+                .any(|it| self.machine(it).lacks_file.get());
         assert!(
             !is_dense
                 || records

@@ -18,13 +18,13 @@
 mod admission_scenarios;
 mod audit;
 mod broker;
-mod client_scenarios;
 mod clients;
 mod consumer;
 mod control;
 mod coordinator_scenarios;
 mod cut_off_scenarios;
 mod damage;
+mod disk_scenarios;
 mod disks;
 mod faults;
 mod folders;

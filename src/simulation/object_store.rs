@@ -259,6 +259,8 @@ impl Client {
             }
         }
         let start = replica().earliest_offset();
+        // A search takes several requests to the store.
+        self.timeout_ms = 10_000;
         let found = self.list_offset(node, key, 0).await;
         if replica().is_leader()
             && start == replica().earliest_offset()

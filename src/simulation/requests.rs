@@ -151,7 +151,7 @@ impl World {
         partition: &PartitionData,
     ) -> Outcome<(Vec<Record>, Offset)> {
         check(partition.error_code)?;
-        if was_damaged || self.may_serve_damage(node, key) {
+        if was_damaged || self.may_serve_damage(node, key, from) {
             return Err(ResponseError::CorruptMessage);
         }
         let batches = partition.records.clone().unwrap_or_else(Bytes::new);
@@ -178,12 +178,12 @@ impl World {
         Ok((records, end.max(from)))
     }
 
-    /// Whether a consumer may see a bad CRC.
-    pub fn may_serve_damage(&self, node: NodeId, key: PartitionKey) -> bool {
+    /// Whether a consumer at `from` may see a bad CRC.
+    pub fn may_serve_damage(&self, node: NodeId, key: PartitionKey, from: Offset) -> bool {
         self.has_damaged_segment(node, key)
             && self
                 .replica(node, key)
-                .is_none_or(|it| !it.log().has_gaps())
+                .is_none_or(|it| !it.log().has_gaps() && from >= it.log_start())
     }
 }
 
@@ -261,7 +261,7 @@ impl Client {
         };
         let from = from.max(remote().map_or(from, |it| it.start));
         let is_remote = || remote().is_some_and(|it| it.contains(&from));
-        let (was_remote, was_damaged) = (is_remote(), world.may_serve_damage(node, key));
+        let (was_remote, was_damaged) = (is_remote(), world.may_serve_damage(node, key, from));
         let response = self
             .call(node, FETCH_VERSION, &fetch_request(&[(key, from)]))
             .await?;

@@ -254,9 +254,10 @@ impl Script {
         let segment = self.replica(node).log().segments()[nth];
         block_on(disk.remove_file(&folder.join(file_name(segment.base, FileKind::Log)))).unwrap();
         block_on(disk.sync_dir(&folder)).unwrap();
-        // An open file would still serve its records, and fill the gaps of the others.
+        // An open file or the tail cache would still serve its records, and fill the gaps of the others.
         for store in self.broker(NodeId(node)).unwrap().stores() {
             store.storage.close_cached_files();
+            store.storage.tail.resize(1_000);
         }
         self.machine(NodeId(node)).damaged.set(Some(self.key));
         segment.end

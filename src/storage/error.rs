@@ -34,6 +34,41 @@ pub enum OpenError {
     Io { dir: PathBuf, source: io::Error },
 }
 
+/// Why a replica stays offline.
+#[derive(Debug)]
+pub struct OpenFailure {
+    pub reason: String,
+    /// A file could not be created or grow. That also happens with free bytes, for lack of inodes or quota.
+    pub lacks_space: bool,
+}
+
+impl OpenFailure {
+    pub fn io(context: std::fmt::Arguments<'_>, error: &io::Error) -> Self {
+        Self {
+            reason: format!("{context}: {error}"),
+            lacks_space: is_full(error),
+        }
+    }
+}
+
+impl From<String> for OpenFailure {
+    fn from(reason: String) -> Self {
+        Self {
+            reason,
+            lacks_space: false,
+        }
+    }
+}
+
+impl From<OpenError> for OpenFailure {
+    fn from(error: OpenError) -> Self {
+        Self {
+            lacks_space: matches!(&error, OpenError::Io { source, .. } if is_full(source)),
+            reason: error.to_string(),
+        }
+    }
+}
+
 /// An append was refused; nothing changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {

@@ -42,6 +42,7 @@ use ringmain_config::TopicConfig;
 use ringmain_io::disk::{Disk, DiskFile, Extent};
 use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::commit::format::Entry;
+use ringmain_storage::error::OpenFailure;
 use ringmain_storage::error::SALVAGE_ADVICE;
 use ringmain_storage::log::{Expiry, FirstBatch};
 use ringmain_storage::log_manager::salvage;
@@ -52,7 +53,7 @@ use ringmain_storage::partition_files::{
 use ringmain_storage::truncation::{PENDING_TRUNCATION, finish_pending};
 use ringmain_storage::{
     AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
-    LogIdentity, LogSetup, OpenError, PartitionCheckpoint, Retention, lost,
+    LogIdentity, LogSetup, PartitionCheckpoint, Retention, lost,
 };
 
 use commit::CommitTarget;
@@ -179,7 +180,7 @@ impl<D: Disk> Partition<D> {
         setup: PartitionSetup,
         bound: ReplayBound,
         was_mirror: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, OpenFailure> {
         let disk = &core.disk;
         let epochs = prepare_folder(core, &setup).await?;
         let has_epochs = epochs.is_some();
@@ -207,9 +208,7 @@ impl<D: Disk> Partition<D> {
             derived: Rc::clone(&replayed),
             events: log_events(&state, &replication, setup.on_failed),
         };
-        let log = Log::open(Rc::clone(core), log_setup, setup.now)
-            .await
-            .map_err(|error: OpenError| error.to_string())?;
+        let log = Log::open(Rc::clone(core), log_setup, setup.now).await?;
         log.keep_snapshots_from(truncation_floor(&state));
         let range = LogRange {
             start: log.log_start_offset(),
@@ -239,9 +238,10 @@ impl<D: Disk> Partition<D> {
             .recover_epochs(disk, has_epochs, setup.leader_epoch)
             .await
             .map_err(|error| {
-                format!(
-                    "cannot rebuild or write {LEADER_EPOCH_CHECKPOINT} in {}: {error}",
-                    setup.dir.display()
+                let dir = setup.dir.display();
+                OpenFailure::io(
+                    format_args!("cannot rebuild or write {LEADER_EPOCH_CHECKPOINT} in {dir}"),
+                    &error,
                 )
             })?;
         Ok(partition)
@@ -681,10 +681,11 @@ pub(super) async fn bytes_of<D: Disk>(
 async fn prepare_folder<D: Disk>(
     core: &CoreStorage<D>,
     setup: &PartitionSetup,
-) -> Result<Option<LeaderEpochs>, String> {
+) -> Result<Option<LeaderEpochs>, OpenFailure> {
     let (disk, dir) = (&core.disk, &setup.dir);
-    let cannot =
-        |what: &str, error: std::io::Error| format!("cannot {what} {}: {error}", dir.display());
+    let cannot = |what: &str, error: std::io::Error| {
+        OpenFailure::io(format_args!("cannot {what} {}", dir.display()), &error)
+    };
     let names = [
         PARTITION_METADATA,
         LEADER_EPOCH_CHECKPOINT,
@@ -701,7 +702,7 @@ async fn prepare_folder<D: Disk>(
     let (metadata, epochs) = (next_text()?, next_text()?);
     // A non-empty `incomplete` file lists missing files, which recovery checks.
     if next_text()?.is_some_and(|it| it.is_empty()) {
-        return Err(salvage::offline_reason(dir));
+        return Err(salvage::offline_reason(dir).into());
     }
     match metadata {
         Some(text) => {
@@ -716,7 +717,7 @@ async fn prepare_folder<D: Disk>(
                     "{} belongs to topic id {found}, not {}: move it away, it is another topic's data",
                     dir.display(),
                     setup.identity.topic_id
-                ));
+                ).into());
             }
         }
         None => {

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use super::{LogManager, ManagedLog, PartitionKey, Slot, moves_of};
+use crate::error::OpenFailure;
 use crate::truncation::untag_checkpoint;
 use crate::{DerivedState, Log, LogIdentity, lost};
 use ringmain_io::disk::Disk;
@@ -62,7 +63,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         &self,
         key: PartitionKey,
         dir: &Path,
-    ) -> Result<LogIdentity, String> {
+    ) -> Result<LogIdentity, OpenFailure> {
         let Some(former) = self.unassigned.borrow().get(&key).copied() else {
             return Ok(self.identity(key, 0));
         };
@@ -74,7 +75,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             None,
         )
         .await
-        .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+        .map_err(|error| {
+            OpenFailure::io(format_args!("cannot create {}", dir.display()), &error)
+        })?;
         Ok(self.identity(key, former.moves))
     }
 }

@@ -149,7 +149,8 @@ impl ReplicaManager {
             let (this, store) = (self.clone(), Rc::clone(store));
             let folder = format!("{}-{}", topic.name, key.partition);
             let name = folder.clone();
-            let lacks_space = !has_room && unknown.contains(&key);
+            let is_new = unknown.contains(&key);
+            let lacks_space = !has_room && is_new;
             let open = async move |checkpoint, logged| {
                 let mut setup = PartitionSetup {
                     checkpoint,
@@ -166,22 +167,28 @@ impl ReplicaManager {
                             .is_err_and(is_absent)
                     {
                         store.postponed.uncreated.borrow_mut().insert(key);
-                        return Err(
-                            "its disk is full; it is created when there is space".to_owned()
-                        );
+                        return Err("its disk is full; it is created when there is space"
+                            .to_owned()
+                            .into());
                     }
                     setup.identity = store.logs.prepare_assigned(key, &setup.dir).await?;
                     this.open(&store, key, setup).await
                 };
                 let opened = opened.await;
-                // The disk may have filled up since the check.
-                if opened.is_err()
-                    && store.has_started()
-                    && store.storage.check_space(&store.path, 0).await
+                if let Err(failure) = &opened
+                    && (store.has_started() || is_new)
                 {
-                    store.postponed.uncreated.borrow_mut().insert(key);
+                    // The disk may have filled up since the check.
+                    let is_full = store.storage.check_space(&store.path, 0).await;
+                    if is_full || failure.lacks_space {
+                        store.postponed.uncreated.borrow_mut().insert(key);
+                    }
+                    if !is_full && failure.lacks_space {
+                        store.postponed.delay_creation();
+                    }
                 }
                 opened
+                    .map_err(|failure| failure.reason)
                     .inspect(|partition| this.producers_recovered(&store, partition))
                     .map(Rc::new)
                     .inspect_err(|reason| {

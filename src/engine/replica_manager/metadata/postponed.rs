@@ -10,14 +10,19 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 use futures_lite::future::or;
 
 use crate::replica_manager::{ReplicaManager, Store};
+use ringmain_base::time::monotonic_now;
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_io::executor;
 use ringmain_io::executor::Task;
 use ringmain_storage::log_manager::Slot;
+
+/// Each attempt applies the whole image again, and logs its failure.
+const CREATE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The postponed work of one log store.
 pub(crate) struct Postponed {
@@ -27,6 +32,8 @@ pub(crate) struct Postponed {
     pub unopened: RefCell<BTreeSet<PartitionKey>>,
     /// New replicas that are offline for lack of space.
     pub uncreated: RefCell<BTreeSet<PartitionKey>>,
+    /// The earliest time to try them again.
+    create_at: Cell<Duration>,
     /// Folder changes that are still running after their image was applied.
     late: RefCell<Vec<Task<()>>>,
     /// The number of late changes on all cores of the directory.
@@ -39,9 +46,15 @@ impl Postponed {
             is_behind: Cell::new(false),
             unopened: RefCell::default(),
             uncreated: RefCell::default(),
+            create_at: Cell::default(),
             late: RefCell::default(),
             late_count,
         }
+    }
+
+    /// For a lack of space that the free bytes do not show, so that only another attempt shows its end.
+    pub fn delay_creation(&self) {
+        self.create_at.set(monotonic_now() + CREATE_INTERVAL);
     }
 }
 
@@ -115,7 +128,9 @@ impl ReplicaManager {
         let cores = self.0.dirs.get(store.dir).shard_count();
         store.is_ready()
             && (store.postponed.is_behind.get()
-                || (count > 0 && store.has_space_for_replicas(count, cores).await))
+                || (count > 0
+                    && monotonic_now() >= store.postponed.create_at.get()
+                    && store.has_space_for_replicas(count, cores).await))
     }
 
     /// Makes the next image update visit all topics. The caller must hold the image lock, and apply an image

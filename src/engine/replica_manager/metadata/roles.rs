@@ -16,6 +16,7 @@ use crate::partition::{Partition, PartitionSetup};
 use ringmain_base::time::monotonic_now;
 use ringmain_io::executor;
 use ringmain_io::shard_disk::ShardDisk;
+use ringmain_storage::error::OpenFailure;
 
 impl ReplicaManager {
     /// `None` until this process has registered.
@@ -55,7 +56,7 @@ impl ReplicaManager {
         store: &Store,
         key: PartitionKey,
         setup: PartitionSetup,
-    ) -> Result<Partition<ShardDisk>, String> {
+    ) -> Result<Partition<ShardDisk>, OpenFailure> {
         let is_replicated = self
             .0
             .applied

@@ -1,4 +1,4 @@
-//! What a producer's application is told about its records.
+//! Disks that are full or very fast, and what a producer's application is told about its records.
 
 use std::rc::Rc;
 
@@ -50,6 +50,28 @@ fn a_batch_that_waits_for_disk_space_is_not_reported_as_not_stored() {
         "a record that was reported as not stored is committed",
         commit_a_batch_that_has_failed,
     );
+}
+
+/// The disk reports free bytes, as it does without inodes or quota.
+#[test]
+fn a_replica_that_found_no_space_is_created_when_there_is() {
+    let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));
+    script
+        .plan
+        .nodes()
+        .for_each(|it| script.exhaust_disk(it, true));
+    script.add_partition(node);
+    script.run_until("it is offline", || {
+        script.trace.count_of("offline replica") == 1
+    });
+    script.run_for(5_000);
+    assert_eq!(script.trace.count_of("offline replica"), 1);
+    script
+        .plan
+        .nodes()
+        .for_each(|it| script.exhaust_disk(it, false));
+    assert_eq!(script.keys().len(), 2);
+    script.finish();
 }
 
 /// Without an fsync, a batch counts as flushed when its write completes, which may be inside the append.
