@@ -93,21 +93,10 @@ impl BoundListener {
 
     /// Sets the buffer sizes that connections inherit, and this listener's share of the backlog.
     pub fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
-        let socket = match &self.0 {
-            Bound::Kernel(socket) => socket,
+        match &self.0 {
+            Bound::Kernel(socket) => apply_limits(socket, limits, listeners)?,
             #[cfg(feature = "testing")]
-            Bound::Simulated(_) => return Ok(self),
-        };
-        if let Some(bytes) = limits.send_buffer_bytes {
-            net::sockopt::set_socket_send_buffer_size(socket, bytes)?;
-        }
-        if let Some(bytes) = limits.receive_buffer_bytes {
-            net::sockopt::set_socket_recv_buffer_size(socket, bytes)?;
-        }
-        if let Some(backlog) = limits.listen_backlog {
-            // The kernel picks the listener by hash, so with many cores a small share would overflow at once.
-            let share = backlog.div_ceil(listeners).max(backlog.min(25));
-            net::listen(socket, share.try_into().unwrap_or(i32::MAX))?;
+            Bound::Simulated(_) => {}
         }
         Ok(self)
     }
@@ -123,6 +112,25 @@ impl BoundListener {
             Bound::Simulated(listener) => Listening::Simulated(listener),
         }))
     }
+}
+
+fn apply_limits(
+    socket: &impl std::os::fd::AsFd,
+    limits: &NetworkLimits,
+    listeners: usize,
+) -> io::Result<()> {
+    if let Some(bytes) = limits.send_buffer_bytes {
+        net::sockopt::set_socket_send_buffer_size(socket, bytes)?;
+    }
+    if let Some(bytes) = limits.receive_buffer_bytes {
+        net::sockopt::set_socket_recv_buffer_size(socket, bytes)?;
+    }
+    if let Some(backlog) = limits.listen_backlog {
+        // The kernel picks the listener by hash, so with many cores a small share would overflow at once.
+        let share = backlog.div_ceil(listeners).max(backlog.min(25));
+        net::listen(socket, share.try_into().unwrap_or(i32::MAX))?;
+    }
+    Ok(())
 }
 
 /// A listening socket on its executor.

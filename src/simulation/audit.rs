@@ -62,7 +62,7 @@ impl World {
     /// Checks that, without faults and load, the ISRs fill, each partition accepts a write, and its replicas agree.
     pub fn check_convergence(self: &Rc<Self>) {
         self.run_until("late requests have arrived", || {
-            !self.has_requests_in_flight()
+            !self.has_bytes_in_flight(CLIENTS)
         });
         self.scrub_damaged();
         let has_converged =

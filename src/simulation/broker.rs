@@ -53,6 +53,7 @@ pub struct Broker {
     pub dirs: OnceCell<Arc<LogDirs>>,
     /// Whether the second disk was absent at startup.
     pub lacks_disk: bool,
+    pub has_started_full: Cell<bool>,
     pub control: Control,
     pub waiting: RefCell<WaitingConsumers>,
     /// The expiry of each record lock that members have acquired since the share-partition was loaded.
@@ -109,6 +110,7 @@ impl Broker {
             disks,
             security: Arc::new(NodeSecurity::load(&config).unwrap()),
             dirs: OnceCell::new(),
+            has_started_full: Cell::new(false),
             lacks_disk: world.machine(node).is_second_disk_unmounted.get(),
             control: Control::open(world, &config, incarnation),
             config: Arc::new(config),
@@ -168,10 +170,9 @@ impl Broker {
             return self.close(None).await;
         }
         for id in (0..self.dirs().shard_count()).map(ShardId) {
-            let register =
-                move |shard| drop(running_broker().shards.borrow_mut().insert(id, shard));
-            let registered =
-                handle.spawn_on(id, move |it| Box::pin(std::future::ready(register(it))));
+            let registered = handle.spawn_on(id, move |it| {
+                Box::pin(async move { drop(running_broker().shards.borrow_mut().insert(id, it)) })
+            });
             registered.recv_async().await.unwrap();
         }
         for (key, replica) in self.stores().iter().flat_map(|it| it.logs.online()) {

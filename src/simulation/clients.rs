@@ -47,6 +47,7 @@ impl Load {
     pub fn start(world: &Rc<World>) -> Rc<Self> {
         let load = Self::new(world);
         world.clients.spawn(Rc::clone(&load).follow_topics());
+        world.clients.spawn(Rc::clone(&load).use_all_partitions());
         if world.plan.has_coordinators() {
             load.start_transactional_producers();
             load.start_members();
@@ -68,6 +69,20 @@ impl Load {
                 }
             }
             clients.sleep(100).await;
+        }
+    }
+
+    /// Each kind of client must succeed again, now that the faults have ended.
+    pub fn check_progress(&self) {
+        let mut events = vec!["idempotent batch", "incremental fetch"];
+        if self.world.plan.has_coordinators() {
+            events.extend(["transaction committed", "offset committed"]);
+        }
+        let trace = &self.world.trace;
+        let before: Vec<_> = events.iter().map(|it| (it, trace.count_of(it))).collect();
+        for (event, count) in before {
+            self.world
+                .run_until(event, || trace.count_of(event) > count);
         }
     }
 
@@ -105,11 +120,61 @@ impl Load {
             let Some(producer) = &mut running else {
                 continue;
             };
-            (0..=world.below(3)).for_each(|_| producer.push(world.random_batch()));
+            (0..=world.below(world.pick(&[3, 3, 7])))
+                .for_each(|_| producer.push(world.random_batch()));
             producer.flush(world.pick(&[0, 1_000, 5_000])).await;
             if world.history(key).has_expired(producer.id()) || world.percent(15) {
                 running = None;
             }
+        }
+    }
+
+    /// Produces to and fetches from all partitions in one request each, which a node divides among its cores.
+    async fn use_all_partitions(self: Rc<Self>) {
+        let (world, mut client) = (&self.world, Client::new(&self.world));
+        while self.pause(1_500).await {
+            let (node, keys) = (world.any_node(), world.data_keys());
+            let exchange = async |connection: &mut Connection| -> Outcome<()> {
+                let batches: Vec<_> = keys.iter().map(|_| world.random_batch()).collect();
+                let batches: Vec<_> = keys.iter().copied().zip(&batches).collect();
+                let sent = world
+                    .send_batches((connection, node), &batches, Acks::All)
+                    .await?;
+                let positions: Vec<_> = keys
+                    .iter()
+                    .map(|it| (*it, world.history(*it).log_start))
+                    .collect();
+                let was_damaged = positions
+                    .iter()
+                    .any(|it| world.may_serve_damage(node, it.0, it.1));
+                connection
+                    .send(FETCH_VERSION, &fetch_request(&positions))
+                    .await?;
+                let _ = world.receive_ack(connection, sent).await?;
+                let response = connection.receive::<FetchRequest>(FETCH_VERSION).await?;
+                for topic in &response.responses {
+                    for partition in &topic.partitions {
+                        let is_asked = |it: &&(PartitionKey, _)| {
+                            (it.0.topic_id.0, it.0.partition)
+                                == (topic.topic_id, partition.partition_index)
+                        };
+                        let &(key, from) = positions
+                            .iter()
+                            .find(is_asked)
+                            .expect("a requested partition");
+                        let _ = world.check_fetched((node, key), from, was_damaged, partition);
+                    }
+                }
+                let broker = world.broker(node).filter(|it| it.is_serving.get());
+                if broker.is_some_and(|it| {
+                    keys.iter()
+                        .any(|key| it.owner(*key).id() != it.owner(keys[0]).id())
+                }) {
+                    world.trace.count(node, "request across cores");
+                }
+                Ok(())
+            };
+            let _ = client.with_connection(node, exchange).await;
         }
     }
 
@@ -165,7 +230,7 @@ impl Load {
                         .await?;
                 }
                 let sent = world
-                    .send_batch((connection, node), (key, &batch), Acks::All)
+                    .send_batches((connection, node), &[(key, &batch)], Acks::All)
                     .await?;
                 let event = match world.percent(50) {
                     true => {

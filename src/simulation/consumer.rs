@@ -46,7 +46,14 @@ impl Consumer {
         let fetched = match self.fetch(node).await {
             Err(ResponseError::OffsetOutOfRange) => {
                 let earliest = self.client.list_offset(node, self.key, EARLIEST).await;
-                earliest.map(|it| self.position = it)
+                earliest.map(|earliest| {
+                    assert!(
+                        self.position < earliest || self.client.world.may_lose_records(),
+                        "a consumer is reset from {} to {earliest}",
+                        self.position
+                    );
+                    self.position = earliest;
+                })
             }
             fetched => fetched,
         };
@@ -62,11 +69,15 @@ impl Consumer {
             .is_none_or(|it| it.offset != from)
             .then_some((key, from));
         let (id, epoch) = session.map_or((0, 0), |it| (it.id, it.epoch));
-        let request = fetch_request(changed.as_slice())
+        let mut request = fetch_request(changed.as_slice())
             .with_session_id(id)
             .with_session_epoch(epoch)
             .with_min_bytes(1)
             .with_max_wait_ms(WAIT_MS_MAX);
+        let leader_epoch = self.client.leader_epoch(key);
+        for topic in &mut request.topics {
+            topic.partitions[0].current_leader_epoch = leader_epoch;
+        }
         let was_damaged = world.may_serve_damage(node, key, from);
         let response = self.client.call(node, FETCH_VERSION, &request).await?;
         check(response.error_code)?;

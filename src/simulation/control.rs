@@ -27,6 +27,7 @@ use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_engine::shard::SharedQuorumContact;
 use ringmain_io::local::Gate;
 use ringmain_io::sim::end_process;
+use ringmain_protocol::versions::FEATURES;
 
 type Channel<T> = (flume::Sender<T>, flume::Receiver<T>);
 
@@ -77,6 +78,10 @@ impl Control {
                 last_id.fetch_add(1, Relaxed) + 1,
             ))
         });
+        let context = ControllerContext {
+            features: FEATURES,
+            ..context
+        };
         let plane = ControlPlane::new(
             quorum,
             PlaneSettings {

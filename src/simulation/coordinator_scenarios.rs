@@ -199,7 +199,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            11,
+            6,
             (
                 OutputBeforeCommit,
                 OFFSETS_TOPIC,
@@ -207,7 +207,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            4,
+            29,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -215,7 +215,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            1,
+            2,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,

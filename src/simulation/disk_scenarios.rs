@@ -8,6 +8,7 @@ use super::producer::{Library, Producer};
 use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::script::{Script, assert_caught, plan};
+use super::topics::CHANGING;
 use super::world::CLIENTS;
 use ringmain_base::NodeId;
 use ringmain_engine::partition::flaws::Flaw;
@@ -55,7 +56,9 @@ fn a_batch_that_waits_for_disk_space_is_not_reported_as_not_stored() {
 /// The disk reports free bytes, as it does without inodes or quota.
 #[test]
 fn a_replica_that_found_no_space_is_created_when_there_is() {
-    let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));
+    let mut plan = plan(1, 1, Never);
+    plan.topics[0].name = CHANGING.to_owned();
+    let (script, node) = (Script::start(plan), NodeId(1));
     script
         .plan
         .nodes()

@@ -93,8 +93,10 @@ impl Broker {
         for (_, dir) in self.dirs.get().into_iter().flat_map(|it| it.iter()) {
             let reason = dir.failure().unwrap_or(DISK_FAILURE);
             // A startup needs space, which the ballast provides outside the simulation.
-            let lacks_space = reason.contains("offline partition")
-                && self.world.has_injected_fault(self.node, NO_SPACE);
+            if !self.control.is_ready.get() && self.world.has_injected_fault(self.node, NO_SPACE) {
+                self.has_started_full.set(true);
+            }
+            let lacks_space = reason.contains("no storage space") && self.has_started_full.get();
             assert!(
                 reason == DISK_FAILURE || lacks_space,
                 "a log of node {} failed: {reason}",

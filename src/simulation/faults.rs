@@ -315,10 +315,18 @@ impl Injector {
         }
     }
 
-    fn move_connections(&mut self, _: PartitionKey, node: NodeId) {
-        self.world.on_broker(node, 0, |it| {
-            it.spawn(async |it| _ = it.move_connections().await)
-        });
+    /// Connections that open while cores are packed move at the next change.
+    fn move_connections(&mut self, _: PartitionKey, _: NodeId) {
+        for (node, delay_ms) in self
+            .world
+            .plan
+            .nodes()
+            .flat_map(|it| [(it, 0), (it, 700), (it, 1_400)])
+        {
+            self.world.on_broker(node, delay_ms, |it| {
+                it.spawn(async |it| _ = it.move_connections().await)
+            });
+        }
     }
 
     /// Sets or deletes a setting of the topic, or a default of all brokers.

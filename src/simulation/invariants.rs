@@ -356,6 +356,15 @@ impl World {
         }
     }
 
+    /// Whether the plan or the operator gives up committed records.
+    pub fn may_lose_records(&self) -> bool {
+        let mut machines = self.plan.nodes().map(|it| self.machine(it));
+        self.plan.allows_unclean_election
+            || self.trace.count_of("unclean election") > 0
+            || machines
+                .any(|it| it.lacks_file.get() || it.is_salvaged.get() || it.is_restored.get())
+    }
+
     /// `records` must be all that the partition has at these offsets, unless compaction has removed some.
     pub fn check_none_skipped(
         &self,
@@ -386,7 +395,7 @@ impl World {
             || (reason.contains("commit log") && self.trace.count_of("damaged commit log") > 0)
             || self.machine(node).lacks_file.get()
             || (reason.contains("disk is full") && self.has_injected_fault(node, "full disk"))
-            || self.has_injected_fault(node, NO_SPACE)
+            || (reason.contains("no storage space") && self.has_injected_fault(node, NO_SPACE))
             || self.has_damaged_segment(node, key);
         assert!(
             is_expected,

@@ -17,11 +17,12 @@ use kafka_protocol::messages::{
 };
 
 use super::clients::Load;
+use super::consumer::Consumer;
 use super::ledger::GroupPartition;
 use super::settings::GROUP_SESSION_TIMEOUT_MS;
-use super::wire::{CALL_TIMEOUT_MS, Client, Coordinator::Group, check, text};
+use super::wire::{CALL_TIMEOUT_MS, Client, Coordinator::Group, Outcome, check, text};
 use super::world::{CLIENTS, World};
-use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_coordinator::Text;
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
@@ -41,9 +42,41 @@ struct Member {
 impl Load {
     pub fn start_members(self: &Rc<Self>) {
         let world = &self.world;
+        world.clients.spawn(Rc::clone(self).run_reader());
         let (classic, consumer) = world.pick(&[(3, 0), (0, 3), (2, 2)]);
         (0..classic).for_each(|_| world.clients.spawn(Rc::clone(self).run_classic_member()));
         (0..consumer).for_each(|_| world.clients.spawn(Rc::clone(self).run_consumer_member()));
+    }
+
+    /// An application that commits what it has read, and resumes there after each restart.
+    async fn run_reader(self: Rc<Self>) {
+        let (world, mut read_end) = (&self.world, Offset::ZERO);
+        let mut member = Member::new(world, "reader", "");
+        member.generation = -1;
+        // It keeps the leader's epoch, which a real consumer commits with its offset.
+        let mut consumer = Consumer::new(world, world.key_of(TOPIC));
+        while self.pause(1_000).await {
+            let Some((offset, _)) = member
+                .client
+                .fetch_offset(&("reader".into(), TOPIC.into()))
+                .await
+            else {
+                continue;
+            };
+            consumer.position = Offset::ZERO;
+            if let Some(offset) = offset.map(Offset) {
+                assert!(
+                    offset <= read_end || world.may_lose_records(),
+                    "a group's offset {offset} skips records from {read_end} on"
+                );
+                world.trace.count(CLIENTS, "reader resumed");
+                consumer.position = offset;
+            }
+            if consumer.poll().await.is_ok() {
+                read_end = read_end.max(consumer.position);
+                let _ = member.commit(TOPIC, consumer.position.0).await;
+            }
+        }
     }
 
     async fn run_classic_member(self: Rc<Self>) {
@@ -192,15 +225,7 @@ impl Member {
         assigned.inspect(observe).collect()
     }
 
-    /// Commits or fetches one offset. The coordinator must refuse the commit if the partition has a later owner.
-    async fn consume(&mut self, owned: &[&'static str]) -> Option<()> {
-        let world = Rc::clone(&self.client.world);
-        let topic = (!owned.is_empty()).then(|| world.pick(owned))?;
-        let partition = (self.group.into(), topic.into());
-        if world.percent(40) {
-            return self.client.check_offset(&partition).await;
-        }
-        let offset = world.ledger.next_number() as i64;
+    async fn commit(&mut self, topic: &str, offset: i64) -> Outcome<()> {
         let offsets = OffsetCommitRequestTopic::default()
             .with_name(text(topic))
             .with_partitions(vec![
@@ -211,11 +236,23 @@ impl Member {
             .with_generation_id_or_member_epoch(self.generation)
             .with_member_id(text(&self.id))
             .with_topics(vec![offsets]);
-        world.ledger.begin_commit(&partition, offset);
         let committed = self.client.call_coordinator(Group, (9, &request), |it| {
             it.topics[0].partitions[0].error_code
         });
-        let committed = committed.await;
+        committed.await.map(drop)
+    }
+
+    /// Commits or fetches one offset. The coordinator must refuse the commit if the partition has a later owner.
+    async fn consume(&mut self, owned: &[&'static str]) -> Option<()> {
+        let world = Rc::clone(&self.client.world);
+        let topic = (!owned.is_empty()).then(|| world.pick(owned))?;
+        let partition = (self.group.into(), topic.into());
+        if world.percent(40) {
+            return self.client.check_offset(&partition).await;
+        }
+        let offset = world.ledger.next_number() as i64;
+        world.ledger.begin_commit(&partition, offset);
+        let committed = self.commit(topic, offset).await;
         if !matches!(
             committed,
             Err(Error::NetworkException | Error::RequestTimedOut)
@@ -259,7 +296,7 @@ impl Client {
         match world.trace.count_of("offsets rewound") {
             0 => world.ledger.check_fetched(partition, known, offset, epochs),
             _ => assert!(
-                plan.allows_unclean_election || plan.flush_messages > 1,
+                world.may_lose_records() || plan.flush_messages > 1,
                 "offsets are rewound although no record is lost"
             ),
         }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::clients::Load;
 use super::disks::{FIRST, SECOND};
 use super::plan::{Cleanup, Plan};
+use super::requests::Request;
 use super::script::{Script, assert_caught, plan};
 use super::seeds::{isolated, run_pinned, run_seeds};
 use super::world::Cluster;
@@ -75,14 +76,14 @@ fn pinned_seeds_reach_every_event() {
         "interrupted disk move",
         "topic created again",
     ];
-    run_pinned(&[3, 14], &expected, run);
+    run_pinned(&[13, 14], &expected, run);
 }
 
 #[test]
 #[ignore = "gate"]
 fn a_flaw_in_a_handover_fails_a_seed() {
     let rows = [
-        (46, Flaw::MoveWithoutCheckpoint),
+        (6, Flaw::MoveWithoutCheckpoint),
         (1, Flaw::HandoverWithoutInstall),
     ];
     assert_seeds_catch(&rows, |seed, flaw| {
@@ -165,4 +166,40 @@ fn an_old_copy_is_not_taken_for_a_folder_that_was_moved_by_hand() {
     let scenario = lose_the_new_folder_of_a_replica_whose_former_disk_returns;
     scenario();
     assert_caught(Flaw::NewFolderRequired, "move the folder back", scenario);
+}
+
+fn move_a_connection_with_pipelined_requests() {
+    let start = |seed| {
+        Script::start(Plan {
+            seed,
+            ..plan(1, 1, Cleanup::Never)
+        })
+    };
+    let has_cores = |it: &Script| it.broker(NodeId(1)).unwrap().shards().len() > 1;
+    let script = (1..).map(start).find(has_cores).unwrap();
+    while script.trace.count_of("connection moved") < 3 {
+        for delay_ms in [0, 50] {
+            script.on_broker(NodeId(1), delay_ms, |it| {
+                it.spawn(async |it| _ = it.move_connections().await)
+            });
+        }
+        script.run_for(5);
+        let end = script.replica(1).log_end().plus(10);
+        assert_eq!(
+            script.send_and_wait(Request::Pipeline(vec![script.record(); 10], 10)),
+            Ok(end)
+        );
+    }
+    script.finish();
+}
+
+#[test]
+fn a_connection_moves_with_the_requests_that_were_read_ahead() {
+    let scenario = move_a_connection_with_pipelined_requests;
+    scenario();
+    assert_caught(
+        Flaw::MoveWithoutReadAhead,
+        "responses are out of order",
+        scenario,
+    );
 }

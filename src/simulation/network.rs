@@ -139,8 +139,8 @@ impl World {
         });
     }
 
-    pub fn has_requests_in_flight(&self) -> bool {
-        (self.clock.0).has_bytes_in_flight(|link| node_at(link.from) == CLIENTS)
+    pub fn has_bytes_in_flight(&self, from: NodeId) -> bool {
+        (self.clock.0).has_bytes_in_flight(|link| node_at(link.from) == from)
     }
 
     pub fn heal_network(self: &Rc<Self>) {

@@ -89,14 +89,6 @@ impl Producer {
                 continue;
             };
             self.client.note_error(self.key, error);
-            if !error.is_retriable() {
-                assert!(
-                    world.plan.allows_unclean_election
-                        || world.history(self.key).has_expired(self.id()),
-                    "an idempotent producer gets the fatal error {error:?}: {:?}",
-                    self.pending[0].batch
-                );
-            }
             if !error.is_retriable() || world.clock.now_ms() > deadline_ms {
                 self.give_up();
                 return false;
@@ -125,7 +117,7 @@ impl Producer {
                 sent_count += 1;
                 in_flight.push(
                     world
-                        .send_batch((connection, node), (key, batch), Acks::All)
+                        .send_batches((connection, node), &[(key, batch)], Acks::All)
                         .await?,
                 );
             }
@@ -135,8 +127,19 @@ impl Producer {
             Ok(())
         };
         let exchanged = self.client.with_connection(node, exchange).await;
+        if sent_count == IN_FLIGHT_MAX {
+            world.trace.count(CLIENTS, "five batches in flight");
+        }
         responses.resize(sent_count, Err(ResponseError::RequestTimedOut));
         for (pending, response) in self.pending.iter_mut().zip(&responses) {
+            // Also behind a failed batch: librdkafka would raise its epoch, and send a stored batch again.
+            assert!(
+                response.err().is_none_or(|it| it.is_retriable())
+                    || world.plan.allows_unclean_election
+                    || world.history(key).has_expired(self.session.id),
+                "an idempotent producer gets the fatal error {response:?}: {:?}",
+                pending.batch
+            );
             pending.has_failed |= response.is_err();
             pending.may_be_stored |= matches!(
                 response,
@@ -149,6 +152,7 @@ impl Producer {
         for response in responses {
             response?;
             self.pending.pop_front();
+            world.trace.count(CLIENTS, "idempotent batch");
         }
         exchanged
     }

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -10,9 +9,7 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    DeleteRecordsRequest, FetchRequest, ProduceRequest, ProduceResponse,
-};
+use kafka_protocol::messages::{DeleteRecordsRequest, FetchRequest, ProduceRequest};
 
 use super::invariants::Placement;
 use super::records::{Batch, Content, Record, decode, whole_batches};
@@ -46,14 +43,12 @@ pub enum Acks {
 /// The offset after the records that were written, read or deleted.
 pub type Response = Outcome<Offset>;
 
-/// A batch on its way to a node.
+/// A request on its way to a node.
 pub struct Sent<'a> {
     node: NodeId,
-    key: PartitionKey,
-    batch: &'a Batch,
+    batches: Vec<(PartitionKey, &'a Batch, Option<Placement>)>,
     acks: Acks,
     version: i16,
-    placement: Option<Placement>,
 }
 
 impl World {
@@ -77,68 +72,94 @@ impl World {
         (self.clients).spawn(async move { _ = this.call(node, key, request).await });
     }
 
-    pub async fn send_batch<'a>(
+    /// The batches are of one producer.
+    pub async fn send_batches<'a>(
         &self,
         (connection, node): (&mut Connection, NodeId),
-        (key, batch): (PartitionKey, &'a Batch),
+        batches: &[(PartitionKey, &'a Batch)],
         acks: Acks,
     ) -> Outcome<Sent<'a>> {
-        let transaction = batch.transaction.map(|it| self.ledger.transaction(it));
+        let transaction = batches[0]
+            .1
+            .transaction
+            .map(|it| self.ledger.transaction(it));
         // Version 11 is the last in which a producer keeps its epoch across transactions.
         let version = match &transaction {
             Some(it) if !it.has_own_epoch => 11,
             _ => 13,
         };
-        let partition = PartitionProduceData::default()
-            .with_index(key.partition)
-            .with_records(Some(batch.encode(self.clock.timestamp())));
-        let topic = match version {
-            13 => TopicProduceData::default().with_topic_id(key.topic_id.0),
-            _ => TopicProduceData::default().with_name(text(&self.topic_name(key))),
-        };
+        let topics = batches.iter().map(|(key, batch)| {
+            let partition = PartitionProduceData::default()
+                .with_index(key.partition)
+                .with_records(Some(batch.encode(self.clock.timestamp())));
+            let topic = match version {
+                13 => TopicProduceData::default().with_topic_id(key.topic_id.0),
+                _ => TopicProduceData::default().with_name(text(&self.topic_name(*key))),
+            };
+            topic.with_partition_data(vec![partition])
+        });
         let id = transaction.map(|it| it.transactional_id.unwrap_or_else(|| "script".into()));
         let request = ProduceRequest::default()
             .with_transactional_id(id.map(|it| text(&it)))
             .with_acks(acks as i16)
-            .with_timeout_ms(COMMIT_TIMEOUT_MS)
-            .with_topic_data(vec![topic.with_partition_data(vec![partition])]);
-        let placement = self.placement(node, key);
+            // Either side may time out first.
+            .with_timeout_ms(self.pick(&[CALL_TIMEOUT_MS as i32 / 2, COMMIT_TIMEOUT_MS]))
+            .with_topic_data(topics.collect());
+        let batches = batches
+            .iter()
+            .map(|&(key, batch)| (key, batch, self.placement(node, key)));
+        let batches = batches.collect();
         connection.send(version, &request).await?;
         Ok(Sent {
             node,
-            key,
-            batch,
+            batches,
             acks,
             version,
-            placement,
         })
     }
 
-    /// The outer error is the connection's.
+    /// Checks all acknowledgements, and returns the last. The outer error is the connection's.
     pub async fn receive_ack(
         &self,
         connection: &mut Connection,
-        sent: Sent<'_>,
+        Sent {
+            node,
+            batches,
+            acks,
+            version,
+        }: Sent<'_>,
     ) -> Outcome<Response> {
-        let response = connection.receive::<ProduceRequest>(sent.version).await?;
-        Ok(self.check_ack(&sent, &response))
-    }
-
-    fn check_ack(&self, sent: &Sent<'_>, response: &ProduceResponse) -> Response {
-        let partition = &response.responses[0].partition_responses[0];
-        check(partition.error_code)?;
-        let (base, batch) = (Offset(partition.base_offset), sent.batch);
-        if sent.acks == Acks::All {
-            let has_stayed =
-                sent.placement.is_some() && sent.placement == self.placement(sent.node, sent.key);
-            self.check_acknowledged(sent.key, has_stayed, base, batch.contents());
-        }
-        let event = match sent.acks {
-            Acks::Leader => "acks=1",
-            Acks::All => "acks=all",
-        };
-        self.trace.count(sent.node, event);
-        Ok(base.plus(batch.entries.len() as i64))
+        let response = connection.receive::<ProduceRequest>(version).await?;
+        let partitions = response
+            .responses
+            .iter()
+            .flat_map(|it| &it.partition_responses);
+        assert_eq!(partitions.clone().count(), batches.len());
+        let responses =
+            batches
+                .into_iter()
+                .zip(partitions)
+                .map(|((key, batch, placement), partition)| {
+                    check(partition.error_code)?;
+                    let base = Offset(partition.base_offset);
+                    if acks == Acks::All {
+                        let has_stayed =
+                            placement.is_some() && placement == self.placement(node, key);
+                        self.check_acknowledged(key, has_stayed, base, batch.contents());
+                    }
+                    self.trace.count(
+                        node,
+                        if acks == Acks::All {
+                            "acks=all"
+                        } else {
+                            "acks=1"
+                        },
+                    );
+                    Ok(base.plus(batch.entries.len() as i64))
+                });
+        Ok(responses
+            .reduce(|_, last| last)
+            .expect("at least one batch"))
     }
 
     /// Checks what a read_committed consumer at `from` has got. Returns its records, including those that it skips, and
@@ -154,7 +175,7 @@ impl World {
         if was_damaged || self.may_serve_damage(node, key, from) {
             return Err(ResponseError::CorruptMessage);
         }
-        let batches = partition.records.clone().unwrap_or_else(Bytes::new);
+        let batches = partition.records.clone().unwrap_or_default();
         let (mut records, end) = decode(whole_batches(batches));
         // As a consumer does, this takes the first abort marker for the end of a transaction.
         let aborted = partition.aborted_transactions.iter().flatten().map(|it| {
@@ -239,7 +260,7 @@ impl Client {
                 }
                 in_flight.push(
                     world
-                        .send_batch((connection, node), (key, batch), acks)
+                        .send_batches((connection, node), &[(key, batch)], acks)
                         .await?,
                 );
             }

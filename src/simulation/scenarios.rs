@@ -139,6 +139,7 @@ fn wipe_a_broker_that_is_joining(is_fetch_late: bool) {
         script.hold(positions);
     }
     script.append();
+    assert!(!is_fetch_late || script.has_bytes_in_flight(NodeId(3)));
     script.hold_responses(1, 3);
     script.wipe(NodeId(3));
     script.start_node(NodeId(3));
@@ -279,6 +280,7 @@ fn a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds() 
         ..script.record()
     });
     assert!(!script.send_marker(late));
+    assert_eq!(script.trace.count_of("stale marker refused"), 1);
     assert!(script.send_marker(marker(Abort)));
     script.finish();
 }

@@ -4,18 +4,15 @@
 //! `RINGMAIN_CLUSTER_SEED=17` runs a single seed, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
 
 use std::process::Command;
-use std::sync::{LazyLock, Once};
 
 use super::clients::Load;
 use super::faults::Injector;
 use super::plan::Plan;
-use super::settings::DEFAULTS;
 use super::trace::{Counters, EVENT_PREFIX, KEEPS_LINES};
-use super::world::Cluster;
+use super::world::{CLIENTS, Cluster};
 use ringmain_base::seeds::{assert_seeds_catch, assert_seeds_reach, outcome_of, seed_range};
 use ringmain_base::testing::sized;
 use ringmain_engine::partition::flaws::Flaw;
-use ringmain_storage::log::KeyHash;
 
 const FAULTS_MS: u64 = 10_000;
 
@@ -28,6 +25,9 @@ const EXPECTED_EVENTS: &[&str] = &[
     "sequence gap",
     "producer state full",
     "epoch raised",
+    "five batches in flight",
+    "request across cores",
+    "reader resumed",
     "reported as not stored",
     "incremental fetch",
     "response to a half-closed client",
@@ -117,8 +117,11 @@ fn run(plan: Plan) -> Cluster {
     let cluster = Cluster::start(plan);
     let load = Load::start(&cluster);
     Injector::run(&cluster, FAULTS_MS);
+    load.check_progress();
     load.finish();
     cluster.check_convergence();
+    // Depends on every choice that was made, also on the wire.
+    (cluster.trace).log(CLIENTS, format_args!("the end: {}", cluster.next_seed()));
     cluster
 }
 
@@ -132,18 +135,12 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [0, 4, 7, 20, 30, 34, 42, 45, 50, 76];
+    let pinned = [11, 18, 57, 76, 87, 88, 98, 228, 275, 391, 499];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
 /// Runs a seed on a new thread, so that no earlier run has changed the keys of hash tables. Returns the message of a panic.
 pub fn isolated<T: Send>(run: impl FnOnce() -> T + Send) -> Result<T, String> {
-    static PROCESS_STATE: Once = Once::new();
-    PROCESS_STATE.call_once(|| {
-        // These take keys for hash functions at their first use, which must not be part of any run.
-        let create = || _ = (LazyLock::force(&DEFAULTS), KeyHash::of(b""));
-        std::thread::spawn(create).join().unwrap();
-    });
     std::thread::scope(|scope| scope.spawn(|| outcome_of(run)).join().unwrap())
 }
 
@@ -211,6 +208,7 @@ fn the_same_seed_gives_the_same_trace() {
             .env("RINGMAIN_CLUSTER_TRACE", "1")
             .output()
             .unwrap();
+        assert!(output.status.success(), "seed {seed}");
         let printed = String::from_utf8(output.stdout).unwrap();
         let other = printed
             .lines()
@@ -232,31 +230,27 @@ fn random_runs_catch_broken_rules() {
     let lacks_records = "an electable replica lacks committed records";
     let rows = [
         (0, (Flaw::ProgressBeforeFlush, lacks_records)),
-        (0, (Flaw::CommitBelowMinIsr, lacks_records)),
+        (2, (Flaw::CommitBelowMinIsr, lacks_records)),
         (67, (Flaw::ProposedMembersIgnored, lacks_records)),
-        (51, (Flaw::NoDivergenceCheck, "replicas disagree")),
-        (0, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
+        (32, (Flaw::NoDivergenceCheck, "replicas disagree")),
+        (1, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (
-            9,
+            2,
             (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
         ),
         (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),
         (0, (Flaw::RoleNotNotified, "a wakeup is lost")),
         (
-            0,
+            16,
             (Flaw::FullDiskReportedAsNotStored, "reported as not stored"),
         ),
-        (0, (Flaw::AbortedNotListed, "a transaction ")),
+        (5, (Flaw::AbortedNotListed, "a transaction ")),
         (
             0,
             (
                 Flaw::AckBeforeCommit,
                 "an acknowledged record is not committed",
             ),
-        ),
-        (
-            0,
-            (Flaw::MoveWithoutReadAhead, "responses are out of order"),
         ),
     ];
     assert_seeds_catch(&rows, |seed, (flaw, violation)| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
 use std::time::Duration;
 
 use super::control::address;
@@ -10,6 +10,7 @@ use super::world::World;
 use ringmain_base::NodeId;
 use ringmain_config::cluster::ControllerListener;
 use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_storage::log::KeyHash;
 
 pub const LISTENER: &str = "PLAINTEXT";
 pub const HEARTBEAT_MS: u64 = 300;
@@ -34,12 +35,21 @@ group.consumer.heartbeat.interval.ms=500
 group.consumer.min.heartbeat.interval.ms=500
 transaction.abort.timed.out.transaction.cleanup.interval.ms=500";
 
-pub static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| {
+static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| {
     let files = [(Path::new("simulated.properties"), FILE)];
     BrokerConfig::from_texts(&files, Overrides::default())
         .unwrap()
         .0
 });
+
+/// Creates the process's keys for hash functions, which must not depend on a run or change it.
+pub fn prepare_process() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let create = || _ = (LazyLock::force(&DEFAULTS), KeyHash::of(b""));
+        std::thread::spawn(create).join().unwrap();
+    });
+}
 
 impl World {
     pub fn config_of(&self, node: NodeId) -> BrokerConfig {

@@ -21,11 +21,23 @@ pub const PORT: u16 = 9092;
 /// `request.timeout.ms`.
 pub const CALL_TIMEOUT_MS: u64 = 700;
 
-/// A broken connection is `NetworkException`, and a client's own timeout is `RequestTimedOut`, as in Java.
+/// A client closes its connection after its own timeout, so that is a `NetworkException` too.
 pub type Outcome<T> = Result<T, ResponseError>;
 
 pub fn check(code: i16) -> Outcome<()> {
-    ResponseError::try_from_code(code).map_or(Ok(()), Err)
+    use ResponseError as E;
+    match E::try_from_code(code) {
+        Some(
+            error @ (E::UnknownServerError
+            | E::UnsupportedVersion
+            | E::InvalidRequest
+            | E::CorruptMessage
+            | E::InvalidRecord),
+        ) => {
+            panic!("a correct client gets {error:?}")
+        }
+        error => error.map_or(Ok(()), Err),
+    }
 }
 
 /// Converts to any of the protocol's types for text.
@@ -108,6 +120,7 @@ pub struct Client {
     pub timeout_ms: u64,
     connections: BTreeMap<NodeId, Connection>,
     leaders: BTreeMap<PartitionKey, NodeId>,
+    leader_epochs: BTreeMap<PartitionKey, i32>,
     coordinators: BTreeMap<Coordinator, NodeId>,
 }
 
@@ -118,6 +131,7 @@ impl Client {
             timeout_ms: CALL_TIMEOUT_MS,
             connections: BTreeMap::new(),
             leaders: BTreeMap::new(),
+            leader_epochs: BTreeMap::new(),
             coordinators: BTreeMap::new(),
         }
     }
@@ -139,7 +153,7 @@ impl Client {
             Ok((exchange(&mut connection).await?, connection))
         };
         let exchanged = self.world.clients.timeout(self.timeout_ms, exchange).await;
-        let (output, connection) = exchanged.ok_or(ResponseError::RequestTimedOut)??;
+        let (output, connection) = exchanged.ok_or(ResponseError::NetworkException)??;
         self.connections.insert(node, connection);
         Ok(output)
     }
@@ -171,15 +185,21 @@ impl Client {
         check(topic.error_code)?;
         let mut partitions = topic.partitions.iter();
         let partition = partitions.find(|it| it.partition_index == key.partition);
-        let leader = partition
-            .map(|it| NodeId(it.leader_id.0))
-            .filter(|it| it.0 > 0);
-        let leader = leader.ok_or(ResponseError::LeaderNotAvailable)?;
+        let partition =
+            partition.filter(|it| it.leader_id.0 > 0 && it.leader_epoch >= self.leader_epoch(key));
+        let partition = partition.ok_or(ResponseError::LeaderNotAvailable)?;
+        let leader = NodeId(partition.leader_id.0);
+        self.leader_epochs.insert(key, partition.leader_epoch);
         self.leaders.insert(key, leader);
         Ok(leader)
     }
 
-    /// Forgets the leader after the errors that are an `InvalidMetadataException` in Java, and after a timeout.
+    /// The highest that it has seen. Metadata with a lower one is ignored (KIP-320).
+    pub fn leader_epoch(&self, key: PartitionKey) -> i32 {
+        self.leader_epochs.get(&key).copied().unwrap_or(-1)
+    }
+
+    /// Forgets the leader after the errors that are an `InvalidMetadataException` in Java.
     pub fn note_error(&mut self, key: PartitionKey, error: ResponseError) {
         use ResponseError as E;
         if let E::NotLeaderOrFollower
@@ -187,8 +207,7 @@ impl Client {
         | E::UnknownTopicId
         | E::FencedLeaderEpoch
         | E::KafkaStorageError
-        | E::NetworkException
-        | E::RequestTimedOut = error
+        | E::NetworkException = error
         {
             self.leaders.remove(&key);
         }

@@ -17,6 +17,7 @@ use super::network::Network;
 use super::object_store::Objects;
 use super::plan::{Cleanup, Plan, pick};
 use super::scheduler::{Clock, Process, node_at};
+use super::settings::prepare_process;
 use super::trace::Trace;
 use super::warnings::watch_warnings;
 use ringmain_base::NodeId;
@@ -89,6 +90,7 @@ pub struct Cluster {
 impl Cluster {
     /// Forms a cluster of empty nodes and creates the plan's topics.
     pub fn start(plan: Plan) -> Self {
+        prepare_process();
         let mut random = SimRandom::new(plan.seed);
         let clock = Rc::new(Clock(Simulation::new(random.next_u64())));
         let machines = plan.nodes().map(|_| Machine {

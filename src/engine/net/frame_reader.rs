@@ -9,7 +9,6 @@ use futures_lite::future::or;
 
 use super::request_quotas::{ByteCharge, RequestQuotas};
 use super::transport::{Detached, Transport};
-use crate::partition::flaw;
 use ringmain_base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
@@ -114,6 +113,11 @@ pub(crate) struct DetachedReader {
 }
 
 impl DetachedReader {
+    /// For a planted flaw.
+    pub(crate) fn drop_read_ahead(&mut self) {
+        self.buffer.clear();
+    }
+
     /// See [`Detached::attach`].
     pub fn attach(self, frame_bytes_max: usize, budget: RequestBudget) -> io::Result<FrameReader> {
         Ok(FrameReader {
@@ -158,11 +162,7 @@ impl FrameReader {
     pub(crate) fn detach(self, handle: SocketHandle) -> io::Result<DetachedReader> {
         Ok(DetachedReader {
             transport: self.transport.detach_as(handle)?,
-            buffer: if flaw!(MoveWithoutReadAhead) {
-                BytesMut::new()
-            } else {
-                self.buffer
-            },
+            buffer: self.buffer,
             read_at_ns: self.read_at_ns,
         })
     }

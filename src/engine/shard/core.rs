@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::base::Base;
+use super::calls::Pending;
 use super::connections::Clients;
 use super::coordinators::Coordinators;
 use super::mailbox::Mailbox;
@@ -194,12 +195,9 @@ impl Shard {
 
 fn handle_peer_request(shard: Weak<Shard>) -> HandleRequest {
     Box::new(move |request| {
-        let shard = shard.upgrade();
-        Box::pin(async move {
-            match shard {
-                Some(shard) => peer_requests::start(&shard, request).await,
-                None => Box::pin(ready(PeerResponse::Busy)),
-            }
-        })
+        let Some(shard) = shard.upgrade() else {
+            return Box::pin(ready(Box::pin(ready(PeerResponse::Busy)) as Pending<_>));
+        };
+        Box::pin(peer_requests::start(shard, request))
     })
 }

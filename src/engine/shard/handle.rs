@@ -36,7 +36,7 @@ impl ShardsHandle {
         self.addresses.len() as u16
     }
 
-    /// Sends a new image to all shards. Resolves when all have applied it.
+    /// Sends a new image to all shards. Resolves when all have applied it. Must follow [`Self::start`].
     pub async fn publish(&self, image: Arc<MetadataImage>) {
         let (opened, opening) = flume::bounded(1);
         let (waiting, others) = flume::bounded(1);

@@ -12,7 +12,7 @@ use super::replication::ServeGap;
 use super::replication::messages::{PeerRequest, PeerResponse};
 
 /// Markers are started here, in the order of their serial numbers.
-pub(super) async fn start(shard: &Rc<Shard>, request: PeerRequest) -> Pending<PeerResponse> {
+pub(super) async fn start(shard: Rc<Shard>, request: PeerRequest) -> Pending<PeerResponse> {
     match request {
         PeerRequest::Markers(markers) => {
             let outcomes = shard.mailbox().fan_out(WriteMarkers, markers).await;
@@ -27,7 +27,6 @@ pub(super) async fn start(shard: &Rc<Shard>, request: PeerRequest) -> Pending<Pe
             Box::pin(async { PeerResponse::LeaderStarts(starts.await) })
         }
         PeerRequest::LinkedOffsets(linked) => {
-            let shard = Rc::clone(shard);
             Box::pin(async move { PeerResponse::LinkedOffsets(shard.commit_linked(linked).await) })
         }
         PeerRequest::ListLinked(key, after) => {
@@ -37,34 +36,24 @@ pub(super) async fn start(shard: &Rc<Shard>, request: PeerRequest) -> Pending<Pe
                 .await;
             Box::pin(async { PeerResponse::ListLinked(pages.await.pop().flatten()) })
         }
-        PeerRequest::ShareState(group, key, request) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move {
-                PeerResponse::ShareState(
-                    shard
-                        .coordinators()
-                        .access_local_share_state(&group.into(), key, request)
-                        .await,
-                )
-            })
-        }
-        PeerRequest::DeadLetters(key, batch) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move {
-                PeerResponse::DeadLetters(shard.append_dead_letters(key, &batch).await)
-            })
-        }
+        PeerRequest::ShareState(group, key, request) => Box::pin(async move {
+            PeerResponse::ShareState(
+                shard
+                    .coordinators()
+                    .access_local_share_state(&group.into(), key, request)
+                    .await,
+            )
+        }),
+        PeerRequest::DeadLetters(key, batch) => Box::pin(async move {
+            PeerResponse::DeadLetters(shard.append_dead_letters(key, &batch).await)
+        }),
         PeerRequest::Gap(request) => {
-            let shard = Rc::clone(shard);
             Box::pin(
                 async move { PeerResponse::Gap(shard.mailbox().call_one(ServeGap, request).await) },
             )
         }
-        PeerRequest::Verify(request) => {
-            let shard = Rc::clone(shard);
-            Box::pin(async move {
-                PeerResponse::Verify(shard.coordinators().verify_for_peer(request).await)
-            })
-        }
+        PeerRequest::Verify(request) => Box::pin(async move {
+            PeerResponse::Verify(shard.coordinators().verify_for_peer(request).await)
+        }),
     }
 }

@@ -71,8 +71,9 @@ impl Store for AnyStore {
     ) -> Result<T, StoreError> {
         match &self.simulated {
             None => self.bucket.get(key, range, decode).await,
-            Some(store) => decode(store.get(key.clone(), range).await?)
-                .map_err(|reason| StoreError::Damaged { key, reason }),
+            Some(store) => {
+                Ok(decode(store.get(key, range).await?).expect("nothing damages objects"))
+            }
         }
     }
 

@@ -133,7 +133,9 @@ impl Node {
                 };
                 apply_flaw(flaw, &mut setup);
                 Ok(Managed(Rc::new(
-                    Part::open(&core, setup, ReplayBound::None, false).await?,
+                    Part::open(&core, setup, ReplayBound::None, false)
+                        .await
+                        .map_err(|it| it.reason)?,
                 )))
             };
             let own = (shard.0 + 1 == shard_count).then(|| (KEY, "t-0".to_owned(), open));

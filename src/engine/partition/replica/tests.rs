@@ -90,7 +90,9 @@ impl World {
             on_failed: Box::new(|_| {}),
             now: NOW,
         };
-        let partition = Part::open(&core, setup, ReplayBound::None, false).await?;
+        let partition = Part::open(&core, setup, ReplayBound::None, false)
+            .await
+            .map_err(|it| it.reason)?;
         let assignment = Assignment::single(NodeId(1), LeaderEpoch(0));
         partition.state.borrow_mut().reassigned(assignment);
         partition.begin_epoch(LeaderEpoch(0));

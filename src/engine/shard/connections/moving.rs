@@ -22,6 +22,7 @@ use super::{Connection, Slot};
 use crate::net::connection::{ServiceState, serve_until_paused};
 use crate::net::frame_reader::{DetachedReader, FrameReader};
 use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, Service};
+use crate::partition::flaw;
 use crate::shard::calls::{Lane, Pending};
 use crate::shard::connections::Clients;
 use ringmain_base::ShardId;
@@ -221,7 +222,10 @@ impl<S: Service<File>> Acceptor<S> {
 
     fn depart(&self, client: Client<S>, departure: Departure) -> Result<(), FrameError> {
         let (clients, to) = (&self.connections.clients, departure.to);
-        let reader = client.reader.detach(departure.handle)?;
+        let mut reader = client.reader.detach(departure.handle)?;
+        if flaw!(MoveWithoutReadAhead) {
+            reader.drop_read_ahead();
+        }
         let connection = self.connections.open.borrow_mut().remove(&client.id);
         let layout = clients.view.layout();
         let from_pool = layout.pool_of_shard(clients.mailbox.id());

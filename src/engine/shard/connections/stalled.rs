@@ -55,7 +55,9 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
                     unsent.interrupt_fetches();
                 }
             }
-            (&self.clients.metrics).set_unsent_response_bytes(unsent.held_bytes() as u64);
+            self.clients
+                .metrics
+                .set_unsent_response_bytes(unsent.held_bytes() as u64);
             executor::tick(Duration::from_millis(stall_max.map_or(1_000, |_| 250))).await;
         }
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::{Recovery, Start};
 use crate::backlog::Backlog;
-use crate::backlog::missing::{LogOutline, gaps, has_hole};
+use crate::backlog::missing::{LogOutline, MissingFile, gaps, has_hole};
 use crate::backlog::segment::parse_marker_name;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::commit::format::{Entry, EntryKind};
@@ -34,7 +34,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let Some(node) = core.backlog.node() else {
             return Ok(());
         };
-        let (last, mut awaited) = (self.last_base(), self.awaited_files(node).await?);
+        let (last, mut awaited) = (self.last_base(), Vec::new());
         if !self.folder.markers.is_empty() {
             let ends_in_backlog = self.folder.markers.iter().any(|it| Some(it.0) == last);
             for file in node.missing_files() {
@@ -52,7 +52,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             kept_from: log_start.max(self.compaction.gaps_below),
         };
         let markers = node.missing_markers(&core.disk, outline).await;
-        for (base, marker) in self.io(markers)? {
+        let markers = self.io(markers)?;
+        awaited.splice(..0, self.awaited_files(node, &markers).await?);
+        for (base, marker) in markers {
             if marker.is_of_crashed_run && Some(base) >= last && base >= self.compaction.gaps_below
             {
                 awaited.push(name_of(&marker.path));
@@ -60,7 +62,14 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             self.suspect(base);
             self.missing.push(marker.path);
         }
-        self.wait_for_files(&awaited).await?;
+        if let Err(error) = self.wait_for_files(&awaited).await {
+            // Without its segment, a marker that write-back has removed looks missing too.
+            let mut bases = awaited
+                .iter()
+                .filter_map(|it| Some(parse_marker_name(it)?.0));
+            self.refuse_missing(bases.find(|it| !self.folder.logs.contains_key(it)))?;
+            return Err(error);
+        }
         for (base, id) in self.folder.markers.clone() {
             let Some(end) = node.found(id).last().map(|it| u64::from(it.end)) else {
                 continue;
@@ -89,14 +98,24 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
     }
 
-    /// Returns the files listed in [`INCOMPLETE`] that are still missing.
-    async fn awaited_files(&self, node: &Backlog) -> Result<Vec<String>, OpenError> {
+    /// Returns the files listed in [`INCOMPLETE`] that are still missing. A marker is not needed once its segment is back
+    /// with the bytes of its runs, and so is not among `missing_markers`.
+    async fn awaited_files(
+        &self,
+        node: &Backlog,
+        missing_markers: &[(Offset, MissingFile)],
+    ) -> Result<Vec<String>, OpenError> {
         if !self.folder.awaits_files {
             return Ok(Vec::new());
         }
         let text = self.io(self.core.disk.read_file(&self.dir.join(INCOMPLETE)).await)?;
         let is_back = |name: &str| match parse_marker_name(name) {
-            Some(marker) => self.folder.markers.contains(&marker),
+            Some(marker @ (base, id)) => {
+                self.folder.markers.contains(&marker)
+                    || (self.folder.logs.contains_key(&base)
+                        && !node.found(id).is_empty()
+                        && !missing_markers.iter().any(|it| it.1.path.ends_with(name)))
+            }
             None => node.has_whole_file(name),
         };
         let text = String::from_utf8_lossy(&text);

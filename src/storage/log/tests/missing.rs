@@ -6,6 +6,7 @@ use super::backlog::{check, ends, load, pass_seconds, usage};
 use super::node::{Node, batch_of, key};
 use super::*;
 use crate::log_manager::StartupReader;
+use crate::log_manager::salvage::INCOMPLETE;
 use crate::lost;
 use ringmain_base::ShardId;
 use ringmain_io::sim_disk::SimDisk;
@@ -228,6 +229,23 @@ fn a_removed_or_shortened_segment_with_runs_is_detected() {
             }
         }
     }
+}
+
+/// A startup without the segment cannot tell that write-back has removed the marker, and lists it as missing.
+#[test]
+fn a_marker_is_not_awaited_once_its_segment_is_back_with_all_runs() {
+    let (whole, expected) = written(Ending::KilledInOverload);
+    let (disk, written_back) = (whole.kill(2), whole.kill(2));
+    let (dir, segment) = (Path::new("/data/t-0"), last_segment(&disk));
+    serve(&written_back, &expected).unwrap();
+    let mut paths = entries(&disk, dir).unwrap().into_iter();
+    let marker = paths.rfind(|it| it.extension().is_some_and(|it| it == "backlog"));
+    take(&disk, &marker.unwrap());
+    assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    assert!(entries(&disk, dir).unwrap().contains(&dir.join(INCOMPLETE)));
+    assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    put_back(&disk, &segment, &take(&written_back, &segment));
+    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
 }
 
 #[test]
