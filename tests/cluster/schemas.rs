@@ -100,9 +100,10 @@ fn known_ids_are_served_without_a_quorum_and_unknown_ones_are_not_denied() {
     let follower = cluster.leader("_schemas").id % 3 + 1;
     let registry = cluster[follower].registry();
     assert_eq!(code(registry.get("/schemas/ids/2")), 40403);
-    for id in (1..=3).filter(|it| *it != follower) {
-        cluster[id].kill();
-    }
+    let others = || (1..=3).filter(|it| *it != follower);
+    // Otherwise the second could make the follower the leader before it is killed.
+    others().for_each(|id| cluster[id].pause());
+    others().for_each(|id| cluster[id].kill());
     assert_eq!(
         registry.get("/schemas/ids/1").unwrap()["schema"],
         schema("a")["schema"]

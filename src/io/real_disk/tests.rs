@@ -131,7 +131,8 @@ fn removed_descriptors(dir: &Path) -> usize {
 fn a_removed_file_keeps_its_bytes_while_it_has_a_reader() {
     const LEN: usize = 12 << 20;
     on_an_executor(|dir| async move {
-        let disk = RealDisk::default();
+        // With its own thread, which does not free it in steps because of what other tests have removed.
+        let disk = RealDisk::on(Some(Device::new(Duration::from_secs(60))));
         let path = dir.join("large.log");
         std::fs::write(&path, vec![7; LEN]).unwrap();
         let reader = std::fs::File::open(&path).unwrap();

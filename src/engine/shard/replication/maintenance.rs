@@ -90,12 +90,12 @@ pub(crate) async fn replicate(
 }
 
 fn log_cut_off(peers: &Peers, partitions: usize) {
-    let peers = peers.mailbox.id().0;
+    let shard = peers.mailbox.id().0;
     if partitions == 0 {
-        info!(peers, "no longer cut off from the quorum and the followers");
+        info!(shard, "no longer cut off from the quorum and the followers");
     } else {
         warn!(
-            peers,
+            shard,
             partitions,
             "cut off from the quorum and the followers: refusing writes and sending clients to other brokers; \
              check the network and the other nodes"
