@@ -65,6 +65,15 @@ impl World {
             !self.has_bytes_in_flight(CLIENTS)
         });
         self.scrub_damaged();
+        // A partition that is created on one node, whose disk is gone already, needs the operator.
+        let is_stranded = |key: &PartitionKey| {
+            self.partition(*key).isr.is_empty()
+                && self.image().eligible_leaders(*key).is_empty()
+                && self.history(*key).appended.is_empty()
+        };
+        if self.trace.count_of("wipe") > 0 && self.keys().iter().any(is_stranded) {
+            self.recreate_topic(NodeId(1));
+        }
         let has_converged =
             || self.are_all_active() && self.keys().into_iter().all(|key| self.has_converged(key));
         self.run_until("the replicas converge", has_converged);

@@ -74,7 +74,13 @@ impl Load {
 
     /// Each kind of client must succeed again, now that the faults have ended.
     pub fn check_progress(&self) {
-        let mut events = vec!["idempotent batch", "incremental fetch"];
+        let mut events = vec!["idempotent batch"];
+        // Retention may delete faster than a consumer polls.
+        if (self.world.plan.topics.iter())
+            .any(|it| matches!(it.cleanup, Cleanup::Never | Cleanup::Compact))
+        {
+            events.push("incremental fetch");
+        }
         if self.world.plan.has_coordinators() {
             events.extend(["transaction committed", "offset committed"]);
         }
