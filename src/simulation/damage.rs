@@ -38,18 +38,18 @@ impl World {
             let (disk, folder) = self.locate(node, key);
             let path = folder.join(file_name(segment.base, FileKind::Log));
             self.overwrite(node, &disk, &path, BATCH_CRC_POSITION, "damaged segment");
-            self.machine(node).damaged.set(Some(key));
+            self.machine(node).damaged.borrow_mut().insert(key);
         }
     }
 
     pub fn has_damaged_segment(&self, node: NodeId, key: PartitionKey) -> bool {
-        self.machine(node).damaged.get() == Some(key)
+        self.machine(node).damaged.borrow().contains(&key)
     }
 
     /// Scrubs the damaged replicas, to find corruption that no read has hit.
     pub fn scrub_damaged(&self) {
         for broker in self.plan.nodes().filter_map(|node| self.broker(node)) {
-            if self.machine(broker.node).damaged.get().is_some() {
+            if !self.machine(broker.node).damaged.borrow().is_empty() {
                 self.block_on(broker.node, async move {
                     for store in broker.stores() {
                         store

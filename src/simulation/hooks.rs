@@ -230,13 +230,13 @@ impl Hooks for SimHooks {
                     "node {node} takes its replica for one of another history"
                 );
                 assert!(
-                    world.machine(node).damaged.get().is_some()
+                    world.has_damaged_segment(node, key)
                         || world.trace.count_of("offline replica") > 0,
                     "node {node} rebuilds an intact replica"
                 );
             }
             ReplicaEvent::SetAside => {
-                world.machine(node).damaged.take();
+                world.machine(node).damaged.borrow_mut().remove(&key);
                 count("rebuild");
             }
             ReplicaEvent::Expired { below, is_leader } => {

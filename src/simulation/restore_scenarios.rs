@@ -34,7 +34,7 @@ impl Script {
         self.stop_node(node, Stop::Kill);
         let (from, to) = (other.machine(node), self.machine(node));
         to.disks.swap(&from.disks);
-        to.damaged.set(Some(self.key));
+        to.damaged.borrow_mut().insert(self.key);
         to.destroyed.borrow_mut().insert(self.key);
         self.trace.count(node, "foreign disk");
     }

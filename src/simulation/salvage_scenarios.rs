@@ -259,7 +259,10 @@ impl Script {
             store.storage.close_cached_files();
             store.storage.tail.resize(1_000);
         }
-        self.machine(NodeId(node)).damaged.set(Some(self.key));
+        self.machine(NodeId(node))
+            .damaged
+            .borrow_mut()
+            .insert(self.key);
         segment.end
     }
 
@@ -296,7 +299,8 @@ fn a_gap_that_all_replicas_have_is_skipped_and_copied_without_a_rebuild() {
     script
         .machine(NodeId(follower))
         .damaged
-        .set(Some(script.key));
+        .borrow_mut()
+        .insert(script.key);
     script.start_node(NodeId(follower));
     script.run_until("the gap is copied", || {
         script.gaps_of(follower) == gaps && script.isr().len() == 3

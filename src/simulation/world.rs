@@ -70,8 +70,8 @@ pub struct Machine {
     pub has_power: Cell<bool>,
     /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
     pub destroyed: RefCell<BTreeSet<PartitionKey>>,
-    /// A replica with a bad batch, until it is rebuilt.
-    pub damaged: Cell<Option<PartitionKey>>,
+    /// The replicas with a bad batch, each until it is rebuilt.
+    pub damaged: RefCell<BTreeSet<PartitionKey>>,
     broker: RefCell<Option<Rc<Broker>>>,
 }
 
@@ -109,7 +109,7 @@ impl Cluster {
             is_restored: Cell::new(false),
             has_power: Cell::new(true),
             destroyed: RefCell::default(),
-            damaged: Cell::new(None),
+            damaged: RefCell::default(),
             broker: RefCell::default(),
         });
         let world = Rc::new(World {

@@ -59,11 +59,12 @@ pub unsafe fn read_clock(clock: c_int, time: *mut c_void) -> c_int {
 /// # Safety
 /// As for `getrandom`.
 pub unsafe fn fill_random(buffer: *mut c_void, len: usize) -> isize {
-    let mut random = SimRandom::new(ENTROPY.get());
-    ENTROPY.set(random.next_u64());
+    // A call for no bytes must change nothing: the crate `getrandom` makes one, once in each process.
     for at in 0..len {
+        let random = SimRandom::new(ENTROPY.get()).next_u64();
+        ENTROPY.set(random);
         // SAFETY: the caller provides `len` bytes.
-        unsafe { buffer.cast::<u8>().add(at).write(random.next_u64() as u8) };
+        unsafe { buffer.cast::<u8>().add(at).write(random as u8) };
     }
     len as isize
 }

@@ -80,6 +80,8 @@ impl<D: Disk> Partition<D> {
         self.log.save_epochs().await
     }
 
+    /// Compaction may have removed an epoch's first batches, or whole epochs. So an epoch starts right after the batch
+    /// before it. With a later start, a follower's diverged records of the previous epoch would pass for this log's.
     async fn epochs_of_batches(&self) -> io::Result<LeaderEpochs> {
         let mut epochs = LeaderEpochs::new();
         let (mut next, end) = (self.log_start(), self.log_end());
@@ -97,11 +99,11 @@ impl<D: Disk> Partition<D> {
             let bytes = bytes_of::<D>(found.extents).await?;
             let mut rest = &bytes[..];
             while let Ok(batch) = BatchView::header(rest) {
-                epochs.observe(
-                    batch.leader_epoch(),
-                    batch.base_offset(),
-                    batch.last_offset(),
-                );
+                let start = match epochs.latest() {
+                    Some(_) => next.min(batch.base_offset()),
+                    None => batch.base_offset(),
+                };
+                epochs.observe(batch.leader_epoch(), start, batch.last_offset());
                 next = batch.last_offset().next();
                 rest = rest.get(batch.len()..).unwrap_or_default();
             }

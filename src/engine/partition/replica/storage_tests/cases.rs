@@ -343,6 +343,30 @@ fn damaged_epochs_are_rebuilt_from_all_batches() {
 }
 
 #[test]
+fn rebuilt_epochs_do_not_extend_an_epoch_over_compacted_offsets() {
+    let disk = SimDisk::new(1);
+    run_node(&disk, async |node, _| {
+        push(&node.partition, 0, records(8..9, Some(1), None)).await?;
+        fill(&node.partition, 1).await?;
+        node.partition.compact(100, NOW).await?.unwrap();
+        Ok(node.core().logs.close().await?)
+    });
+    let disk = disk.crash(1);
+    disk.damage(&Path::new(DIR).join(LEADER_EPOCH_CHECKPOINT), 0, b"x")
+        .unwrap();
+    let epochs = run_node(&disk, async |Node { partition, .. }, _| {
+        Ok(partition.replayed.borrow().epochs.clone())
+    });
+    let (first, second) = (
+        epochs.as_ref().unwrap().entries()[0],
+        epochs.unwrap().entries()[1],
+    );
+    assert_eq!(first, (LeaderEpoch(0), Offset(0)));
+    assert!(second.0 > LeaderEpoch(1), "epoch 1 is not compacted away");
+    assert_eq!(second.1, Offset(1));
+}
+
+#[test]
 fn a_saved_high_watermark_is_restored_unless_truncated_or_damaged() {
     for (cut, is_damaged, expected) in [(16, false, 16), (14, false, 0), (16, true, 0)] {
         let (disk, data) = (SimDisk::new(1), Path::new(DATA));
