@@ -144,17 +144,22 @@ fn a_batch_does_not_overtake_one_that_went_to_the_former_leader() {
     );
 }
 
-fn truncate_the_first_batch_and_lead_again() {
-    let script = Script::start(plan(3, 2, Never));
-    let produce = |sequence| script.send_and_wait(Request::Produce(batch(sequence), Acks::All));
+/// Node 1 appends the batch, truncates it as a follower, and becomes the leader again.
+fn truncate_and_lead_again(script: &Script, batch: Batch) {
     script.hold_responses(1, 2);
     script.hold_responses(1, 3);
-    produce(0).unwrap_err();
+    (script.send_and_wait(Request::Produce(batch, Acks::All))).unwrap_err();
     script.power_off(1);
     script.wait_for(2, &[2, 3]);
     script.finish();
     script.power_off(2);
     script.wait_for(1, &[1, 3]);
+}
+
+fn truncate_the_first_batch_and_lead_again() {
+    let script = Script::start(plan(3, 2, Never));
+    let produce = |sequence| script.send_and_wait(Request::Produce(batch(sequence), Acks::All));
+    truncate_and_lead_again(&script, batch(0));
     // The failover alone would stop only the first of two connections that still carry the batch.
     for _ in 0..2 {
         produce(1).unwrap_err();
@@ -168,6 +173,18 @@ fn a_batch_does_not_overtake_one_that_was_truncated() {
     let scenario = truncate_the_first_batch_and_lead_again;
     scenario();
     assert_caught(Flaw::TruncatedBatchesForgotten, REORDERED, scenario);
+}
+
+#[test]
+fn a_batch_behind_a_truncated_one_of_a_known_producer_gets_a_retriable_error() {
+    let script = Script::start(plan(3, 2, Never));
+    let produce = |sequence| script.send_and_wait(Request::Produce(batch(sequence), Acks::All));
+    produce(0).unwrap();
+    truncate_and_lead_again(&script, batch(1));
+    assert_eq!(produce(2), Err(NotLeaderOrFollower));
+    produce(1).unwrap();
+    produce(2).unwrap();
+    script.finish();
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! | [`scheduler`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, links and machines |
 //! | [`broker`], [`control`], [`settings`], [`hooks`], [`stress`], [`disks`], [`folders`] | one process; they do the work of `node` |
 //! | [`wire`], [`requests`], [`producer`], [`consumer`], [`transacting`], [`members`], [`clients`] | clients, and their load |
-//! | [`faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | what goes wrong, and what operators do |
+//! | [`faults`], [`machine_faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | what goes wrong, and what operators do |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`warnings`], [`audit`] | what was written, committed and promised, and the checks against it |
 //! | [`seeds`], [`script`], [`scenarios`], `*_scenarios`, [`lost_epochs`], [`mirroring`] | the tests |
 //!
@@ -34,6 +34,7 @@ mod idle_scenarios;
 mod invariants;
 mod ledger;
 mod lost_epochs;
+mod machine_faults;
 mod members;
 mod mirroring;
 mod move_scenarios;

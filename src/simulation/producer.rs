@@ -8,8 +8,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::InitProducerIdRequest;
 
 use super::records::Batch;
-use super::requests::{Acks, Response};
-use super::wire::{CALL_TIMEOUT_MS, Client, Connection, Outcome, check};
+use super::requests::Acks;
+use super::wire::{CALL_TIMEOUT_MS, Client, Outcome, check};
 use super::world::{CLIENTS, World};
 use ringmain_base::{PartitionKey, ProducerEpoch, ProducerId, ProducerSession};
 use ringmain_protocol::batch::Compression;
@@ -109,28 +109,12 @@ impl Producer {
         let gap_ms = world.pick(&[0, 0, 20, 250]);
         self.client.timeout_ms = CALL_TIMEOUT_MS + gap_ms * (count as u64 - 1);
         let batches: Vec<_> = self.pending.range(..count).map(|it| &it.batch).collect();
-        let (mut sent_count, mut responses) = (0, Vec::<Response>::new());
-        let exchange = async |connection: &mut Connection| {
-            let mut in_flight = Vec::new();
-            for batch in batches {
-                world.clients.sleep(gap_ms * sent_count.min(1) as u64).await;
-                sent_count += 1;
-                in_flight.push(
-                    world
-                        .send_batches((connection, node), &[(key, batch)], Acks::All)
-                        .await?,
-                );
-            }
-            for sent in in_flight {
-                responses.push(world.receive_ack(connection, sent).await?);
-            }
-            Ok(())
-        };
-        let exchanged = self.client.with_connection(node, exchange).await;
-        if sent_count == IN_FLIGHT_MAX {
+        let (responses, exchanged) = (self.client)
+            .pipeline((node, key), &batches, gap_ms, Acks::All)
+            .await;
+        if responses.len() == IN_FLIGHT_MAX {
             world.trace.count(CLIENTS, "five batches in flight");
         }
-        responses.resize(sent_count, Err(ResponseError::RequestTimedOut));
         for (pending, response) in self.pending.iter_mut().zip(&responses) {
             // Also behind a failed batch: librdkafka would raise its epoch, and send a stored batch again.
             assert!(

@@ -251,26 +251,38 @@ impl Client {
         gap_ms: u64,
         acks: Acks,
     ) -> Response {
-        let world = Rc::clone(&self.world);
+        let batches: Vec<_> = batches.iter().collect();
+        let (mut responses, exchanged) = self.pipeline((node, key), &batches, gap_ms, acks).await;
+        exchanged?;
+        responses.pop().expect("at least one batch")
+    }
+
+    /// Sends the batches `gap_ms` apart. Returns a response for each that was sent, and the connection's error.
+    pub async fn pipeline(
+        &mut self,
+        (node, key): (NodeId, PartitionKey),
+        batches: &[&Batch],
+        gap_ms: u64,
+        acks: Acks,
+    ) -> (Vec<Response>, Outcome<()>) {
+        let (world, mut responses) = (Rc::clone(&self.world), Vec::new());
         let exchange = async |connection: &mut Connection| {
             let mut in_flight = Vec::new();
             for batch in batches {
                 if !in_flight.is_empty() {
                     world.clients.sleep(gap_ms).await;
                 }
-                in_flight.push(
-                    world
-                        .send_batches((connection, node), &[(key, batch)], acks)
-                        .await?,
-                );
+                responses.push(Err(ResponseError::RequestTimedOut));
+                let batch = [(key, *batch)];
+                in_flight.push(world.send_batches((connection, node), &batch, acks).await?);
             }
-            let mut last = None;
-            for sent in in_flight {
-                last = Some(world.receive_ack(connection, sent).await?);
+            for (sent, response) in in_flight.into_iter().zip(&mut responses) {
+                *response = world.receive_ack(connection, sent).await?;
             }
-            Ok(last.expect("at least one batch"))
+            Ok(())
         };
-        self.with_connection(node, exchange).await?
+        let exchanged = self.with_connection(node, exchange).await;
+        (responses, exchanged)
     }
 
     async fn consume(&mut self, node: NodeId, key: PartitionKey, from: Offset) -> Response {

@@ -17,7 +17,7 @@ use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::replication::{
     MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker,
 };
-use ringmain_engine::replica_manager::coordinators::markers::MarkerSender;
+use ringmain_engine::shard::coordinators::marker_sender::send_to;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -112,7 +112,7 @@ impl Script {
             self.partition(self.key).leader,
         );
         let outcomes = (broker.shards_handle()).spawn_on(ShardId(0), move |it| {
-            Box::pin(Rc::clone(it.coordinators()).send(leader, vec![marker]))
+            Box::pin(send_to(Rc::clone(it.coordinators()), leader, vec![marker]))
         });
         self.run_until("the marker has an outcome", || !outcomes.is_empty());
         matches!(outcomes.recv().unwrap()[..], [MarkerOutcome::Committed])

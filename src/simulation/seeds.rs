@@ -195,7 +195,9 @@ fn the_same_seed_gives_the_same_trace() {
         });
         lines.unwrap()
     };
-    for seed in 0..sized(2, 10) {
+    // Groups draw the most kinds of random values.
+    let seeds = (0..).filter(|it| Plan::random(*it).has_coordinators());
+    for seed in seeds.take(sized(3, 10)) {
         let own = trace_of(seed);
         assert!(own.len() > 500, "seed {seed} has only {} events", own.len());
         let output = Command::new(std::env::current_exe().unwrap())

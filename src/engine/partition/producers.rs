@@ -314,13 +314,15 @@ impl ProducerStates {
             .flat_map(|producer| &producer.batches)
     }
 
-    /// The oldest remembered batch of each producer.
-    pub(crate) fn oldest_batches(
+    /// Each producer's oldest remembered batch that ends at or after `from`.
+    pub(crate) fn oldest_batches_from(
         &self,
+        from: Offset,
     ) -> impl Iterator<Item = (ProducerSession, RememberedBatch)> {
-        self.producers.iter().filter_map(|(&id, producer)| {
+        self.producers.iter().filter_map(move |(&id, producer)| {
+            let batch = producer.batches.iter().find(|it| it.last_offset >= from)?;
             let epoch = producer.epoch;
-            Some((ProducerSession { id, epoch }, *producer.batches.front()?))
+            Some((ProducerSession { id, epoch }, *batch))
         })
     }
 

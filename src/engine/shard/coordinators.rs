@@ -3,7 +3,8 @@
 //! offsets after a loss of records.
 
 mod lag;
-pub mod markers;
+pub mod marker_sender;
+pub(crate) mod markers;
 pub(crate) mod patterns;
 mod requests;
 mod rewinds;

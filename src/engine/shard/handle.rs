@@ -54,22 +54,10 @@ impl ShardsHandle {
         opened: flume::Sender<()>,
         others: &flume::Receiver<()>,
     ) -> flume::Receiver<()> {
-        let (running, ended) = flume::bounded::<()>(0);
-        for shard in (0..self.shard_count()).map(ShardId) {
-            let (image, opened, others, running) = (
-                Arc::clone(image),
-                opened.clone(),
-                others.clone(),
-                running.clone(),
-            );
-            self.spawn_on(shard, |shard| {
-                Box::pin(async move {
-                    shard.follow_image(image, opened, others).await;
-                    drop(running);
-                })
-            });
-        }
-        ended
+        let (image, others) = (Arc::clone(image), others.clone());
+        self.spawn_on_all(|shard| {
+            Box::pin(async move { shard.follow_image(image, opened, others).await })
+        })
     }
 
     /// Makes all shards accept connections. Resolves when they do, or with false if a shard has stopped.
@@ -157,21 +145,30 @@ impl ShardsHandle {
     fn start_stores(&self, dirs: &Arc<LogDirs>, dir: DirIndex) -> flume::Receiver<()> {
         let (path, count) = (&dirs.get(dir).path, dirs.get(dir).shard_count());
         let reader = Arc::new(StartupReader::new(path, count, placement::shard_of));
+        let dirs = Arc::clone(dirs);
+        self.spawn_on_all(move |shard| {
+            // The map no longer has the directory's replicas, so this removes the routes of those that had moved
+            // between cores.
+            shard.mailbox().routes().follow_dirs(&dirs);
+            Box::pin(async move { shard.replicas().add_store(dir, reader).await })
+        })
+    }
+
+    /// The channel closes when the task has ended on each shard, or the shard has stopped.
+    fn spawn_on_all(
+        &self,
+        task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<()> + Clone + Send + 'static,
+    ) -> flume::Receiver<()> {
         let (running, ended) = flume::bounded::<()>(0);
-        for address in &self.addresses {
-            let (dirs, reader, running) = (Arc::clone(dirs), Arc::clone(&reader), running.clone());
-            let add = move |shard: &Rc<Shard>| {
-                // The map no longer has the directory's replicas, so this removes the routes of those that had moved
-                // between cores.
-                shard.mailbox().routes().follow_dirs(&dirs);
-                let partitions = shard.replicas().clone();
-                executor::spawn_local(async move {
-                    partitions.add_store(dir, reader).await;
+        for shard in (0..self.shard_count()).map(ShardId) {
+            let (task, running) = (task.clone(), running.clone());
+            self.spawn_on(shard, |shard| {
+                let task = task(shard);
+                Box::pin(async move {
+                    task.await;
                     drop(running);
                 })
-                .detach();
-            };
-            let _ = address.run(add);
+            });
         }
         ended
     }

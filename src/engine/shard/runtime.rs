@@ -11,7 +11,7 @@ use super::base::Base;
 use super::connections::{
     Acceptor, ConnectionSlots, Connections, ConsoleServer, refuse_until_registered,
 };
-use super::coordinators::markers::send_markers;
+use super::coordinators::marker_sender::send_markers;
 use super::coordinators::{publish_lag, run_rewinds};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;

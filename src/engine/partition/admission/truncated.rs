@@ -1,7 +1,8 @@
-//! Remembers producers' first batches that a replica has truncated, which erased all its state for those producers.
+//! Remembers each producer's first batch that a replica has truncated.
 //!
 //! If the replica becomes the leader soon after, the producer's later batches may still arrive. They must wait for the
-//! retry of the first batch, as if it had been refused.
+//! retry of the first batch, as if it had been refused. Otherwise they would be accepted if the truncation has erased
+//! the producer's state, and would get the error that [`sequence_gaps`](super::sequence_gaps) avoids if it has not.
 //!
 //! A replica's high watermark can lag. So in a partition that may lose committed records, as in an unclean election,
 //! the truncated batch may have been acknowledged, and would never be retried. In such a partition, later batches get a
@@ -30,8 +31,8 @@ impl TruncatedBatches {
     /// truncate an acknowledged batch, but the producer never resends it.
     pub fn note(&mut self, producers: &ProducerStates, from: Offset, now: TimestampMs) {
         self.expire(now);
-        for (producer, batch) in producers.oldest_batches() {
-            if batch.last_offset >= from && !flaw!(TruncatedBatchesForgotten) {
+        for (producer, batch) in producers.oldest_batches_from(from) {
+            if !flaw!(TruncatedBatchesForgotten) {
                 self.batches.insert(producer, batch);
                 self.delayed_since.remove(&producer);
                 self.truncated_at = Some(now);
@@ -55,13 +56,23 @@ impl TruncatedBatches {
 
     /// Returns whether the batch must still be refused. Replaces [`Self::take`] in partitions that may lose committed
     /// records.
-    pub fn delays(&mut self, next: FirstBatch, now: TimestampMs) -> bool {
-        self.expire(now);
-        let truncated = self.batches.get(&next.producer);
-        truncated.is_some_and(|it| precedes(it.first_sequence(), next.sequence)) && {
-            let since = self.delayed_since.entry(next.producer).or_insert(now);
+    pub fn delays(&mut self, producer: ProducerSession, sequence: i32, now: TimestampMs) -> bool {
+        self.has_earlier(producer, sequence, now) && {
+            let since = self.delayed_since.entry(producer).or_insert(now);
             since.clamp_and_age_ms(now) < DELAY_MS
         }
+    }
+
+    /// Whether a batch of the producer before `sequence` was truncated.
+    pub fn has_earlier(
+        &mut self,
+        producer: ProducerSession,
+        sequence: i32,
+        now: TimestampMs,
+    ) -> bool {
+        self.expire(now);
+        let truncated = self.batches.get(&producer);
+        truncated.is_some_and(|it| precedes(it.first_sequence(), sequence))
     }
 
     fn expire(&mut self, now: TimestampMs) {

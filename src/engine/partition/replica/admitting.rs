@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use super::{Partition, Produced};
 use crate::partition::PartitionError;
 use crate::partition::admission::{Admission, FirstBatch};
-use ringmain_base::{Offset, TimestampMs};
+use ringmain_base::{Offset, ProducerSession, TimestampMs};
 use ringmain_io::disk::Disk;
 use ringmain_protocol::ingest::Ingested;
 use ringmain_protocol::marker::EndMarker;
@@ -22,17 +22,19 @@ impl<D: Disk> Partition<D> {
     ) -> Result<Produced, PartitionError> {
         let header = &ingested.valid.header;
         let Some(first) = FirstBatch::of(self.key(), header, |id| self.knows_producer(id)) else {
-            return self.append_ingested(ingested, now);
+            let producer = header.producer();
+            return (self.append_ingested(ingested, now)).map_err(|error| match error {
+                PartitionError::OutOfOrderSequence { found, .. }
+                    if self.awaits_truncated_batch(producer, found, now) =>
+                {
+                    PartitionError::NotLeader
+                }
+                error => error,
+            });
         };
         evict_producers();
         if self.replication.state.borrow().integrity.may_lose_committed {
-            let batches = &mut self
-                .replication
-                .state
-                .borrow_mut()
-                .integrity
-                .truncated_batches;
-            if batches.delays(first, now) {
+            if self.awaits_truncated_batch(first.producer, first.sequence, now) {
                 return Err(PartitionError::NotLeader);
             }
         } else if let Some(truncated) = self.take_truncated_batch(first, now) {
@@ -72,6 +74,20 @@ impl<D: Disk> Partition<D> {
             .integrity
             .truncated_batches;
         batches.note(&self.replayed.borrow().producers, from, now);
+    }
+
+    /// Whether the batch at `sequence` must wait for the retry of an earlier one that this replica has truncated.
+    fn awaits_truncated_batch(
+        &self,
+        producer: ProducerSession,
+        sequence: i32,
+        now: TimestampMs,
+    ) -> bool {
+        let integrity = &mut self.replication.state.borrow_mut().integrity;
+        match integrity.may_lose_committed {
+            true => integrity.truncated_batches.delays(producer, sequence, now),
+            false => (integrity.truncated_batches).has_earlier(producer, sequence, now),
+        }
     }
 
     fn take_truncated_batch(&self, next: FirstBatch, now: TimestampMs) -> Option<FirstBatch> {

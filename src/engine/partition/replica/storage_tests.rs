@@ -9,6 +9,7 @@ use bytes::BytesMut;
 
 use super::copying::CopySource;
 use super::*;
+use crate::partition::producers::expiry::ReplayBound;
 use ringmain_base::{ProducerEpoch, ProducerSession, ShardId};
 use ringmain_io::sim_disk::{SimDisk, SimFile, SimRandom};
 use ringmain_io::sim_executor::SimExecutor;

@@ -16,13 +16,12 @@
 //!
 //! Reading order: [`Kind`] (what differs between groups and transactions), [`outbox`] (pending records and replies),
 //! [`log`] (replay and rewrite), [`groups`] with their `topics`, transaction markers ([`offset_markers`]) and `shares`,
-//! [`transactions`] with their `markers` and `verification`, `events` (for the event log), [`consumed`] (for salvage).
+//! [`transactions`] with their `verification`, `events` (for the event log), [`consumed`] (for salvage).
 
 pub mod consumed;
 mod events;
 pub mod groups;
 mod log;
-pub mod markers;
 mod offset_markers;
 mod outbox;
 mod shares;
@@ -272,7 +271,7 @@ impl<K: Kind> Coordinators<K> {
     }
 
     /// The task may run before this returns.
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         executor::spawn_local(local_task(task)).detach();
     }
 

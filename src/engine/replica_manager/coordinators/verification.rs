@@ -1,11 +1,10 @@
 //! Which coordinator may confirm that a partition is in a transaction (KIP-890). A deposed one would confirm a
 //! transaction that its successor has ended in that partition.
 
-use super::markers::key_of;
 use super::partition_of_group;
 use super::transactions::TRANSACTIONS_TOPIC;
 use crate::partition::flaw;
-use ringmain_base::{LeaderEpoch, TopicId};
+use ringmain_base::{LeaderEpoch, PartitionKey, TopicId, TopicPartition};
 use ringmain_cluster::{MetadataImage, PartitionImage};
 use ringmain_coordinator::transaction;
 use ringmain_coordinator::transaction::TransactionError;
@@ -62,4 +61,12 @@ pub fn knows_partitions(
     let is_known = |it| key_of(image, it).is_some();
     let knows_ids = topic_ids.iter().all(|id| image.topic_by_id(*id).is_some());
     request.partitions.iter().all(is_known) && (knows_ids || flaw!(VerificationByName))
+}
+
+/// Returns the partition's key, if it exists.
+pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Option<PartitionKey> {
+    let topic = image.topic(&partition.topic)?;
+    topic
+        .partition(partition.partition)
+        .map(|_| topic.key(partition.partition))
 }

@@ -81,10 +81,12 @@ impl ReplicaManager {
             let Some(reason) = store.device.as_ref().and_then(|it| it.failure()) else {
                 continue;
             };
-            is_news |= !store.logs.has_failed();
             store.failed.open();
-            (store.logs.keys().into_iter())
-                .for_each(|key| self.observe(key, ReplicaEvent::Changing));
+            if !store.logs.has_failed() {
+                is_news = true;
+                (store.logs.keys().into_iter())
+                    .for_each(|key| self.observe(key, ReplicaEvent::Changing));
+            }
             for (key, folder) in store.repairs.fail(reason) {
                 if !self.0.failed.borrow().contains(key) {
                     self.0.metrics.partition_not_offline(&folder);

@@ -1,76 +1,19 @@
-//! Sends the markers of this shard's transaction coordinators to the partitions' leaders, and appends them there.
+//! Appends transaction markers on their partitions' leader.
 
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use crate::partition::PartitionError;
-use crate::partition::replica::commit::CommitTarget;
-use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
-use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_marker};
-use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
+use crate::partition::replica::commit::{CommitError, CommitTarget};
+use crate::partition::replication::{MarkerOutcome, StampedMarker};
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::coordinators::Coordinators;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::REQUEST_TIMEOUT;
-use crate::shard::replication::messages::{ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse};
+use ringmain_base::TimestampMs;
 use ringmain_base::time::monotonic_now;
-use ringmain_base::{NodeId, TimestampMs};
-use ringmain_cluster::MetadataImage;
-use ringmain_io::executor;
 use ringmain_protocol::marker::EndMarker;
-
-/// Runs as long as the shard does.
-pub(crate) async fn send_markers(coordinators: Rc<Coordinators>) {
-    markers::send_markers(coordinators).await;
-}
-
-impl MarkerSender for Coordinators {
-    const MARKERS_PER_MESSAGE_MAX: usize = ITEMS_PER_MESSAGE_MAX;
-
-    fn transactions(&self) -> &TransactionCoordinators {
-        &self.transactions
-    }
-
-    fn image(&self) -> Arc<MetadataImage> {
-        self.view.image()
-    }
-
-    fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
-        self.replicas.next_marker_serial(coordinator_epoch)
-    }
-
-    fn send(
-        self: Rc<Self>,
-        leader: NodeId,
-        markers: Vec<StampedMarker>,
-    ) -> impl Future<Output = Vec<MarkerOutcome>> {
-        executor::spawn_local(send_to(self, leader, markers))
-    }
-}
-
-async fn send_to(
-    coordinators: Rc<Coordinators>,
-    leader: NodeId,
-    markers: Vec<StampedMarker>,
-) -> Vec<MarkerOutcome> {
-    if leader == coordinators.replicas.config().node_id {
-        return coordinators
-            .mailbox
-            .fan_out(WriteMarkers, markers)
-            .await
-            .await;
-    }
-    match coordinators
-        .peers
-        .request_peer(leader, PeerRequest::Markers(markers))
-        .await
-    {
-        Some(PeerResponse::Markers(outcomes)) => outcomes,
-        _ => Vec::new(),
-    }
-}
 
 /// Appends a coordinator's markers on their partitions' leader.
 #[derive(Clone)]
@@ -176,4 +119,37 @@ impl Coordinators {
         let committed = async move { coordinators.peers.wait_for_commit(&partition, wait).await };
         Ok(Box::pin(confirm_marker(appended, committed)))
     }
+}
+
+/// Runs on the partition's leader. Resolves when the marker, or the state that rejects it, is committed, because the
+/// coordinator forgets the transaction in both cases. `committed` must wait for the log end after the append.
+async fn confirm_marker(
+    appended: impl Future<Output = Result<(), PartitionError>>,
+    committed: impl Future<Output = Result<(), CommitError>>,
+) -> Result<(), PartitionError> {
+    let outcome = appended.await;
+    if outcome.as_ref().err().is_none_or(is_over) {
+        committed.await?;
+    }
+    outcome
+}
+
+impl MarkerOutcome {
+    fn of(confirmed: Result<(), PartitionError>) -> Self {
+        match confirmed {
+            Ok(()) => Self::Committed,
+            Err(error) if is_over(&error) => Self::Superseded(error.to_string()),
+            Err(error) => Self::Retry(error.to_string()),
+        }
+    }
+}
+
+/// Whether the partition has seen a later producer or coordinator epoch, which means that the transaction has already
+/// ended there.
+fn is_over(error: &PartitionError) -> bool {
+    use PartitionError as Error;
+    matches!(
+        error,
+        Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
+    )
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::replica_manager::coordinators::markers::key_of;
+use crate::replica_manager::coordinators::verification::key_of;
 use crate::replica_manager::coordinators::verification::{
     check_coordinator_epoch, check_marker_epochs, coordinator_of,
 };

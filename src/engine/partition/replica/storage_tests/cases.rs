@@ -2,6 +2,7 @@
 
 use super::*;
 use ringmain_storage::high_watermarks;
+use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
 fn run_node<T>(
     disk: &SimDisk,

@@ -3,6 +3,7 @@
 use futures_lite::future::zip;
 
 use super::*;
+use crate::partition::epochs::LeaderEpochs;
 use ringmain_base::seeds::{assert_seeds_catch, seed_range};
 use ringmain_base::testing::sized;
 

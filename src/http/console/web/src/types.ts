@@ -172,7 +172,7 @@ export interface Cores {
     network: Limit | null;
     /** Whether only clients on the node's own host can reach it. */
     is_loopback: boolean;
-    /** Null with an error, and for a release without pools. */
+    /** Null with an error. */
     version: string | null;
     pools: { name: string; cores: number[]; listeners: string[] }[];
     cores_in_use: { cores: number[]; reason: string } | null;

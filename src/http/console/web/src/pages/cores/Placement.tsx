@@ -94,13 +94,6 @@ function Settings({ cores, isSingledOut }: { cores: Core[]; isSingledOut: boolea
 
 /** The pools, partitions and settings of some of a node's cores. `ofTopic` if the node has listed only one topic. */
 export function Placement({ node, cores, ofTopic = false }: { node: Node; cores: Core[]; ofTopic?: boolean }) {
-  if (node.version === null) {
-    return (
-      <div class="placement">
-        <Notice tone="neutral">This node runs an earlier release, which has no pools.</Notice>
-      </div>
-    );
-  }
   const columns: Column<[Core, ...Core[]]>[] = [
     { title: "Core", cell: (row) => <strong>{numbers(row)}</strong> },
     {

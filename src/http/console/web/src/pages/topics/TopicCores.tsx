@@ -9,7 +9,7 @@ import { Placement } from "../cores/Placement";
 
 function NodeCard({ node }: { node: Cores["nodes"][number] }) {
   const cores = node.cores.filter(({ topics }) => topics.length > 0);
-  if (cores.length === 0 && node.version !== null) return null;
+  if (cores.length === 0 && node.error === null) return null;
   return (
     <Card title={`Node ${node.id}`}>
       {node.error === null ? (

@@ -11,20 +11,19 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
 
-use super::transactions::{HostedPendingMarkers, TransactionCoordinators};
-use crate::partition::PartitionError;
-use crate::partition::replica::commit::CommitError;
-use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
+use super::Coordinators;
+use super::markers::WriteMarkers;
+use crate::partition::replication::{MarkerOutcome, MarkerStamp, StampedMarker};
+use crate::replica_manager::coordinators::transactions::HostedPendingMarkers;
+use crate::replica_manager::coordinators::verification::key_of;
+use crate::shard::replication::messages::{ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse};
 use ringmain_base::{NodeId, TopicPartition};
-use ringmain_cluster::MetadataImage;
 use ringmain_io::executor;
 use ringmain_protocol::marker::EndMarker;
-use ringmain_storage::log_manager::PartitionKey;
 
 /// The backoff before failed markers are resent. It doubles up to the maximum.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -32,28 +31,13 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Failures are normal during an election, so they are logged only once per this many attempts.
 const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 
-/// A core with transaction coordinators, and its connections to the leaders.
-pub trait MarkerSender: 'static {
-    const MARKERS_PER_MESSAGE_MAX: usize;
-
-    fn transactions(&self) -> &TransactionCoordinators;
-    fn image(&self) -> Arc<MetadataImage>;
-    fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial;
-    /// Returns the outcomes in the markers' order. Markers without an outcome are retried.
-    fn send(
-        self: Rc<Self>,
-        leader: NodeId,
-        markers: Vec<StampedMarker>,
-    ) -> impl Future<Output = Vec<MarkerOutcome>>;
-}
-
 /// Never returns.
-pub async fn send_markers(sender: Rc<impl MarkerSender>) {
-    let transactions = sender.transactions();
+pub(crate) async fn send_markers(coordinators: Rc<Coordinators>) {
+    let transactions = &coordinators.transactions;
     loop {
         let endings = transactions.next_pending_markers().await;
-        let send = |endings| transactions.spawn(send_all(Rc::clone(&sender), endings));
-        if sender.image().brokers().len() > 1 {
+        let send = |endings| transactions.spawn(send_all(Rc::clone(&coordinators), endings));
+        if coordinators.view.image().brokers().len() > 1 {
             // A partition that waits for a follower must not hold up other transactions.
             endings.into_iter().for_each(|ending| send(vec![ending]));
         } else {
@@ -62,11 +46,16 @@ pub async fn send_markers(sender: Rc<impl MarkerSender>) {
     }
 }
 
-async fn send_all<S: MarkerSender>(sender: Rc<S>, mut endings: Vec<HostedPendingMarkers>) {
+async fn send_all(coordinators: Rc<Coordinators>, mut endings: Vec<HostedPendingMarkers>) {
     let mut pause = RETRY_PAUSE_MIN;
     for attempt in (1..=ATTEMPTS_PER_LOG_LINE).cycle() {
         endings.retain(|it| it.hosted.is_active());
-        send_once(&sender, &mut endings, attempt == ATTEMPTS_PER_LOG_LINE).await;
+        send_once(
+            &coordinators,
+            &mut endings,
+            attempt == ATTEMPTS_PER_LOG_LINE,
+        )
+        .await;
         endings.retain(|it| it.hosted.is_active() && !it.ending.partitions.is_empty());
         if endings.is_empty() {
             return;
@@ -85,12 +74,12 @@ struct Outgoing {
 }
 
 /// Sends a marker to each partition, and removes the partitions that have one from `endings`.
-async fn send_once<S: MarkerSender>(
-    sender: &Rc<S>,
+async fn send_once(
+    coordinators: &Rc<Coordinators>,
     endings: &mut [HostedPendingMarkers],
     logs_failures: bool,
 ) {
-    let image = sender.image();
+    let image = coordinators.view.image();
     let mut by_leader: BTreeMap<NodeId, Outgoing> = BTreeMap::new();
     let mut marked = vec![Vec::new(); endings.len()];
     for (index, HostedPendingMarkers { hosted, ending }) in endings.iter_mut().enumerate() {
@@ -110,14 +99,14 @@ async fn send_once<S: MarkerSender>(
                 continue;
             };
             let outgoing = by_leader.entry(target.leader).or_default();
-            if outgoing.markers.len() == S::MARKERS_PER_MESSAGE_MAX {
+            if outgoing.markers.len() == ITEMS_PER_MESSAGE_MAX {
                 ending.partitions.push(partition);
                 continue;
             }
             let stamp = MarkerStamp {
                 leader_epoch: target.leader_epoch,
                 coordinator_partition: hosted.key().partition,
-                serial: sender.next_marker_serial(coordinator_epoch),
+                serial: coordinators.replicas.next_marker_serial(coordinator_epoch),
             };
             outgoing.markers.push(StampedMarker { key, marker, stamp });
             outgoing.targets.push((index, partition));
@@ -126,7 +115,7 @@ async fn send_once<S: MarkerSender>(
     let send = |(leader, outgoing): (NodeId, Outgoing)| {
         (
             outgoing.targets,
-            Rc::clone(sender).send(leader, outgoing.markers),
+            executor::spawn_local(send_to(Rc::clone(coordinators), leader, outgoing.markers)),
         )
     };
     for (targets, sent) in by_leader.into_iter().map(send).collect::<Vec<_>>() {
@@ -153,47 +142,29 @@ async fn send_once<S: MarkerSender>(
         }
     }
     for (ending, marked) in endings.iter().zip(marked) {
-        sender.transactions().note_marked(ending, marked);
+        coordinators.transactions.note_marked(ending, marked);
     }
 }
 
-/// Runs on the partition's leader. Resolves when the marker, or the state that rejects it, is committed, because the
-/// coordinator forgets the transaction in both cases. `committed` must wait for the log end after the append.
-pub async fn confirm_marker(
-    appended: impl Future<Output = Result<(), PartitionError>>,
-    committed: impl Future<Output = Result<(), CommitError>>,
-) -> Result<(), PartitionError> {
-    let outcome = appended.await;
-    if outcome.as_ref().err().is_none_or(is_over) {
-        committed.await?;
+/// Returns the outcomes in the markers' order. Markers without an outcome are retried.
+pub async fn send_to(
+    coordinators: Rc<Coordinators>,
+    leader: NodeId,
+    markers: Vec<StampedMarker>,
+) -> Vec<MarkerOutcome> {
+    if leader == coordinators.replicas.config().node_id {
+        return coordinators
+            .mailbox
+            .fan_out(WriteMarkers, markers)
+            .await
+            .await;
     }
-    outcome
-}
-
-impl MarkerOutcome {
-    pub fn of(confirmed: Result<(), PartitionError>) -> Self {
-        match confirmed {
-            Ok(()) => Self::Committed,
-            Err(error) if is_over(&error) => Self::Superseded(error.to_string()),
-            Err(error) => Self::Retry(error.to_string()),
-        }
+    match coordinators
+        .peers
+        .request_peer(leader, PeerRequest::Markers(markers))
+        .await
+    {
+        Some(PeerResponse::Markers(outcomes)) => outcomes,
+        _ => Vec::new(),
     }
-}
-
-/// Returns the partition's key, if it exists.
-pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Option<PartitionKey> {
-    let topic = image.topic(&partition.topic)?;
-    topic
-        .partition(partition.partition)
-        .map(|_| topic.key(partition.partition))
-}
-
-/// Whether the partition has seen a later producer or coordinator epoch, which means that the transaction has already
-/// ended there.
-fn is_over(error: &PartitionError) -> bool {
-    use PartitionError as Error;
-    matches!(
-        error,
-        Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
-    )
 }
