@@ -1,21 +1,17 @@
 //! Each verdict of `ringmain bench all`, on a dedicated setup. Every limit is far below the machine's. `.ci/long
 //! bottlenecks` runs them.
 
-#[allow(dead_code)]
-#[path = "../support/cgroup.rs"]
-mod cgroup;
-
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
+use crate::cgroup::Cgroup;
 use crate::harness::Cluster;
 use crate::harness::network::{Network, SUBNET};
 use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::support::{Broker, Settings, broker_binary, pair_of_cores, skip, temp_dir};
-use cgroup::Cgroup;
 
 const TAIL_CACHE_BYTES: &str = "16777216";
 

@@ -2,6 +2,9 @@
 //!
 //! A failed test keeps its nodes' logs and data, and prints where they are.
 
+#[allow(dead_code)] // each test binary uses its own part
+#[path = "../support/cgroup.rs"]
+mod cgroup;
 #[path = "../support/clients.rs"]
 mod clients;
 #[path = "../support/power/mod.rs"]
@@ -63,4 +66,5 @@ mod status;
 mod tiering;
 mod unusable_settings;
 mod versions;
+mod volume;
 mod voters;

@@ -91,7 +91,9 @@ impl Cluster {
         };
         for id in 1..=count {
             let node = cluster.add_node(count);
-            node.namespace = network.map(|network| network.path(id));
+            if let Some(network) = network {
+                node.wrapper = vec!["nsenter".into(), format!("--net={}", network.path(id))];
+            }
             for (key, value) in settings {
                 node.set(key, value);
             }

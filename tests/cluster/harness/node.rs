@@ -34,7 +34,8 @@ pub struct Node {
     stem: PathBuf,
     pub(super) disk: Option<Mounted>,
     pub second_disk: Option<SecondDisk>,
-    pub(super) namespace: Option<String>,
+    /// Put before the command line, from the next start on.
+    pub wrapper: Vec<String>,
     pub(super) is_secured: bool,
     /// Takes effect at the next start.
     pub environment: Vec<(&'static str, String)>,
@@ -54,7 +55,7 @@ impl Node {
             log_filter: None,
             disk: None,
             second_disk: None,
-            namespace: None,
+            wrapper: Vec::new(),
             is_secured: false,
             environment: Vec::new(),
             settings: BTreeMap::new(),
@@ -126,11 +127,9 @@ impl Node {
             .iter()
             .map(|(key, value)| format!("{key:?} = {value:?}\n"));
         fs::write(self.file("toml"), lines.collect::<String>()).unwrap();
-        let mut command = Command::new(&self.binary);
-        if let Some(path) = &self.namespace {
-            command = Command::new("nsenter");
-            command.arg(format!("--net={path}")).arg(&self.binary);
-        }
+        let words = [&self.wrapper[..], std::slice::from_ref(&self.binary)].concat();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
         let both = two_cores();
         let cores = match self.id {
             1 => &both,

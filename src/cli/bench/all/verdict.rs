@@ -285,7 +285,7 @@ impl Case<'_> {
                 waited(replication)
             ));
         }
-        // Older releases do not time requests.
+        // The time is 0 if no node has reported a Produce request.
         let (_, inside) = longest(|it| it.produce_ms).filter(|it| it.1 > 0.0)?;
         let outside = latency - inside;
         (outside > 0.6 * latency)

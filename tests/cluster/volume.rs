@@ -1,0 +1,264 @@
+//! The worst moments on a cloud volume, with librdkafka: a full backlog, a full disk, a kill, and replication at full
+//! speed. `.ci/long volume` runs them.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use rdkafka::Message;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use serde_json::json;
+
+use crate::cgroup::Cgroup;
+use crate::clients::{self, Deliveries};
+use crate::harness::{Cluster, wait_until};
+use crate::power::filesystem::is_unavailable;
+use crate::support::calls::{LATEST, list_offsets};
+use crate::support::skip;
+
+const BYTES_PER_SECOND: u64 = 40_000_000;
+const OPERATIONS_PER_SECOND: u64 = 3000;
+const RECORD_BYTES: usize = 1000;
+const STALL: Duration = Duration::from_secs(2);
+const LOAD_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Nodes that each have a limited volume, and a topic `t` with a replica on every node.
+struct Volumes {
+    cluster: Cluster,
+    partitions: i32,
+    _limits: Vec<Cgroup>,
+}
+
+impl Volumes {
+    fn start(
+        nodes: i32,
+        partitions: i32,
+        disk_bytes: u64,
+        settings: &[(&str, &str)],
+    ) -> Option<Self> {
+        if is_unavailable(&skip::current_test(), false) {
+            return None;
+        }
+        let mut limits = Vec::new();
+        let mut cluster = Cluster::configure(nodes, None, &[]);
+        for node in &mut cluster.nodes {
+            node.mount_disk(disk_bytes);
+            node.unset("ringmain.commit.log.bytes");
+            node.unset("broker.session.timeout.ms");
+            node.unset("log.retention.check.interval.ms");
+            node.set("ringmain.shards", "1");
+            node.set("default.replication.factor", &nodes.to_string());
+            node.set("min.insync.replicas", &(nodes / 2 + 1).to_string());
+            settings
+                .iter()
+                .for_each(|(key, value)| node.set(key, value));
+        }
+        // The commit logs are created without the limits, which saves time.
+        cluster.revive();
+        cluster.end_all(libc::SIGTERM);
+        for node in &mut cluster.nodes {
+            let limit = Cgroup::with_disk(&node.data_dir, BYTES_PER_SECOND, OPERATIONS_PER_SECOND)?;
+            node.wrapper = limit.wrapper();
+            limits.push(limit);
+        }
+        cluster.revive();
+        if nodes > 1 {
+            cluster.wait_healthy();
+        }
+        cluster.run(&format!("topic create t --partitions {partitions}"));
+        Some(Self {
+            cluster,
+            partitions,
+            _limits: limits,
+        })
+    }
+}
+
+/// Sends batches of up to 4 KiB to all partitions in turn, as fast as they are acknowledged.
+struct Load<'a> {
+    volumes: &'a Volumes,
+    producer: BaseProducer<Deliveries>,
+    deliveries: Deliveries,
+    sent_at: Vec<Instant>,
+    /// The number of the record at each partition and offset.
+    stored: HashMap<(i32, i64), usize>,
+    errors: Vec<String>,
+    longest_wait: Duration,
+}
+
+impl<'a> Load<'a> {
+    fn new(volumes: &'a Volumes) -> Self {
+        let deliveries = Deliveries::default();
+        let mut config = clients::config(&volumes.cluster.bootstrap());
+        config
+            .set("batch.size", "4096")
+            .set("queue.buffering.max.kbytes", "4096")
+            .set("retries", "0");
+        Self {
+            volumes,
+            producer: clients::producer(&config, &deliveries),
+            deliveries,
+            sent_at: Vec::new(),
+            stored: HashMap::new(),
+            errors: Vec::new(),
+            longest_wait: Duration::ZERO,
+        }
+    }
+
+    /// Asks `is_done` after each megabyte. Returns the rate as a part of the volume's.
+    #[track_caller]
+    fn until(&mut self, what: &str, mut is_done: impl FnMut(&Self) -> bool) -> f64 {
+        let (started, before) = (Instant::now(), self.stored.len());
+        let mut value = [b'x'; RECORD_BYTES];
+        while !is_done(self) {
+            assert!(started.elapsed() < LOAD_TIME_MAX, "{what}: not under load");
+            for _ in 0..1000 {
+                let number = self.sent_at.len();
+                value[..8].copy_from_slice(&number.to_be_bytes());
+                let record = BaseRecord::with_opaque_to("t", Box::new(number))
+                    .partition((number / 3) as i32 % self.volumes.partitions)
+                    .payload(&value[..]);
+                self.sent_at.push(Instant::now());
+                clients::send(&self.producer, record);
+                self.take_reports();
+            }
+        }
+        let bytes = (self.stored.len() - before) * RECORD_BYTES;
+        let part = bytes as f64 / started.elapsed().as_secs_f64() / BYTES_PER_SECOND as f64;
+        println!(
+            "{what}: {part:.2} of the volume, longest wait {:?}",
+            self.longest_wait
+        );
+        part
+    }
+
+    fn run_for(&mut self, what: &str, time: Duration) -> f64 {
+        let started = Instant::now();
+        self.until(what, |_| started.elapsed() > time)
+    }
+
+    fn take_reports(&mut self) {
+        let reports = self.deliveries.with(std::mem::take);
+        for (number, partition, offset) in reports.acknowledged {
+            self.longest_wait = self.longest_wait.max(self.sent_at[number].elapsed());
+            self.stored.insert((partition, offset), number);
+        }
+        self.errors
+            .extend(reports.failed.into_iter().map(|it| it.1));
+    }
+
+    fn flush(&mut self) {
+        while self.producer.in_flight_count() > 0 {
+            self.producer.poll(Duration::from_millis(5));
+            self.take_reports();
+        }
+    }
+}
+
+/// Reads the records that were acknowledged, each at its offset.
+fn assert_stored(volumes: &Volumes, stored: &HashMap<(i32, i64), usize>) {
+    let consumer = clients::consumer(&volumes.cluster.bootstrap(), "t", volumes.partitions);
+    clients::consume(&consumer, stored.len(), LOAD_TIME_MAX, |message| {
+        let number = stored[&(message.partition(), message.offset())];
+        assert_eq!(message.payload().unwrap()[..8], number.to_be_bytes());
+    });
+}
+
+#[test]
+#[ignore = "long: volume"]
+fn at_the_limit_of_the_backlog_producers_slow_down_without_a_stall() {
+    const LIMIT_BYTES: f64 = 512e6;
+    for (partitions, shards) in [(100, "1"), (1000, "1"), (100, "8")] {
+        let limit = LIMIT_BYTES.to_string();
+        let settings = [
+            ("ringmain.backlog.bytes", &*limit),
+            ("ringmain.shards", shards),
+        ];
+        let Some(volumes) = Volumes::start(1, partitions, 8 << 30, &settings) else {
+            return;
+        };
+        let (node, mut load) = (&volumes.cluster[1], Load::new(&volumes));
+        load.until("writing once", |_| {
+            node.metric("backlog_deferred_bytes_total") > 0.7 * LIMIT_BYTES
+        });
+        load.run_for("reaching the limit", Duration::from_secs(10));
+        let part = load.run_for("writing twice", Duration::from_secs(20));
+        load.flush();
+        assert_eq!(load.errors.first(), None);
+        assert!(node.metric("backlog_bytes") <= LIMIT_BYTES);
+        assert!(part > 0.3, "{partitions} partitions, {shards} shards");
+        assert!(
+            load.longest_wait < STALL,
+            "{partitions} partitions, {shards} shards"
+        );
+        assert_stored(&volumes, &load.stored);
+    }
+}
+
+#[test]
+#[ignore = "long: volume"]
+fn while_the_disk_fills_producers_slow_down_without_a_stall() {
+    let Some(volumes) = Volumes::start(1, 100, 1536 << 20, &[]) else {
+        return;
+    };
+    let mut load = Load::new(&volumes);
+    load.until("a full disk", |it| !it.errors.is_empty());
+    load.flush();
+    assert!(
+        load.errors[0].contains("KafkaStorageError"),
+        "{}",
+        load.errors[0]
+    );
+    assert!(volumes.cluster[1].metric("backlog_written_back_bytes_total") > 100e6);
+    assert!(load.longest_wait < STALL);
+    assert_stored(&volumes, &load.stored);
+}
+
+#[test]
+#[ignore = "long: volume"]
+fn startup_after_a_kill_with_100_000_spans_takes_seconds() {
+    // Backlog files of 16 MiB, each with a span of every partition.
+    let settings = [("ringmain.commit.log.bytes", "33554432")];
+    let Some(mut volumes) = Volumes::start(1, 1000, 8 << 30, &settings) else {
+        return;
+    };
+    let mut load = Load::new(&volumes);
+    load.until("100,000 spans", |it| {
+        it.volumes.cluster[1].metric("backlog_spans") >= 100_000.0
+    });
+    load.flush();
+    assert_eq!(load.errors.first(), None);
+    let Load { stored, .. } = { load };
+    volumes.cluster[1].kill();
+
+    let started = Instant::now();
+    volumes.cluster.revive();
+    let mut wire = volumes.cluster[1].wire();
+    for partition in 0..volumes.partitions {
+        wait_until("an open partition", || {
+            list_offsets(&mut wire, "t", partition, LATEST).error_code == 0
+        });
+    }
+    let took = started.elapsed();
+    println!("startup: {took:?}");
+    assert!(took < Duration::from_secs(15));
+    assert_stored(&volumes, &stored);
+}
+
+#[test]
+#[ignore = "long: volume"]
+fn three_replicas_keep_their_isr_at_full_speed() {
+    let Some(volumes) = Volumes::start(3, 100, 8 << 30, &[]) else {
+        return;
+    };
+    let (mut load, started) = (Load::new(&volumes), Instant::now());
+    // Twice `replica.lag.time.max.ms`.
+    let part = load.until("three replicas", |it| {
+        let status = it.volumes.cluster[1].status();
+        assert_eq!(status["under_replicated_partitions"], json!([]));
+        started.elapsed() > Duration::from_secs(60)
+    });
+    load.flush();
+    assert_eq!(load.errors.first(), None);
+    assert!(part > 0.5, "the records were written twice");
+    assert_stored(&volumes, &load.stored);
+}
