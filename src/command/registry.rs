@@ -241,16 +241,18 @@ impl Server {
     fn send(&self, request: Request) -> Response {
         let sent = self.transport.try_send(&request);
         let has_response = sent.is_ok();
-        sent.unwrap_or_else(Err).map_err(|mut error| {
-            error.message = self.explain(&error, has_response);
-            if error.status() == 401 || error.error_code == UNREACHABLE {
-                error.message = self.config.explain(&error.message);
-            }
-            error
-        })
+        let is_refused = sent.as_ref().is_err_and(|it| it.is_refused);
+        sent.unwrap_or_else(|it| Err(it.error))
+            .map_err(|mut error| {
+                error.message = self.explain(&error, has_response, is_refused);
+                if error.status() == 401 || error.error_code == UNREACHABLE {
+                    error.message = self.config.explain(&error.message);
+                }
+                error
+            })
     }
 
-    fn explain(&self, error: &RegistryError, has_response: bool) -> String {
+    fn explain(&self, error: &RegistryError, has_response: bool, is_refused: bool) -> String {
         let (url, message) = (&self.url, &error.message);
         match error.status() {
             401 => format!(
@@ -259,7 +261,7 @@ impl Server {
             ),
             403 => format!("the schema registry at {url} denies access: {message}"),
             _ if has_response => message.clone(),
-            _ if message.to_ascii_lowercase().contains("connection refused") => format!(
+            _ if is_refused => format!(
                 "{message}; give its URL with --registry, or start the broker with `--override {LISTEN}=HOST:PORT`"
             ),
             _ if url.starts_with("https:") => format!(

@@ -54,6 +54,8 @@ pub struct BrokerConfig {
     pub controller_listener_name: Option<String>,
     pub metadata_bytes_between_snapshots: u64,
     pub ignores_zookeeper: bool,
+    /// Whether topics do not fsync each append by default.
+    pub is_flush_relaxed: bool,
 
     pub disks: DisksConfig,
     pub io: IoConfig,
@@ -80,6 +82,7 @@ pub struct BrokerConfig {
 
     pub producer_id_expiration_ms: i64,
     pub producer_id_expiration_check_interval_ms: u64,
+    pub token_expiry_check_interval: Duration,
     pub checkpoint_interval_ms: u64,
     pub retention_check_interval_ms: u64,
     pub cleaner_enable: bool,
@@ -111,6 +114,7 @@ pub struct BrokerConfig {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LinksConfig {
+    pub is_enabled: bool,
     pub sync_interval: Duration,
     pub quiet_time: Duration,
 }
@@ -184,11 +188,13 @@ impl BrokerConfig {
             metadata_bytes_between_snapshots: reader
                 .unsigned("metadata.log.max.record.bytes.between.snapshots"),
             ignores_zookeeper: reader.boolean(super::zookeeper::IGNORED),
+            is_flush_relaxed: reader.integer(super::flush::BROKER_KEY) > 1,
             disks: DisksConfig::from_settings(&settings),
             io: IoConfig::from_settings(&settings),
             throttles: Throttles::from_settings(&settings),
             tier: TierTuning::from_settings(&settings),
             links: LinksConfig {
+                is_enabled: reader.boolean("ringmain.links.enable"),
                 sync_interval: reader.duration("ringmain.links.sync.interval.ms"),
                 quiet_time: reader.duration("ringmain.links.promote.quiet.ms"),
             },
@@ -208,6 +214,8 @@ impl BrokerConfig {
             producer_id_expiration_ms: reader.integer("producer.id.expiration.ms"),
             producer_id_expiration_check_interval_ms: reader
                 .unsigned("producer.id.expiration.check.interval.ms"),
+            token_expiry_check_interval: reader
+                .duration("delegation.token.expiry.check.interval.ms"),
             checkpoint_interval_ms: reader.unsigned("log.flush.offset.checkpoint.interval.ms"),
             retention_check_interval_ms: reader.unsigned("log.retention.check.interval.ms"),
             cleaner_enable: reader.boolean("log.cleaner.enable"),

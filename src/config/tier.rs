@@ -204,6 +204,8 @@ pub struct TierTuning {
     pub fetch_bytes_per_second: u64,
     pub skips_uploaded: bool,
     pub upload_delay_ms_max: Option<u64>,
+    cache_bytes: u64,
+    is_cache_size_explicit: bool,
 }
 
 impl TierTuning {
@@ -220,6 +222,8 @@ impl TierTuning {
                 .unsigned("remote.log.manager.fetch.max.bytes.per.second"),
             skips_uploaded: reader.boolean("follower.fetch.last.tiered.offset.enable"),
             upload_delay_ms_max: reader.limit("ringmain.tier.upload.max.delay.ms"),
+            cache_bytes: reader.unsigned(CACHE),
+            is_cache_size_explicit: settings.is_explicit(CACHE),
         }
     }
 }
@@ -239,9 +243,9 @@ impl BrokerConfig {
 
     /// The cache size per shard. By default, all shards together take at most half of the unbudgeted memory.
     pub fn tier_cache_bytes(&self, shards: usize) -> usize {
-        let bytes: u64 = self.settings.reader().unsigned(CACHE);
+        let bytes = self.tier.cache_bytes;
         let share = self.memory_bytes.map(|it| it / 8 / shards.max(1) as u64);
-        let share = share.filter(|_| !self.settings.is_explicit(CACHE));
+        let share = share.filter(|_| !self.tier.is_cache_size_explicit);
         usize::try_from(bytes.min(share.unwrap_or(bytes))).unwrap_or(usize::MAX)
     }
 

@@ -47,7 +47,6 @@ use futures_lite::future::block_on;
 use ringmain_base::sync::lock;
 use ringmain_cluster::controller::links::{LinkCommand, LinkReply};
 use ringmain_cluster::{ControlHandle, ControllerError};
-use ringmain_config::value::Value;
 use ringmain_config::{BrokerConfig, TopicDefaults};
 use ringmain_engine::broker::admin::links::LinkCall;
 use ringmain_engine::shard::ShardsHandle;
@@ -100,13 +99,12 @@ impl Mirrors {
         has_authorizer: bool,
         calls: flume::Receiver<LinkCall>,
     ) -> Arc<Self> {
-        let setting = config.settings.value("ringmain.links.enable");
         let this = Arc::new(Self {
             host: Host {
                 state,
                 control,
                 shards: MirrorPort(shards),
-                is_enabled: setting != Some(Value::Boolean(false)),
+                is_enabled: config.links.is_enabled,
                 has_authorizer,
                 sync_interval: config.links.sync_interval,
                 quiet_time: config.links.quiet_time,

@@ -66,6 +66,7 @@ impl DedicatedController {
             state: &self.state,
             quorum: &self.quorum,
             security: &self.security,
+            config: &self.config,
         };
         let ready_line = || {
             format!(

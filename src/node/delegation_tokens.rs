@@ -20,26 +20,21 @@ pub(super) async fn maintain(
     state: &AdminState,
     security: &NodeSecurity,
     control: &ControlHandle,
+    expiry_interval: Duration,
 ) -> Infallible {
     let secret_id = security.token_authority().map(TokenAuthority::secret_id);
     tokio::select! {
-        never = run_expiry(state, control) => never,
+        never = run_expiry(state, control, expiry_interval) => never,
         never = warn_of_other_secrets(state, secret_id), if state.has_broker_role() => never,
     }
 }
 
 /// Only the active controller removes tokens, and it needs no secret to do so. An expired token is unusable even before
 /// its removal.
-async fn run_expiry(state: &AdminState, control: &ControlHandle) -> Infallible {
-    let settings = state.config().map(|it| it.settings).unwrap_or_default();
-    let interval = settings.value("delegation.token.expiry.check.interval.ms");
-    let interval_ms = interval.and_then(|it| it.as_integer());
-    let interval_ms = interval_ms
-        .expect("the setting has a default")
-        .unsigned_abs();
+async fn run_expiry(state: &AdminState, control: &ControlHandle, interval: Duration) -> Infallible {
     loop {
         remove_expired(state, control).await;
-        sleep(Duration::from_millis(interval_ms)).await;
+        sleep(interval).await;
     }
 }
 

@@ -189,6 +189,7 @@ impl Lifecycle {
                 state: &self.state,
                 quorum: &self.quorum,
                 security: &self.security,
+                config: &self.config,
             };
             epoch = service.run(|| self.ready_line(), &mut signals).await;
             info!("stopping: flushing and closing all partitions");
@@ -343,6 +344,8 @@ pub(super) struct Service<'a> {
     pub state: &'a AdminState,
     pub quorum: &'a QuorumLink,
     pub security: &'a NodeSecurity,
+    /// As of startup.
+    pub config: &'a BrokerConfig,
 }
 
 impl Service<'_> {
@@ -372,7 +375,8 @@ impl Service<'_> {
             () = ready => {
                 self.state.set_ready();
                 announce(&ready_line());
-                let tokens = delegation_tokens::maintain(self.state, self.security, &self.quorum.control);
+                let interval = self.config.token_expiry_check_interval;
+                let tokens = delegation_tokens::maintain(self.state, self.security, &self.quorum.control, interval);
                 tokio::select! {
                     () = signals.next() => {}
                     never = tokens => match never {},

@@ -14,7 +14,7 @@ use super::requests::{Acks, FETCH_VERSION, Request, fetch_request};
 use super::topics::CHANGING;
 use super::wire::{Client, Connection, Outcome};
 use super::world::{CLIENTS, World};
-use ringmain_base::{Offset, PartitionKey};
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 
 impl World {
     /// Keys fall out of use as time passes, so that no later record hides a wrong last value.
@@ -212,7 +212,8 @@ impl Load {
                 let _ = consumer.client.request_leader(key, request).await;
             }
             if world.percent(20) {
-                consumer.position = Offset(world.below(consumer.position.0 as u64 + 1) as i64);
+                let position = Offset(world.below(consumer.position.0 as u64 + 1) as i64);
+                consumer.seek(position, LeaderEpoch::UNKNOWN);
             }
         }
     }

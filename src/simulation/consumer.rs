@@ -1,15 +1,20 @@
-//! A read_committed consumer for one partition, with a fetch session and long polls, as Java's `Fetcher` has them.
+//! A read_committed consumer for one partition, with a fetch session, long polls and the validation of its position
+//! (KIP-320), as Java's consumer has them.
 
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
+use super::records::Record;
 use super::requests::{FETCH_VERSION, fetch_request};
 use super::wire::{Client, Outcome, check, text};
 use super::world::World;
-use ringmain_base::{NodeId, Offset, PartitionKey};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey};
 
 /// `fetch.max.wait.ms`.
 const WAIT_MS_MAX: i32 = 400;
@@ -27,6 +32,10 @@ pub struct Consumer {
     pub client: Client,
     key: PartitionKey,
     pub position: Offset,
+    /// The epoch of the record before the position.
+    pub epoch: LeaderEpoch,
+    /// The leader epoch in which the position is known to be valid.
+    validated_in: Option<i32>,
     session: Option<Session>,
 }
 
@@ -36,31 +45,89 @@ impl Consumer {
             client: Client::new(world),
             key,
             position: Offset::ZERO,
+            epoch: LeaderEpoch::UNKNOWN,
+            validated_in: None,
             session: None,
         }
     }
 
-    /// One fetch. An offset that is out of range is reset to the earliest.
-    pub async fn poll(&mut self) -> Outcome<()> {
+    pub fn seek(&mut self, position: Offset, epoch: LeaderEpoch) {
+        (self.position, self.epoch, self.validated_in) = (position, epoch, None);
+    }
+
+    /// One fetch. Returns its records.
+    pub async fn poll(&mut self) -> Outcome<Vec<Record>> {
         let node = self.client.leader(self.key).await?;
-        let fetched = match self.fetch(node).await {
-            Err(ResponseError::OffsetOutOfRange) => {
-                let earliest = self.client.list_offset(node, self.key, EARLIEST).await;
-                earliest.map(|earliest| {
-                    assert!(
-                        self.position < earliest || self.client.world.may_lose_records(),
-                        "a consumer is reset from {} to {earliest}",
-                        self.position
-                    );
-                    self.position = earliest;
-                })
-            }
+        let fetched = match self.validate(node).await {
+            Ok(()) => self.fetch(node).await,
+            Err(error) => Err(error),
+        };
+        let fetched = match fetched {
+            Err(ResponseError::OffsetOutOfRange) => self.reset(node).await.map(|()| Vec::new()),
             fetched => fetched,
         };
         fetched.inspect_err(|error| self.client.note_error(self.key, *error))
     }
 
-    async fn fetch(&mut self, node: NodeId) -> Outcome<()> {
+    /// `auto.offset.reset=earliest`.
+    async fn reset(&mut self, node: NodeId) -> Outcome<()> {
+        let earliest = self.client.list_offset(node, self.key, EARLIEST).await?;
+        assert!(
+            self.position < earliest || self.may_see_truncation(),
+            "a consumer is reset from {} to {earliest}",
+            self.position
+        );
+        self.seek(earliest, LeaderEpoch::UNKNOWN);
+        Ok(())
+    }
+
+    /// A rebuilt epoch file may end an epoch early.
+    fn may_see_truncation(&self) -> bool {
+        let world = &self.client.world;
+        world.may_lose_records() || world.may_misplace_epochs(self.key)
+    }
+
+    /// Asks each new leader where the epoch of the position ends, and goes back there if the log was truncated.
+    async fn validate(&mut self, node: NodeId) -> Outcome<()> {
+        let (world, current) = (
+            Rc::clone(&self.client.world),
+            self.client.leader_epoch(self.key),
+        );
+        if self.epoch != LeaderEpoch::UNKNOWN && self.validated_in != Some(current) {
+            let partition = OffsetForLeaderPartition::default()
+                .with_partition(self.key.partition)
+                .with_current_leader_epoch(current)
+                .with_leader_epoch(self.epoch.0);
+            let topic = OffsetForLeaderTopic::default()
+                .with_topic(text(&world.topic_name(self.key)))
+                .with_partitions(vec![partition]);
+            let request = OffsetForLeaderEpochRequest::default()
+                .with_replica_id((-1).into())
+                .with_topics(vec![topic]);
+            let response = self.client.call(node, 4, &request).await?;
+            let end = &response.topics[0].partitions[0];
+            check(end.error_code)?;
+            // The request names the topic, so a successor may have responded.
+            if !world.exists(self.key) {
+                return Err(ResponseError::UnknownTopicId);
+            } else if end.end_offset < 0 {
+                return Err(ResponseError::OffsetOutOfRange);
+            } else if end.end_offset < self.position.0 {
+                assert!(
+                    self.may_see_truncation(),
+                    "a consumer at {} in epoch {} sees a truncation: {end:?}",
+                    self.position,
+                    self.epoch
+                );
+                world.trace.count(node, "consumer follows a truncation");
+                self.seek(Offset(end.end_offset), LeaderEpoch(end.leader_epoch));
+            }
+        }
+        self.validated_in = Some(current);
+        Ok(())
+    }
+
+    async fn fetch(&mut self, node: NodeId) -> Outcome<Vec<Record>> {
         let (world, key, from) = (Rc::clone(&self.client.world), self.key, self.position);
         // After any error, the next fetch opens a new session.
         let session = self.session.take().filter(|it| it.node == node);
@@ -81,10 +148,17 @@ impl Consumer {
         let was_damaged = world.may_serve_damage(node, key, from);
         let response = self.client.call(node, FETCH_VERSION, &request).await?;
         check(response.error_code)?;
+        let mut records = Vec::new();
         for partition in response.responses.iter().flat_map(|it| &it.partitions) {
-            let (records, end) = world.check_fetched((node, key), from, was_damaged, partition)?;
-            world.check_none_skipped(key, from..end, &records);
-            self.position = end;
+            (records, self.position) =
+                world.check_fetched((node, key), from, was_damaged, partition)?;
+            world.check_none_skipped(key, from..self.position, &records);
+            if self.position > from {
+                let last = records
+                    .last()
+                    .filter(|it| it.offset.next() == self.position);
+                self.epoch = last.map_or(LeaderEpoch::UNKNOWN, |it| it.epoch);
+            }
         }
         if epoch > 0 {
             world.trace.count(node, "incremental fetch");
@@ -95,7 +169,7 @@ impl Consumer {
             epoch: epoch + 1,
             offset: from,
         });
-        Ok(())
+        Ok(records)
     }
 }
 

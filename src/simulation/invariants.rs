@@ -365,6 +365,37 @@ impl World {
                 .any(|it| it.lacks_file.get() || it.is_salvaged.get() || it.is_restored.get())
     }
 
+    /// Whether a replica may have rebuilt its epochs from a compacted log.
+    pub fn may_misplace_epochs(&self, key: PartitionKey) -> bool {
+        self.history(key).gaps_below > Offset::ZERO
+            && self.trace.count_of("damaged derived file") > 0
+    }
+
+    /// A reader that has seen no epoch above `read_epoch` must not skip the records of a later one, which have taken
+    /// the offsets of lost records.
+    pub fn check_resumed_after_loss(
+        &self,
+        key: PartitionKey,
+        first: &Record,
+        read_epoch: LeaderEpoch,
+    ) {
+        let (history, before) = (self.history(key), first.offset.plus(-1));
+        // A deposed leader has another log.
+        let is_current = history.committed_at(first.offset) == Some(*first);
+        let is_readable = before >= history.log_start.max(history.gaps_below);
+        let lacks_file = self
+            .plan
+            .nodes()
+            .any(|it| self.machine(it).lacks_file.get());
+        let skipped = history
+            .committed_at(before)
+            .filter(|it| it.epoch > read_epoch);
+        assert!(
+            !is_current || !is_readable || lacks_file || skipped.is_none(),
+            "a group's offset skips {skipped:?}"
+        );
+    }
+
     /// `records` must be all that the partition has at these offsets, unless compaction has removed some.
     pub fn check_none_skipped(
         &self,

@@ -32,6 +32,9 @@ pub const TOPIC: &str = "t1";
 const TOPICS: [&str; 3] = [TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 const REBALANCE_TIMEOUT_MS: i32 = 1_000;
 
+/// An offset, and the leader epoch of the record before it.
+type Committed = (i64, LeaderEpoch);
+
 struct Member {
     client: Client,
     group: &'static str,
@@ -50,31 +53,34 @@ impl Load {
 
     /// An application that commits what it has read, and resumes there after each restart.
     async fn run_reader(self: Rc<Self>) {
-        let (world, mut read_end) = (&self.world, Offset::ZERO);
-        let mut member = Member::new(world, "reader", "");
+        let (world, key) = (&self.world, self.world.key_of(TOPIC));
+        let (mut read_end, mut read_epoch) = (Offset::ZERO, LeaderEpoch::UNKNOWN);
+        let (mut member, mut consumer) =
+            (Member::new(world, "reader", ""), Consumer::new(world, key));
         member.generation = -1;
-        // It keeps the leader's epoch, which a real consumer commits with its offset.
-        let mut consumer = Consumer::new(world, world.key_of(TOPIC));
+        let partition = ("reader".into(), TOPIC.into());
         while self.pause(1_000).await {
-            let Some((offset, _)) = member
-                .client
-                .fetch_offset(&("reader".into(), TOPIC.into()))
-                .await
-            else {
+            let Some((committed, _)) = member.client.fetch_offset(&partition).await else {
                 continue;
             };
-            consumer.position = Offset::ZERO;
-            if let Some(offset) = offset.map(Offset) {
+            consumer.seek(Offset::ZERO, LeaderEpoch::UNKNOWN);
+            if let Some((offset, epoch)) = committed {
                 assert!(
-                    offset <= read_end || world.may_lose_records(),
+                    offset <= read_end.0,
                     "a group's offset {offset} skips records from {read_end} on"
                 );
                 world.trace.count(CLIENTS, "reader resumed");
-                consumer.position = offset;
+                consumer.seek(Offset(offset), epoch);
             }
-            if consumer.poll().await.is_ok() {
+            if let Ok(records) = consumer.poll().await {
+                if let Some(first) = records.first() {
+                    world.check_resumed_after_loss(key, first, read_epoch);
+                }
+                read_epoch = records.iter().fold(read_epoch, |max, it| max.max(it.epoch));
                 read_end = read_end.max(consumer.position);
-                let _ = member.commit(TOPIC, consumer.position.0).await;
+                let _ = member
+                    .commit(TOPIC, (consumer.position.0, consumer.epoch))
+                    .await;
             }
         }
     }
@@ -225,11 +231,13 @@ impl Member {
         assigned.inspect(observe).collect()
     }
 
-    async fn commit(&mut self, topic: &str, offset: i64) -> Outcome<()> {
+    async fn commit(&mut self, topic: &str, (offset, epoch): Committed) -> Outcome<()> {
         let offsets = OffsetCommitRequestTopic::default()
             .with_name(text(topic))
             .with_partitions(vec![
-                OffsetCommitRequestPartition::default().with_committed_offset(offset),
+                OffsetCommitRequestPartition::default()
+                    .with_committed_offset(offset)
+                    .with_committed_leader_epoch(epoch.0),
             ]);
         let request = OffsetCommitRequest::default()
             .with_group_id(text(self.group))
@@ -252,7 +260,7 @@ impl Member {
         }
         let offset = world.ledger.next_number() as i64;
         world.ledger.begin_commit(&partition, offset);
-        let committed = self.commit(topic, offset).await;
+        let committed = self.commit(topic, (offset, LeaderEpoch::UNKNOWN)).await;
         if !matches!(
             committed,
             Err(Error::NetworkException | Error::RequestTimedOut)
@@ -294,7 +302,9 @@ impl Client {
         // If a leader may lack records, offsets above its log end are lowered. The members' offsets are arbitrary.
         let (world, plan) = (&self.world, &self.world.plan);
         match world.trace.count_of("offsets rewound") {
-            0 => world.ledger.check_fetched(partition, known, offset, epochs),
+            0 => world
+                .ledger
+                .check_fetched(partition, known, offset.map(|it| it.0), epochs),
             _ => assert!(
                 world.may_lose_records() || plan.flush_messages > 1,
                 "offsets are rewound although no record is lost"
@@ -307,7 +317,7 @@ impl Client {
     pub async fn fetch_offset(
         &mut self,
         (group, topic): &GroupPartition,
-    ) -> Option<(Option<i64>, RangeInclusive<LeaderEpoch>)> {
+    ) -> Option<(Option<Committed>, RangeInclusive<LeaderEpoch>)> {
         let topic = OffsetFetchRequestTopic::default()
             .with_name(text(topic))
             .with_partition_indexes(vec![0]);
@@ -326,7 +336,11 @@ impl Client {
             .ok()?;
         let partition = &response.topics[0].partitions[0];
         check(partition.error_code).ok()?;
-        let offset = Some(partition.committed_offset).filter(|it| *it >= 0);
+        let offset = Some((
+            partition.committed_offset,
+            LeaderEpoch(partition.committed_leader_epoch),
+        ))
+        .filter(|it| it.0 >= 0);
         Some((offset, first..=self.responder_epoch().await?))
     }
 }

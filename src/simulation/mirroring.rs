@@ -13,8 +13,9 @@ use super::plan::{Cleanup, Plan, Topic};
 use super::records::{Batch, Content, NO_PRODUCER, Record, decode};
 use super::requests::{Acks, Request};
 use super::script::assert_caught;
+use super::seeds::isolated;
 use super::world::{CLIENTS, Cluster, World};
-use ringmain_base::seeds::{outcome_of, seed_range};
+use ringmain_base::seeds::seed_range;
 use ringmain_base::testing::sized;
 use ringmain_base::{
     LeaderEpoch, NodeId, Offset, ProducerId, ProducerSession, TimestampMs, TopicId,
@@ -487,7 +488,7 @@ impl Linked {
 #[test]
 fn a_mirror_is_a_prefix_of_its_source_through_faults_and_promotion() {
     for seed in seed_range("RINGMAIN_LINK", sized(2, 30)) {
-        let outcome = outcome_of(move || {
+        let outcome = isolated(move || {
             let (cluster, linked) = Linked::start(seed);
             let is_failover = seed % 2 == 1;
             cluster.clients.spawn(

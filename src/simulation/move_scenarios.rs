@@ -76,14 +76,14 @@ fn pinned_seeds_reach_every_event() {
         "interrupted disk move",
         "topic created again",
     ];
-    run_pinned(&[13, 14], &expected, run);
+    run_pinned(&[11, 14], &expected, run);
 }
 
 #[test]
 #[ignore = "gate"]
 fn a_flaw_in_a_handover_fails_a_seed() {
     let rows = [
-        (6, Flaw::MoveWithoutCheckpoint),
+        (5, Flaw::MoveWithoutCheckpoint),
         (1, Flaw::HandoverWithoutInstall),
     ];
     assert_seeds_catch(&rows, |seed, flaw| {

@@ -127,7 +127,7 @@ fn pinned_seeds_remove_every_kind_of_file() {
         "offline replica",
         "exit",
     ];
-    run_pinned(&[1, 3, 15], &expected, start_without_a_file);
+    run_pinned(&[1, 14, 15], &expected, start_without_a_file);
 }
 
 /// Copies a stopped node. The returned closure restores the copy.

@@ -28,6 +28,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "five batches in flight",
     "request across cores",
     "reader resumed",
+    "consumer follows a truncation",
     "reported as not stored",
     "incremental fetch",
     "response to a half-closed client",
@@ -135,7 +136,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [11, 18, 57, 76, 87, 88, 98, 228, 275, 391, 499];
+    let pinned = [4, 7, 11, 17, 18, 24, 30, 42, 49, 50, 56, 87, 88, 499];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
@@ -232,9 +233,9 @@ fn random_runs_catch_broken_rules() {
     let lacks_records = "an electable replica lacks committed records";
     let rows = [
         (0, (Flaw::ProgressBeforeFlush, lacks_records)),
-        (2, (Flaw::CommitBelowMinIsr, lacks_records)),
+        (5, (Flaw::CommitBelowMinIsr, lacks_records)),
         (67, (Flaw::ProposedMembersIgnored, lacks_records)),
-        (32, (Flaw::NoDivergenceCheck, "replicas disagree")),
+        (71, (Flaw::NoDivergenceCheck, "replicas disagree")),
         (1, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (
             2,

@@ -86,7 +86,7 @@ fn on_slow_disk(bytes: u64, writes: u64, options: &str) -> Option<Value> {
     let image = home.path().join("image");
     File::create(&image).unwrap().set_len(1 << 30).unwrap();
     let disk = Mounted::new(&image, Kind::Fresh, false);
-    let group = Cgroup::with_disk(disk.path(), bytes, writes)?;
+    let group = Cgroup::with_disk(disk.path(), bytes, 1_000_000, writes)?;
     let broker = settings(group.wrapper())?
         .data_dir(&disk.path().join("data"))
         .start();

@@ -1,4 +1,4 @@
-//! The worst moments on a cloud volume, with librdkafka: a full backlog, a full disk, a kill, and replication at full
+//! The worst moments on a cloud volume, with librdkafka: a full backlog, a full disk, a kill, little memory, and replication at full
 //! speed. `.ci/long volume` runs them.
 
 use std::collections::HashMap;
@@ -56,7 +56,12 @@ impl Volumes {
         cluster.revive();
         cluster.end_all(libc::SIGTERM);
         for node in &mut cluster.nodes {
-            let limit = Cgroup::with_disk(&node.data_dir, BYTES_PER_SECOND, OPERATIONS_PER_SECOND)?;
+            let limit = Cgroup::with_disk(
+                &node.data_dir,
+                BYTES_PER_SECOND,
+                OPERATIONS_PER_SECOND,
+                OPERATIONS_PER_SECOND,
+            )?;
             node.wrapper = limit.wrapper();
             limits.push(limit);
         }
@@ -131,15 +136,21 @@ impl<'a> Load<'a> {
         part
     }
 
-    fn run_for(&mut self, what: &str, time: Duration) -> f64 {
+    fn run_for(&mut self, what: &str, time: Duration, check: impl Fn()) -> f64 {
         let started = Instant::now();
-        self.until(what, |_| started.elapsed() > time)
+        self.until(what, |_| {
+            check();
+            started.elapsed() > time
+        })
     }
 
     fn take_reports(&mut self) {
         let reports = self.deliveries.with(std::mem::take);
-        for (number, partition, offset) in reports.acknowledged {
+        let acknowledged = reports.acknowledged.iter().map(|it| it.0);
+        for number in acknowledged.chain(reports.failed.iter().map(|it| it.0)) {
             self.longest_wait = self.longest_wait.max(self.sent_at[number].elapsed());
+        }
+        for (number, partition, offset) in reports.acknowledged {
             self.stored.insert((partition, offset), number);
         }
         self.errors
@@ -158,7 +169,8 @@ impl<'a> Load<'a> {
 fn assert_stored(volumes: &Volumes, stored: &HashMap<(i32, i64), usize>) {
     let consumer = clients::consumer(&volumes.cluster.bootstrap(), "t", volumes.partitions);
     clients::consume(&consumer, stored.len(), LOAD_TIME_MAX, |message| {
-        let number = stored[&(message.partition(), message.offset())];
+        let number = stored.get(&(message.partition(), message.offset()));
+        let number = number.expect("a record that was not acknowledged is stored");
         assert_eq!(message.payload().unwrap()[..8], number.to_be_bytes());
     });
 }
@@ -180,11 +192,11 @@ fn at_the_limit_of_the_backlog_producers_slow_down_without_a_stall() {
         load.until("writing once", |_| {
             node.metric("backlog_deferred_bytes_total") > 0.7 * LIMIT_BYTES
         });
-        load.run_for("reaching the limit", Duration::from_secs(10));
-        let part = load.run_for("writing twice", Duration::from_secs(20));
+        let check_limit = || assert!(node.metric("backlog_bytes") <= LIMIT_BYTES);
+        load.run_for("reaching the limit", Duration::from_secs(10), check_limit);
+        let part = load.run_for("writing twice", Duration::from_secs(20), check_limit);
         load.flush();
         assert_eq!(load.errors.first(), None);
-        assert!(node.metric("backlog_bytes") <= LIMIT_BYTES);
         assert!(part > 0.3, "{partitions} partitions, {shards} shards");
         assert!(
             load.longest_wait < STALL,
@@ -203,11 +215,11 @@ fn while_the_disk_fills_producers_slow_down_without_a_stall() {
     let mut load = Load::new(&volumes);
     load.until("a full disk", |it| !it.errors.is_empty());
     load.flush();
-    assert!(
-        load.errors[0].contains("KafkaStorageError"),
-        "{}",
-        load.errors[0]
-    );
+    let other = load
+        .errors
+        .iter()
+        .find(|it| !it.contains("KafkaStorageError"));
+    assert_eq!(other, None);
     assert!(volumes.cluster[1].metric("backlog_written_back_bytes_total") > 100e6);
     assert!(load.longest_wait < STALL);
     assert_stored(&volumes, &load.stored);
@@ -228,6 +240,7 @@ fn startup_after_a_kill_with_100_000_spans_takes_seconds() {
     load.flush();
     assert_eq!(load.errors.first(), None);
     let Load { stored, .. } = { load };
+    assert!(volumes.cluster[1].metric("backlog_spans") >= 100_000.0);
     volumes.cluster[1].kill();
 
     let started = Instant::now();
@@ -242,6 +255,25 @@ fn startup_after_a_kill_with_100_000_spans_takes_seconds() {
     println!("startup: {took:?}");
     assert!(took < Duration::from_secs(15));
     assert_stored(&volumes, &stored);
+}
+
+#[test]
+#[ignore = "long: volume"]
+fn a_node_of_256_mib_serves_a_backlog_that_is_larger_than_its_memory() {
+    const MEMORY_BYTES: u64 = 256 << 20;
+    let settings = [("ringmain.memory.bytes", &*MEMORY_BYTES.to_string())];
+    let Some(volumes) = Volumes::start(1, 100, 8 << 30, &settings) else {
+        return;
+    };
+    let (node, mut load) = (&volumes.cluster[1], Load::new(&volumes));
+    load.until("a backlog", |_| {
+        node.metric("backlog_deferred_bytes_total") > 400e6
+    });
+    load.flush();
+    assert_eq!(load.errors.first(), None);
+    assert_stored(&volumes, &load.stored);
+    let peak_bytes = node.peak_memory_bytes();
+    assert!(peak_bytes < MEMORY_BYTES, "{peak_bytes}");
 }
 
 #[test]

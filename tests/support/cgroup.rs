@@ -39,8 +39,8 @@ impl Cgroup {
         fs::write(self.dir.join("pids.max"), "1").unwrap();
     }
 
-    /// Limits the device that is mounted at `dir`, in bytes and in writes a second.
-    pub fn with_disk(dir: &Path, bytes: u64, writes: u64) -> Option<Self> {
+    /// Limits the device that is mounted at `dir`, in bytes, reads and writes a second.
+    pub fn with_disk(dir: &Path, bytes: u64, reads: u64, writes: u64) -> Option<Self> {
         let number = fs::metadata(dir).expect("a directory").dev();
         let device = format!(
             "{}:{}",
@@ -57,11 +57,15 @@ impl Cgroup {
                 format!("{device} {bytes}"),
             ),
             (
+                "blkio.throttle.read_iops_device",
+                format!("{device} {reads}"),
+            ),
+            (
                 "blkio.throttle.write_iops_device",
                 format!("{device} {writes}"),
             ),
         ];
-        let v2 = format!("{device} rbps={bytes} wbps={bytes} wiops={writes}");
+        let v2 = format!("{device} rbps={bytes} wbps={bytes} riops={reads} wiops={writes}");
         Self::new("blkio", &v1, ("io.max", v2))
     }
 

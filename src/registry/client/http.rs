@@ -1,5 +1,7 @@
 //! Reaches a registry by HTTP or HTTPS. It follows no redirect, since that would pass the credentials on.
 
+use std::error::Error;
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -74,7 +76,7 @@ impl HttpTransport {
         self
     }
 
-    fn exchange(&self, request: &Request) -> Result<(u16, String), String> {
+    fn exchange(&self, request: &Request) -> Result<(u16, String), Box<dyn Error>> {
         let awaits_challenge = self.awaits_challenge.load(Ordering::Relaxed);
         let mut builder = http::Request::builder()
             .method(&*request.method)
@@ -88,9 +90,7 @@ impl HttpTransport {
             true => builder.body(()).map(|it| self.agent.run(it)),
             false => builder.body(&*request.body).map(|it| self.agent.run(it)),
         };
-        let mut response = response
-            .map_err(|it| it.to_string())?
-            .map_err(|it| it.to_string())?;
+        let mut response = response??;
         let challenges = response.headers().get_all(http::header::WWW_AUTHENTICATE);
         let is_ringmain =
             (challenges.iter()).any(|it| it.to_str().is_ok_and(|it| it.contains(RINGMAIN_REALM)));
@@ -99,18 +99,22 @@ impl HttpTransport {
             return self.exchange(request);
         }
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
-        let body = body.read_to_string().map_err(|it| it.to_string())?;
+        let body = body.read_to_string()?;
         Ok((response.status().as_u16(), body))
     }
 
     /// Like [`Transport::send`], but the outer error means that no response arrived.
-    pub fn try_send(&self, request: &Request) -> Result<Response, RegistryError> {
+    pub fn try_send(&self, request: &Request) -> Result<Response, NoResponse> {
         let (status, body) = self.exchange(request).map_err(|reason| {
             let url = &self.url;
-            RegistryError::new(
-                UNREACHABLE,
-                format!("no response from the schema registry at {url}: {reason}"),
-            )
+            let message = format!("no response from the schema registry at {url}: {reason}");
+            NoResponse {
+                error: RegistryError::new(UNREACHABLE, message),
+                is_refused: matches!(
+                    reason.downcast_ref(),
+                    Some(ureq::Error::Io(it)) if it.kind() == ErrorKind::ConnectionRefused
+                ),
+            }
         })?;
         Ok(self.decode(status, body))
     }
@@ -139,8 +143,14 @@ impl HttpTransport {
     }
 }
 
+pub struct NoResponse {
+    pub error: RegistryError,
+    /// Nothing listens at the URL.
+    pub is_refused: bool,
+}
+
 impl Transport for HttpTransport {
     fn send(&self, request: Request) -> Response {
-        self.try_send(&request)?
+        self.try_send(&request).map_err(|it| it.error)?
     }
 }

@@ -17,7 +17,6 @@ use crate::status::VERSION;
 use crate::{AdminState, OfflinePartition, ShardStatus, placement};
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
-use ringmain_config::flush;
 use ringmain_engine::net::console_link::User;
 use ringmain_observability::histogram::{BOUNDS_NS, BUCKETS};
 use ringmain_observability::process::resident_bytes;
@@ -201,9 +200,7 @@ fn symptoms(
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),
         ignores_zookeeper: config.as_ref().is_some_and(|it| it.ignores_zookeeper),
-        is_flush_relaxed: config
-            .and_then(|it| it.settings.value(flush::BROKER_KEY)?.as_integer())
-            .is_some_and(|it| it > 1),
+        is_flush_relaxed: config.is_some_and(|it| it.is_flush_relaxed),
         disk_problems: DiskProblem::all(state),
         remote_problems: RemoteProblem::all(state),
         schema_registry: state.schema_registry(),

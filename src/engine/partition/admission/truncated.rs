@@ -6,7 +6,7 @@
 //!
 //! A replica's high watermark can lag. So in a partition that may lose committed records, as in an unclean election,
 //! the truncated batch may have been acknowledged, and would never be retried. In such a partition, later batches get a
-//! retriable error for one second, during which the producer can retry the first. They are then accepted, as in Kafka.
+//! retriable error for one second, during which the producer can retry the first. They are then treated as in Kafka.
 
 use std::collections::HashMap;
 

@@ -82,6 +82,7 @@ impl<D: Disk> Partition<D> {
 
     /// Compaction may have removed an epoch's first batches, or whole epochs. So an epoch starts right after the batch
     /// before it. With a later start, a follower's diverged records of the previous epoch would pass for this log's.
+    /// If the start is too early, a follower that ends in between is copied again, and such a consumer goes back.
     async fn epochs_of_batches(&self) -> io::Result<LeaderEpochs> {
         let mut epochs = LeaderEpochs::new();
         let (mut next, end) = (self.log_start(), self.log_end());
