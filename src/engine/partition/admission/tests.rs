@@ -180,7 +180,8 @@ fn a_truncated_batch_is_awaited_only_while_its_producer_may_send_it_again() {
     // The first uncommitted offset that is cut; the log start, epoch and time at the next batch; and the result.
     for row in [
         (10, 10, 0, REFUSAL_RETENTION_MS - 1, Some(3)),
-        (11, 0, 0, 0, None),
+        (11, 0, 0, 0, Some(4)),
+        (12, 0, 0, 0, None),
         (10, 11, 0, 0, None),
         (10, 0, 1, 0, None),
         (10, 0, 0, REFUSAL_RETENTION_MS, None),
