@@ -112,8 +112,14 @@ impl World {
                 self.follow_leader(&mut history, node, replica);
                 check_latest_offsets(&mut history, replica);
             }
+            // After a rebuild of an epoch file, a compacted offset may belong to a later epoch.
+            let end = observed.high_watermark;
+            let is_ambiguous = end <= history.gaps_below
+                && self.trace.count_of("damaged derived file") > 0
+                && (history.committed_at(end.plus(-1)))
+                    .is_some_and(|it| it.epoch < replica.epoch_before(end));
             assert!(
-                history.matches(replica, observed.high_watermark),
+                is_ambiguous || history.matches(replica, end),
                 "replicas disagree below the high watermark: node {node}, {observed:?}"
             );
             let start_max = if matches!(history.cleanup, Cleanup::Delete | Cleanup::Internal) {
