@@ -2,6 +2,9 @@
 //!
 //! Ringmain-only records have the key type `NOOP`, which the other registries skip. An unknown type would stop
 //! Confluent's registry from starting.
+//!
+//! A permanently deleted id leaves a small record under a `NOOP` key. Otherwise compaction and a restart would free the
+//! id.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

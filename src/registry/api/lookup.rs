@@ -276,7 +276,12 @@ impl Api<'_> {
                     && has_contract(version, &entry.content)
             })
         };
-        Some(exact.or_else(as_confluent).or_else(equivalent)?.0)
+        // An earlier release may have stored both texts, and gave this request the version with Confluent's.
+        let found = match exact {
+            Some((version, _)) if version.author == Author::Ringmain => as_confluent().or(exact),
+            _ => exact.or_else(as_confluent),
+        };
+        Some(found.or_else(equivalent)?.0)
     }
 }
 

@@ -1,6 +1,9 @@
 //! Waits until this node has applied everything that was committed when a request arrived. Concurrent requests share a
 //! round.
 //!
+//! "Not found" asks the controller first, because a leader that was just replaced has an old high watermark. Other
+//! reads ask only the leader.
+//!
 //! **Invariant:** a node responds with "not found" only after it has current metadata and has read up to the high
 //! watermark.
 

@@ -9,6 +9,9 @@ use std::hash::Hash;
 pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 /// The extensions of a message with `message_set_wire_format` can have higher numbers.
 pub(super) const MESSAGE_SET_NUMBER_MAX: i32 = i32::MAX - 1;
+/// After a group's name, it names the empty message that stands where a descriptor had the group's. So the later messages
+/// keep their indexes.
+pub(super) const PLACEHOLDER_SUFFIX: &str = "_GroupIndex";
 /// With their numbers in descriptors.
 pub(super) const EDITIONS: [(&str, i32); 4] = [
     ("2023", 1000),
@@ -116,6 +119,10 @@ impl Message {
         within.chain(self.members.groups.iter().map(|it| (it, None)))
     }
 
+    pub fn is_map_entry(&self) -> bool {
+        option(&self.options, "map_entry") == Some("true")
+    }
+
     pub fn is_message_set(&self) -> bool {
         option(&self.options, "message_set_wire_format") == Some("true")
     }
@@ -132,7 +139,6 @@ impl Message {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Members {
     pub fields: Vec<Field>,
-    /// As in Confluent, groups are not compared.
     pub groups: Vec<Group>,
 }
 
@@ -267,6 +273,14 @@ impl Setting {
         }
     }
 
+    pub fn custom(name: String, value: Value) -> Self {
+        Self {
+            name,
+            is_custom: true,
+            value,
+        }
+    }
+
     /// Moves the second part of a standard name, as in `features.a = 1`, into a [`Value::Path`].
     pub fn split(self) -> Self {
         match self.name.split_once('.').filter(|_| !self.is_custom) {
@@ -339,6 +353,11 @@ impl Value {
             other => vec![other],
         }
     }
+}
+
+/// The extension or type URL that a key in braces names.
+pub(super) fn bracketed(key: &str) -> Option<&str> {
+    key.strip_prefix('[')?.strip_suffix(']')
 }
 
 /// The values of each key, in the order in which the keys first appear.

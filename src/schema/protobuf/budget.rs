@@ -17,6 +17,7 @@ pub(super) const RECORD_FIELDS_MAX: usize = 1_000_000;
 pub(super) const JSON_BYTES_MAX: usize = 4 << 20;
 
 /// What is left of one limit.
+#[derive(Clone)]
 pub(super) struct Budget {
     left: usize,
     max: usize,
@@ -57,4 +58,14 @@ impl Budget {
 /// The steps that hashing or comparing `name` counts as.
 pub(super) fn steps_of(name: &str) -> usize {
     1 + name.len() / 32
+}
+
+/// The depth of a value inside one at `depth`.
+pub(super) fn deeper_option(depth: usize) -> Result<usize, SchemaError> {
+    match depth < OPTION_DEPTH_MAX {
+        true => Ok(depth + 1),
+        false => Err(SchemaError::Limit(format!(
+            "an option is nested more than {OPTION_DEPTH_MAX} levels deep; flatten it"
+        ))),
+    }
 }

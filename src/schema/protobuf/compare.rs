@@ -1,4 +1,4 @@
-//! Confluent's compatibility rules. Fields are matched by number, and messages by name.
+//! Confluent's compatibility rules. Fields are matched by number, and messages by name. A group counts as both.
 //!
 //! A referenced message is compared only if a field uses it. If it is incompatible, so is that field:
 //!
@@ -80,21 +80,25 @@ impl<'a> Comparison<'a> {
                 )
             });
         }
-        self.declarations(&reader.messages, &writer.messages)
+        self.declarations(
+            [&reader.messages, &reader.groups],
+            [&writer.messages, &writer.groups],
+        )
     }
 
-    fn declarations(&mut self, readers: &[Id], writers: &[Id]) -> Done {
+    /// Each side has its declared messages, and those of its groups. A group may be removed like any field.
+    fn declarations(&mut self, readers: [&[Id]; 2], [declared, groups]: [&[Id]; 2]) -> Done {
         let (reader, writer) = (self.reader, self.writer);
         let mut by_name = HashMap::new();
-        for id in readers {
+        for id in readers.into_iter().flatten() {
             self.steps.take(steps_of(&reader[*id].name))?;
             by_name.insert(&reader[*id].name, *id);
         }
-        for &old in writers {
+        for (index, &old) in declared.iter().chain(groups).enumerate() {
             self.steps.take(steps_of(&writer[old].name))?;
             match by_name.get(&writer[old].name) {
                 Some(new) => self.enqueue(*new, old, None),
-                None if writer.message(old).is_map_entry => {}
+                None if index >= declared.len() || !writer.message(old).is_record() => {}
                 None => self.report("MESSAGE_REMOVED", &|it| {
                     format!("The message {} {}", writer.full_name(old), it.removed())
                 }),
@@ -135,7 +139,7 @@ impl<'a> Comparison<'a> {
                 None => {}
             }
         }
-        self.declarations(&new.nested, &old.nested)
+        self.declarations([&new.nested, &new.groups], [&old.nested, &old.groups])
     }
 
     /// Fields that could be set together must not become mutually exclusive.
@@ -232,7 +236,7 @@ impl<'a> Comparison<'a> {
                 return Ok((new != old).then_some("FIELD_SCALAR_KIND_CHANGED"));
             }
             (Some(_), None, ..) | (None, Some(_), ..) => return Ok(Some("FIELD_KIND_CHANGED")),
-            (.., Kind::Message(_), Kind::Message(_)) if new.is_delimited != old.is_delimited => {
+            (.., Kind::Message(_), Kind::Message(_)) if !have_same_framing(new, old) => {
                 return Ok(Some("FIELD_KIND_CHANGED"));
             }
             (.., Kind::Message(new), Kind::Message(old)) => {
@@ -322,6 +326,15 @@ impl<'a> Comparison<'a> {
         let Sides { reader, writer } = self.sides;
         format!("is in the {writer} schema but missing in the {reader} schema")
     }
+}
+
+/// Confluent's registry and its Java serializer print a group as a message and a field with that message's full name.
+/// Such a field may still be a group.
+fn have_same_framing(new: &Member, old: &Member) -> bool {
+    let may_stand_for = |field: &Member, group: &Member| {
+        group.is_group && field.name == group.name && field.type_name.starts_with('.')
+    };
+    new.is_delimited == old.is_delimited || may_stand_for(new, old) || may_stand_for(old, new)
 }
 
 /// Returns one representative for each set of wire-compatible scalars. `None` for messages.

@@ -3,6 +3,7 @@
 //! As in Confluent, a file sees every reference and every known file, whether it imports them or not. Of two
 //! declarations with one name or number, the later counts.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::ast::{self, Extend, File, Group, Label, Message, Syntax};
@@ -125,11 +126,19 @@ impl<'a> Linker<'a> {
         }
         let features = Features::of_file(file);
         let messages = self.declare_types(package, features, &file.messages, &file.enums);
-        self.declare_extends(package, features, &file.extends);
+        let groups = self.declare_extends(package, features, &file.extends);
+        for service in &file.services {
+            let node = self.node_mut(package);
+            node.services.insert(service.name.clone());
+            (node.other_names).extend(service.methods.iter().map(|it| it.name.clone()));
+        }
+        let implied_count = self.count_implied(package, &file.messages, &groups, 0);
         self.types.files.push(Arc::new(Source {
             path: path.to_owned(),
             package,
             messages,
+            implied_count,
+            groups,
         }));
         Ok(())
     }
@@ -143,6 +152,8 @@ impl<'a> Linker<'a> {
     ) -> Vec<Id> {
         for it in enums {
             self.declare(scope, &it.name, Definition::Enum(enum_type(file, it)));
+            let constants = it.constants.iter().map(|it| it.name.clone());
+            self.node_mut(scope).other_names.extend(constants);
         }
         let mut ids = Vec::new();
         for it in messages {
@@ -153,22 +164,57 @@ impl<'a> Linker<'a> {
 
     fn declare_message(&mut self, scope: Id, file: Features, it: &'a Message) -> Id {
         let id = self.declare(scope, &it.name, Definition::Message(MessageType::default()));
+        let mut groups = Vec::new();
         for (group, _) in it.groups() {
-            self.declare_message(id, file, &group.body);
+            groups.push(self.declare_message(id, file, &group.body));
         }
         self.message_mut(id).nested = self.declare_types(id, file, &it.messages, &it.enums);
         self.messages.push((id, file, it));
-        self.declare_extends(id, file, &it.extends);
+        groups.extend(self.declare_extends(id, file, &it.extends));
+        let map_count = it.fields().filter(|it| it.0.key.is_some()).count();
+        self.message_mut(id).implied_count =
+            self.count_implied(id, &it.messages, &groups, map_count);
+        self.message_mut(id).groups = groups;
+        let oneofs = it.oneofs.iter().map(|it| it.name.clone());
+        self.node_mut(id).other_names.extend(oneofs);
         id
     }
 
-    fn declare_extends(&mut self, scope: Id, file: Features, extends: &'a [Extend]) {
+    /// Marks the groups' placeholders. With those, the declared messages have a descriptor's indexes already.
+    fn count_implied(
+        &mut self,
+        scope: Id,
+        declared: &[Message],
+        groups: &[Id],
+        map_count: usize,
+    ) -> usize {
+        let mut count = groups.len() + map_count;
+        let names: HashSet<_> = (groups.iter())
+            .map(|it| self.types[*it].name.clone() + ast::PLACEHOLDER_SUFFIX)
+            .collect();
+        for it in declared
+            .iter()
+            .filter(|it| names.contains(&it.name) && it.fields().next().is_none())
+        {
+            let found = self.types[scope].children.get(&it.name);
+            if let Some(Kind::Message(id)) = found.map(|it| self.types.kind_of(*it)) {
+                self.message_mut(id).is_placeholder = true;
+                count = 0;
+            }
+        }
+        count
+    }
+
+    /// Returns the messages of their groups.
+    fn declare_extends(&mut self, scope: Id, file: Features, extends: &'a [Extend]) -> Vec<Id> {
+        let mut groups = Vec::new();
         for extend in extends {
             for group in &extend.members.groups {
-                self.declare_message(scope, file, &group.body);
+                groups.push(self.declare_message(scope, file, &group.body));
             }
             self.extends.push((scope, file, extend));
         }
+        groups
     }
 
     fn declare(&mut self, scope: Id, name: &str, definition: Definition) -> Id {
@@ -212,33 +258,16 @@ impl<'a> Linker<'a> {
         mut file: Features,
         it: &Message,
     ) -> Result<(), SchemaError> {
-        let is_map_entry = ast::option(&it.options, "map_entry") == Some("true");
+        let is_map_entry = it.is_map_entry();
         file.is_delimited &= !is_map_entry;
         self.define_fields(id, file, it)?;
-        let mut groups = Vec::new();
-        for (group, oneof) in it.groups() {
-            groups.push(self.group(id, file, group, oneof)?);
-        }
-        groups.sort_by_key(|it| it.number);
 
         let message = self.message_mut(id);
-        for group in &groups {
-            for name in [&group.name, &group.type_name, &ast::camel_case(&group.name)] {
-                message.by_name.entry(name.clone()).or_insert(group.number);
-            }
-            message.required_count += usize::from(group.label == Some(Label::Required));
-        }
-        message.implied_count = groups.len()
-            + it.fields().filter(|it| it.0.key.is_some()).count()
-            + (it.extends.iter().map(|it| it.members.groups.len())).sum::<usize>();
-        message.groups = groups;
         // An unknown type may be a message, which has presence.
         let is_always_set =
             |it: &&Member| it.is_repeated() || !it.has_presence && it.kind != Kind::Unknown;
-        let always_set = (message.fields.iter().chain(&message.groups)).filter(is_always_set);
+        let always_set = message.fields.iter().filter(is_always_set);
         message.always_set = always_set.map(|it| it.number).collect();
-        message.always_set.sort_unstable();
-        message.always_set.dedup();
         message.is_message_set = it.is_message_set();
         message.oneofs = it.oneofs.iter().map(|it| it.name.clone()).collect();
         message.is_map_entry = is_map_entry && is_entry(&message.fields);
@@ -247,10 +276,11 @@ impl<'a> Linker<'a> {
 
     fn define_fields(&mut self, id: Id, file: Features, it: &Message) -> Result<(), SchemaError> {
         let mut fields = Vec::new();
+        for (group, oneof) in it.groups() {
+            fields.push((self.group(id, file, group, oneof)?, json_name(&group.field)));
+        }
         for (field, oneof) in it.fields() {
-            let json_name = ast::option(&field.options, "json_name").map(str::to_owned);
-            let json_name = json_name.unwrap_or_else(|| ast::camel_case(&field.name));
-            fields.push((self.member(id, file, field, oneof)?, json_name));
+            fields.push((self.member(id, file, field, oneof)?, json_name(field)));
         }
         fields.reverse();
         fields.sort_by_key(|it| it.0.number);
@@ -260,6 +290,9 @@ impl<'a> Linker<'a> {
         for (field, json_name) in fields {
             message.by_name.entry(json_name).or_insert(field.number);
             message.by_name.insert(field.name.clone(), field.number);
+            if field.is_group {
+                (message.by_name.entry(field.type_name.clone())).or_insert(field.number);
+            }
             message.required_count += usize::from(field.label == Some(Label::Required));
             message.fields.push(field);
         }
@@ -275,6 +308,7 @@ impl<'a> Linker<'a> {
     ) -> Result<Member, SchemaError> {
         Ok(Member {
             is_delimited: true,
+            is_group: true,
             ..self.member(scope, file, &it.field, oneof)?
         })
     }
@@ -325,6 +359,7 @@ impl<'a> Linker<'a> {
                 plain_member("value", 2, kind, &field.type_name),
             ];
             let entry = Definition::Message(MessageType {
+                by_name: (fields.iter().map(|it| (it.name.clone(), it.number))).collect(),
                 fields,
                 is_map_entry: true,
                 ..MessageType::default()
@@ -343,6 +378,7 @@ impl<'a> Linker<'a> {
             oneof,
             is_packed: features.is_packed && WireType::of(kind) != WireType::Bytes,
             is_delimited: features.is_delimited && matches!(kind, Kind::Message(_)),
+            is_group: false,
             has_presence: features.has_presence
                 || is_optional
                 || matches!(label, Some(Label::Required | Label::Repeated))
@@ -361,6 +397,11 @@ impl<'a> Linker<'a> {
             _ => unreachable!("the id is not a message's"),
         }
     }
+}
+
+fn json_name(field: &ast::Field) -> String {
+    let name = ast::option(&field.options, "json_name").map(str::to_owned);
+    name.unwrap_or_else(|| ast::camel_case(&field.name))
 }
 
 fn enum_type(file: Features, it: &ast::Enum) -> EnumType {
@@ -389,6 +430,7 @@ fn plain_member(name: &str, number: i32, kind: Kind, type_name: &str) -> Member 
         oneof: None,
         is_packed: false,
         is_delimited: false,
+        is_group: false,
         has_presence: true,
     }
 }

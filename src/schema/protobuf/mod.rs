@@ -30,6 +30,7 @@ use crate::limits::{Steps, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
 use crate::{Checks, Import, Incompatibility, Record, SchemaError, Sides};
 use ast::{Dialect, File};
 use budget::Budget;
+use known::TYPES;
 use text::Extensions;
 use types::{Id, Types};
 
@@ -46,10 +47,9 @@ impl Schema {
     pub fn parse(text: &str, imports: &[Import<'_>], checks: Checks) -> Result<Self, SchemaError> {
         let is_strict = checks != Checks::Lenient;
         let mut budgets = Budgets::new();
-        let file = parse_file(text, Dialect::Protoc, is_strict, &mut budgets)?;
         let mut files = Vec::new();
         for import in imports {
-            match parse_file(import.text, Dialect::Protoc, false, &mut budgets) {
+            match Form::of(import.text).parse(Dialect::Protoc, &TYPES, false, &mut budgets) {
                 Ok(file) => files.push((import.name.to_owned(), file)),
                 Err(SchemaError::Invalid(problem)) if is_strict => {
                     let problem = format!("in the reference \"{}\": {problem}", import.name);
@@ -59,24 +59,48 @@ impl Schema {
                 Err(limit) => return Err(limit),
             }
         }
+        let (form, mut second_budgets) = (Form::of(text), budgets.clone());
+        let file = form.parse(Dialect::Protoc, &TYPES, is_strict, &mut budgets)?;
+        files.push((String::new(), file));
+        let mut schema = Self {
+            source: text.to_owned(),
+            text: String::new(),
+            files,
+            types: OnceLock::new(),
+        };
         // The printed text is what gets stored and parsed again.
         let bytes_max = if is_strict {
             TEXT_BYTES_MAX
         } else {
             TOTAL_BYTES_MAX
         };
-        let printed = text::print(&file, Extensions::Kept, bytes_max)?;
-        files.push((String::new(), file));
-        let schema = Self {
-            source: text.to_owned(),
-            text: printed,
-            files,
-            types: OnceLock::new(),
+        schema.text = match schema.add_custom_options(&form, is_strict, &mut second_budgets) {
+            Some(text) => text,
+            None => text::print(schema.file(), Extensions::Kept, bytes_max)?,
         };
         if is_strict {
             checks::check(schema.file(), schema.types()?)?;
         }
         Ok(schema)
+    }
+
+    /// Reads a descriptor again, and returns its text. Its custom options need the types, of which the file itself may
+    /// declare some. If the options exceed a limit, they stay out, as in Confluent.
+    fn add_custom_options(
+        &mut self,
+        form: &Form<'_>,
+        is_strict: bool,
+        budgets: &mut Budgets,
+    ) -> Option<String> {
+        if let Form::Text(_) = form {
+            return None;
+        }
+        let file = form
+            .parse(Dialect::Protoc, self.types().ok()?, is_strict, budgets)
+            .ok()?;
+        let text = text::print(&file, Extensions::Kept, TEXT_BYTES_MAX).ok()?;
+        self.files.last_mut()?.1 = file;
+        Some(text)
     }
 
     pub fn text(&self) -> String {
@@ -90,7 +114,12 @@ impl Schema {
 
     pub fn confluent_text(&self, is_normalized: bool) -> String {
         let text = || {
-            let file = parse_file(&self.source, Dialect::Confluent, false, &mut Budgets::new())?;
+            let file = Form::of(&self.source).parse(
+                Dialect::Confluent,
+                &TYPES,
+                false,
+                &mut Budgets::new(),
+            )?;
             match is_normalized.then(|| self.normalized(&file)) {
                 Some(Ok(text)) => Ok(text),
                 _ => text::print(&file, Extensions::Kept, TOTAL_BYTES_MAX),
@@ -172,6 +201,7 @@ impl Schema {
 }
 
 /// The remaining budgets for a schema and its references. A descriptor's declarations count in both.
+#[derive(Clone)]
 struct Budgets {
     text: Budget,
     descriptors: Budget,
@@ -186,26 +216,42 @@ impl Budgets {
     }
 }
 
-/// A descriptor goes through its text, so that the schema is the same before and after it is stored.
-fn parse_file(
-    text: &str,
-    dialect: Dialect,
-    is_strict: bool,
-    budgets: &mut Budgets,
-) -> Result<File, SchemaError> {
-    // Text with a declaration has a brace or a semicolon, which base64 lacks.
-    let Some(bytes) = from_base64(text.trim()).filter(|_| !text.trim().starts_with("//")) else {
-        return text::parse(text, dialect, is_strict, &mut budgets.text);
-    };
-    let file = descriptor::read(&bytes, dialect, &mut budgets.descriptors)
-        .and_then(|it| text::print(&it, Extensions::Kept, TOTAL_BYTES_MAX))
-        .and_then(|it| text::parse(&it, dialect, is_strict, &mut budgets.text));
-    file.map_err(|error| match error {
-        SchemaError::Invalid(problem) => SchemaError::Invalid(format!(
-            "the schema is neither Protobuf's text nor a valid descriptor in base64: {problem}"
-        )),
-        limit => limit,
-    })
+/// A file as it was sent.
+enum Form<'a> {
+    Text(&'a str),
+    Descriptor(Vec<u8>),
+}
+
+impl<'a> Form<'a> {
+    /// Text with a declaration has a brace or a semicolon, which base64 lacks.
+    fn of(text: &'a str) -> Self {
+        let bytes = from_base64(text.trim()).filter(|_| !text.trim().starts_with("//"));
+        bytes.map_or(Self::Text(text), Self::Descriptor)
+    }
+
+    /// A descriptor goes through its text, so that the schema is the same before and after it is stored. It keeps the
+    /// custom options that `types` declare.
+    fn parse(
+        &self,
+        dialect: Dialect,
+        types: &Types,
+        is_strict: bool,
+        budgets: &mut Budgets,
+    ) -> Result<File, SchemaError> {
+        let bytes = match self {
+            Self::Text(text) => return text::parse(text, dialect, is_strict, &mut budgets.text),
+            Self::Descriptor(bytes) => bytes,
+        };
+        let file = descriptor::read(bytes, dialect, types, &mut budgets.descriptors)
+            .and_then(|it| text::print(&it, Extensions::Kept, TOTAL_BYTES_MAX))
+            .and_then(|it| text::parse(&it, dialect, is_strict, &mut budgets.text));
+        file.map_err(|error| match error {
+            SchemaError::Invalid(problem) => SchemaError::Invalid(format!(
+                "the schema is neither Protobuf's text nor a valid descriptor in base64: {problem}"
+            )),
+            limit => limit,
+        })
+    }
 }
 
 /// Accepts both alphabets, with or without padding.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::ast::{Label, Scalar};
 use super::budget::{Budget, steps_of};
+use super::known;
 use crate::SchemaError;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -29,6 +30,10 @@ pub(super) struct Source {
     pub path: String,
     pub package: Id,
     pub messages: Vec<Id>,
+    /// The messages of extensions that are groups.
+    pub groups: Vec<Id>,
+    /// As in [`MessageType`].
+    pub implied_count: usize,
 }
 
 #[derive(Clone, Default)]
@@ -39,6 +44,9 @@ pub(super) struct Node {
     pub file: usize,
     pub children: HashMap<String, Id>,
     pub extensions: HashMap<String, Id>,
+    /// Of oneofs, enums' constants and methods. They matter only because they shadow extensions, as services do.
+    pub other_names: HashSet<String>,
+    pub services: HashSet<String>,
     /// With the known declaration, which is used even if a reference has its own.
     pub special: Option<(Special, Id)>,
     pub definition: Definition,
@@ -70,9 +78,7 @@ pub(super) enum Special {
 pub(super) struct MessageType {
     /// Sorted by number, with each number once.
     pub fields: Vec<Member>,
-    /// Sorted like `fields`. Groups are separate because only records use them.
-    pub groups: Vec<Member>,
-    /// The numbers of fields and groups, by declared name and by JSON name.
+    /// The numbers of the fields, by declared name and by JSON name.
     pub by_name: HashMap<String, i32>,
     pub required_count: usize,
     /// The sorted numbers of the lists, the maps and the fields without presence. They have a value even if a record
@@ -81,10 +87,13 @@ pub(super) struct MessageType {
     pub oneofs: Vec<String>,
     /// Without the messages that `map<…>` and groups imply.
     pub nested: Vec<Id>,
-    /// The number of such implied messages.
+    /// The messages of groups.
+    pub groups: Vec<Id>,
+    /// The number of implied messages that may stand before one of `nested` in a descriptor.
     pub implied_count: usize,
     /// If so, `fields` are a valid key and a value.
     pub is_map_entry: bool,
+    pub is_placeholder: bool,
     pub is_message_set: bool,
 }
 
@@ -94,15 +103,13 @@ impl MessageType {
         Some(&self.fields[index.ok()?])
     }
 
-    pub fn field_or_group(&self, number: i32) -> Option<&Member> {
-        self.field(number).or_else(|| {
-            let index = self.groups.binary_search_by_key(&number, |it| it.number);
-            Some(&self.groups[index.ok()?])
-        })
+    /// Whether records can have this type, and so whether its removal matters.
+    pub fn is_record(&self) -> bool {
+        !self.is_map_entry && !self.is_placeholder
     }
 
     pub fn field_named(&self, name: &str) -> Option<&Member> {
-        self.field_or_group(*self.by_name.get(name)?)
+        self.field(*self.by_name.get(name)?)
     }
 }
 
@@ -128,6 +135,8 @@ pub(super) struct Member {
     pub is_packed: bool,
     /// Whether a message is written as a group.
     pub is_delimited: bool,
+    /// Whether it is declared as one.
+    pub is_group: bool,
     /// Whether zero differs from no value.
     pub has_presence: bool,
 }
@@ -191,6 +200,15 @@ impl Types {
         }
     }
 
+    /// The extension of `message` with this number. If a reference has its own copy of a known file, other references
+    /// extend that copy's messages.
+    pub fn extension_of(&self, message: Id, number: i32) -> Option<Id> {
+        let find = |message| self.extensions.get(&(message, number)).copied();
+        let is_known = message.0 < known::TYPES.nodes.len();
+        let copy = is_known.then(|| self.find_message(&self.full_name(message)));
+        copy.flatten().and_then(find).or_else(|| find(message))
+    }
+
     /// The key and the value, if `kind` is a map's entry.
     pub fn entry(&self, kind: Kind) -> Option<(&Member, &Member)> {
         let Kind::Message(id) = kind else { return None };
@@ -251,25 +269,42 @@ impl Types {
     /// Whether `protoc` would look `full_name` up inside a declaration of `scope` or around it, and not from the root.
     pub fn is_shadowed(
         &self,
-        mut scope: Id,
+        scope: Id,
         full_name: &str,
         lookups: &mut Budget,
     ) -> Result<bool, SchemaError> {
-        let first = full_name.split_once('.').map_or(full_name, |it| it.0);
-        while scope != ROOT {
+        // The methods of a file without a package are listed at the root.
+        Ok(self[ROOT].other_names.contains(full_name)
+            || !self.reaches(scope, ROOT, full_name, lookups)?)
+    }
+
+    /// Whether `protoc`, which searches outwards from `scope`, gets as far as `home` to look `name` up.
+    pub fn reaches(
+        &self,
+        mut scope: Id,
+        home: Id,
+        name: &str,
+        lookups: &mut Budget,
+    ) -> Result<bool, SchemaError> {
+        let first = name.split_once('.').map_or(name, |it| it.0);
+        while scope != home && scope != ROOT {
             lookups.take(steps_of(first))?;
             let node = &self[scope];
-            let has_field = || {
+            let has_member = || {
                 node.extensions.contains_key(first)
+                    || node.other_names.contains(first)
                     || matches!(&node.definition, Definition::Message(it) if it.by_name.contains_key(first))
             };
-            // A field shadows only a name without dots.
-            if node.children.contains_key(first) || first == full_name && has_field() {
-                return Ok(true);
+            // What has no declarations of its own shadows only a name without dots.
+            if node.children.contains_key(first)
+                || node.services.contains(first)
+                || first == name && has_member()
+            {
+                return Ok(false);
             }
             scope = node.parent;
         }
-        Ok(false)
+        Ok(scope == home)
     }
 
     pub fn kind_of(&self, id: Id) -> Kind {

@@ -96,3 +96,28 @@ fn a_rounded_text_is_found_only_where_it_may_have_been_rounded() {
     assert_eq!(it.register("new", protobuf("0")), 1);
     assert_eq!(it.register("new", protobuf("0.0001")), 2);
 }
+
+#[test]
+fn a_descriptor_keeps_its_id_beside_an_earlier_text_with_its_custom_options() {
+    let body = |schema: &str| json!({"schemaType": "PROTOBUF", "schema": schema});
+    let with_option = body(
+        "extend google.protobuf.FieldOptions { optional bool pii = 1000; }
+        message M { optional bool a = 1 [(pii) = true]; }",
+    );
+    let mut scratch = Machine::default();
+    assert_eq!(scratch.register("s", with_option), 1);
+    let mut stored = |line| scratch.request_without_body(line)["schema"].take();
+    let text = stored("GET /schemas/ids/1");
+    let descriptor = stored("GET /schemas/ids/1?format=serialized");
+    let (text, descriptor) = (text.as_str().unwrap(), descriptor.as_str().unwrap());
+
+    // Release 0.4.0 stored the descriptor without its option, and so as a second version.
+    let mut it = Machine::default();
+    for (id, text) in [(1, text), (2, &text.replace(" [(pii) = true]", ""))] {
+        let key = json!({"keytype": "SCHEMA", "subject": "s", "version": id, "magic": 1});
+        let value = json!({"subject": "s", "version": id, "id": id, "schemaType": "PROTOBUF", "schema": text});
+        it.replay(&format!("ringmain=\t{key}\t{value}"));
+    }
+    assert_eq!(it.register("s", body(text)), 1);
+    assert_eq!(it.register("s", body(descriptor)), 2);
+}

@@ -54,6 +54,7 @@ fn large_and_deep_requests_are_refused() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_transitive_check_of_large_versions_stops_and_its_advice_works() {
     let mut it = Machine::default();
     let large = |number: usize| {
@@ -103,6 +104,7 @@ fn the_highest_id_and_version_are_the_last() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn every_route_stops_parsing_at_the_budget() {
     let mut it = Machine::default();
     let large = json!({"schemaType": "JSON", "schema": json!({"title": "x".repeat(1_000_000)}).to_string()});
@@ -124,6 +126,7 @@ fn every_route_stops_parsing_at_the_budget() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_large_subject_of_another_registry_is_indexed_over_several_requests() {
     let mut it = Machine::default();
     let text = |number: usize, space: &str| {

@@ -1,5 +1,7 @@
 //! Reads one message of a descriptor by field number.
 
+use std::collections::BTreeMap;
+
 use crate::SchemaError;
 use crate::protobuf::text::is_name;
 use crate::protobuf::wire::{Raw, Reader, Tagged, WireType};
@@ -29,12 +31,15 @@ impl<'a> Fields<'a> {
     }
 
     /// Packed or not.
-    pub fn integers(&self, number: i32) -> Result<Vec<u64>, SchemaError> {
-        let mut all: Vec<_> = (self.all(number, WireType::Varint).map(|it| it.bits)).collect();
-        for packed in self.all(number, WireType::Bytes) {
-            let mut reader = Reader(packed.bytes);
-            while !reader.0.is_empty() {
-                all.push(reader.varint()?);
+    pub fn numbers(&self, number: i32, wire_type: WireType) -> Result<Vec<u64>, SchemaError> {
+        let mut all = Vec::new();
+        for field in self.0.iter().filter(|it| it.number == number) {
+            let mut packed = Reader(field.raw.bytes);
+            if field.wire_type == wire_type {
+                all.push(field.raw.bits);
+            }
+            while field.wire_type == WireType::Bytes && !packed.0.is_empty() {
+                all.push(packed.value(wire_type)?.bits);
             }
         }
         Ok(all)
@@ -60,18 +65,44 @@ impl<'a> Fields<'a> {
     }
 
     pub fn messages(&self, number: i32) -> impl Iterator<Item = Result<Self, SchemaError>> {
-        (self.all(number, WireType::Bytes)).map(|it| Self::parse(it.bytes))
+        self.bodies(number).map(Self::parse)
+    }
+
+    pub fn has_message(&self, number: i32) -> bool {
+        self.bodies(number).next().is_some()
     }
 
     /// Merges the occurrences of a field that is not repeated.
     pub fn message(&self, number: i32) -> Result<Self, SchemaError> {
         let mut merged = Self::default();
-        (self.all(number, WireType::Bytes)).try_for_each(|it| merged.merge(it.bytes))?;
+        self.bodies(number).try_for_each(|it| merged.merge(it))?;
         Ok(merged)
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The fields' numbers, as they are on the wire.
+    pub fn tags(&self) -> impl Iterator<Item = i32> {
+        self.0.iter().map(|it| it.number)
+    }
+
+    /// For a caller that reads all fields, whatever they are.
+    pub fn by_number(&self) -> BTreeMap<i32, Self> {
+        let mut all = BTreeMap::<_, Self>::new();
+        for field in &self.0 {
+            all.entry(field.number).or_default().0.push(*field);
+        }
+        all
+    }
+
+    /// Of messages and of groups.
+    fn bodies(&self, number: i32) -> impl Iterator<Item = &'a [u8]> {
+        let is_it = move |it: &&Tagged<'_>| {
+            it.number == number && matches!(it.wire_type, WireType::Bytes | WireType::Group)
+        };
+        self.0.iter().filter(is_it).map(|it| it.raw.bytes)
     }
 
     fn merge(&mut self, bytes: &'a [u8]) -> Result<(), SchemaError> {

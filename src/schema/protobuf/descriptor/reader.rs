@@ -1,21 +1,30 @@
-//! Turns a descriptor into the declarations that Confluent prints for it. A map stays an entry message.
+//! Turns a descriptor into declarations.
+//!
+//! A map stays an entry message, as in the text that Java's serializer sends for the same file. So the serializers of all
+//! languages share one version, and agree on the indexes of the messages that follow the entry. For the same reason,
+//! a group's message leaves a placeholder if a message follows it.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::fields::Fields;
-use super::options;
+use super::option_reader::{self, OptionReader};
+use super::{TYPE_GROUP, sites};
 use crate::protobuf::ast::{
-    Argument, Constant, Dialect, EDITIONS, Enum, Extend, Field, File, Label, Members, Message,
-    Method, Oneof, Range, Ranges, Scalar, Service, Setting, Syntax, Value, Visibility, grouped,
+    Argument, Constant, Dialect, EDITIONS, Enum, Extend, Field, File, Group, Label, Members,
+    Message, Method, Oneof, PLACEHOLDER_SUFFIX, Range, Ranges, Scalar, Service, Setting, Syntax,
+    Value, Visibility, grouped,
 };
 use crate::protobuf::budget::Budget;
 use crate::protobuf::text;
+use crate::protobuf::types::{Id, Types};
+use crate::protobuf::wire::WireType;
 use crate::{SchemaError, limits};
 
-/// Confluent treats an edition as proto2.
+/// `types` declare the custom options. Confluent treats an edition as proto2.
 pub(in crate::protobuf) fn read(
     bytes: &[u8],
     dialect: Dialect,
+    types: &Types,
     declarations: &mut Budget,
 ) -> Result<File, SchemaError> {
     let fields = Fields::parse(bytes)?;
@@ -30,14 +39,13 @@ pub(in crate::protobuf) fn read(
             }
             _ => None,
         },
-        options: options::FILE.read(&fields, declarations)?,
         ..File::default()
     };
     if fields.string(2).is_some_and(|it| !it.is_empty()) {
         file.package = fields.name(2)?;
     }
-    let public: HashSet<_> = fields.integers(10)?.into_iter().collect();
-    let weak: HashSet<_> = fields.integers(11)?.into_iter().collect();
+    let public: HashSet<_> = fields.numbers(10, WireType::Varint)?.into_iter().collect();
+    let weak: HashSet<_> = fields.numbers(11, WireType::Varint)?.into_iter().collect();
     for (index, path) in (0..).zip(fields.strings(3)) {
         if public.contains(&index) {
             file.public_imports.push(path);
@@ -47,70 +55,108 @@ pub(in crate::protobuf) fn read(
             file.weak_imports.push(path);
         }
     }
+    if dialect == Dialect::Protoc {
+        file.option_imports.extend(fields.strings(15));
+    }
     let mut reader = Reader {
+        types,
         dialect,
         is_proto3: file.is_proto3(),
         is_edition: file.is_edition(),
-        declarations,
+        options: OptionReader::new(types, dialect, declarations),
     };
-    reader.messages(&fields, 4, &mut file.messages, 0)?;
-    file.enums = reader.enums(&fields, 5)?;
-    file.extends = reader.extends(&fields, 7)?;
+    let scope = types.own_file().package;
+    file.options = reader.options.read(&sites::FILE, scope, &fields)?;
+    let mut messages = Siblings::new(reader.messages(scope, &fields, 4, 0)?);
+    file.enums = reader.enums(scope, &fields, 5)?;
+    file.extends = reader.extends(scope, &fields, 7, &mut messages)?;
+    file.messages = messages.rest();
     for it in fields.messages(6) {
-        file.services.push(service(&it?, declarations)?);
+        file.services.push(reader.service(scope, &it?)?);
     }
     Ok(file)
 }
 
 struct Reader<'a> {
+    types: &'a Types,
     dialect: Dialect,
     is_proto3: bool,
     is_edition: bool,
-    declarations: &'a mut Budget,
+    options: OptionReader<'a>,
 }
 
 impl Reader<'_> {
     fn messages(
         &mut self,
+        scope: Id,
         holder: &Fields<'_>,
         number: i32,
-        messages: &mut Vec<Message>,
         depth: usize,
-    ) -> Result<(), SchemaError> {
+    ) -> Result<Vec<Message>, SchemaError> {
+        let mut messages = Vec::new();
         for fields in holder.messages(number) {
             let fields = fields?;
-            let mut message = self.message(&fields)?;
-            self.messages(&fields, 3, &mut message.messages, limits::deeper(depth)?)?;
-            messages.push(message);
+            let inner = self.types.inside(scope, &fields.name(1)?);
+            let nested = self.messages(inner, &fields, 3, limits::deeper(depth)?)?;
+            self.message(scope, &fields, nested, &mut messages)?;
+        }
+        Ok(messages)
+    }
+
+    /// Adds the message to `messages`, so that the recursive caller's frame stays small.
+    fn message(
+        &mut self,
+        outer: Id,
+        fields: &Fields<'_>,
+        nested: Vec<Message>,
+        messages: &mut Vec<Message>,
+    ) -> Result<(), SchemaError> {
+        self.options.declarations.take(1)?;
+        let name = fields.name(1)?;
+        let (scope, mut nested) = (self.types.inside(outer, &name), Siblings::new(nested));
+        let message = messages.push_mut(Message {
+            visibility: self.visibility(fields, 11),
+            name,
+            reserved: self.reserved(fields, 9, 1)?,
+            options: self.options.read(&sites::MESSAGE, outer, fields)?,
+            extends: self.extends(scope, fields, 6, &mut nested)?,
+            enums: self.enums(scope, fields, 4)?,
+            ..Message::default()
+        });
+        self.members(scope, fields, message, &mut nested)?;
+        message.messages = nested.rest();
+        for it in fields.messages(5) {
+            let it = it?;
+            self.options.declarations.take(1)?;
+            message.extensions.push(Ranges {
+                ranges: vec![range(&it, 1)],
+                options: self.options.read(&sites::RANGE, outer, &it)?,
+            });
         }
         Ok(())
     }
 
-    /// Without its nested messages.
-    fn message(&mut self, fields: &Fields<'_>) -> Result<Message, SchemaError> {
-        self.declarations.take(1)?;
-        let mut message = Message {
-            visibility: self.visibility(fields, 11),
-            name: fields.name(1)?,
-            reserved: self.reserved(fields, 9, 1)?,
-            options: options::MESSAGE.read(fields, self.declarations)?,
-            extends: self.extends(fields, 6)?,
-            enums: self.enums(fields, 4)?,
-            ..Message::default()
-        };
+    /// Reads the fields, groups and oneofs.
+    fn members(
+        &mut self,
+        scope: Id,
+        fields: &Fields<'_>,
+        message: &mut Message,
+        nested: &mut Siblings,
+    ) -> Result<(), SchemaError> {
         for oneof in fields.messages(8) {
             let oneof = oneof?;
             message.oneofs.push(Oneof {
                 name: oneof.name(1)?,
-                options: options::ONEOF.read(&oneof, self.declarations)?,
+                options: self.options.read(&sites::ONEOF, scope, &oneof)?,
                 ..Oneof::default()
             });
         }
         for it in fields.messages(2) {
             let it = it?;
-            let mut field = self.field(&it)?;
+            let (mut field, is_group) = (self.field(scope, &it)?, self.is_group(&it));
             let Some(index) = it.integer(9).filter(|_| !it.flag(17)) else {
-                message.members.fields.push(field);
+                nested.add_to(&mut message.members, field, is_group)?;
                 continue;
             };
             let Some(oneof) = message.oneofs.get_mut(index as usize) else {
@@ -120,22 +166,19 @@ impl Reader<'_> {
                 return Err(SchemaError::Invalid(problem));
             };
             field.label = None;
-            oneof.members.fields.push(field);
+            nested.add_to(&mut oneof.members, field, is_group)?;
         }
-        message.oneofs.retain(|it| !it.members.fields.is_empty());
-        for it in fields.messages(5) {
-            let it = it?;
-            self.declarations.take(1)?;
-            message.extensions.push(Ranges {
-                ranges: vec![range(&it, 1)],
-                options: options::RANGE.read(&it, self.declarations)?,
-            });
-        }
-        Ok(message)
+        (message.oneofs).retain(|it| it.members.all().next().is_some());
+        Ok(())
     }
 
-    fn field(&mut self, fields: &Fields<'_>) -> Result<Field, SchemaError> {
-        self.declarations.take(1)?;
+    /// Confluent prints a group as a message and a field.
+    fn is_group(&self, field: &Fields<'_>) -> bool {
+        field.integer(5) == Some(TYPE_GROUP) && self.dialect == Dialect::Protoc && !self.is_edition
+    }
+
+    fn field(&mut self, scope: Id, fields: &Fields<'_>) -> Result<Field, SchemaError> {
+        self.options.declarations.take(1)?;
         let name = fields.name(1)?;
         let scalar = fields.integer(5).and_then(Scalar::of_number);
         let type_name = match (fields.string(6), scalar) {
@@ -150,11 +193,12 @@ impl Reader<'_> {
             Some(2) => Some(Label::Required),
             _ => Some(Label::Optional),
         };
-        let mut options = options::FIELD.read(fields, self.declarations)?;
-        if let Some(text) = fields.string(7).filter(|_| !self.is_proto3) {
-            let is_escaped = scalar == Some(Scalar::Bytes);
-            let bytes = is_escaped.then(|| text::unescaped(&text, self.dialect));
-            let default = bytes.flatten().map_or(Value::String(text), Value::of_bytes);
+        let mut options = self.options.read(&sites::FIELD, scope, fields)?;
+        if let Some(raw) = (fields.all(7, WireType::Bytes).last()).filter(|_| !self.is_proto3) {
+            let written = option_reader::string(raw.bytes, self.dialect);
+            let escaped = written.text().filter(|_| scalar == Some(Scalar::Bytes));
+            let bytes = escaped.and_then(|it| text::unescaped(it, self.dialect));
+            let default = bytes.map_or(written, Value::of_bytes);
             options.push(Setting::standard("default", default));
         }
         if let Some(name) = fields.string(10) {
@@ -170,46 +214,83 @@ impl Reader<'_> {
         })
     }
 
-    fn extends(&mut self, holder: &Fields<'_>, number: i32) -> Result<Vec<Extend>, SchemaError> {
+    fn extends(
+        &mut self,
+        scope: Id,
+        holder: &Fields<'_>,
+        number: i32,
+        messages: &mut Siblings,
+    ) -> Result<Vec<Extend>, SchemaError> {
         let mut fields = Vec::new();
         for it in holder.messages(number) {
             let it = it?;
-            fields.push((it.name(2)?, self.field(&it)?));
+            fields.push((it.name(2)?, (self.field(scope, &it)?, self.is_group(&it))));
         }
-        let extend = |(extendee, fields)| Extend {
-            extendee,
-            members: Members {
-                fields,
-                groups: Vec::new(),
-            },
-        };
-        Ok(grouped(fields).into_iter().map(extend).collect())
+        let mut extends = Vec::new();
+        for (extendee, fields) in grouped(fields) {
+            let mut members = Members::default();
+            for (field, is_group) in fields {
+                messages.add_to(&mut members, field, is_group)?;
+            }
+            extends.push(Extend { extendee, members });
+        }
+        Ok(extends)
     }
 
-    fn enums(&mut self, holder: &Fields<'_>, number: i32) -> Result<Vec<Enum>, SchemaError> {
+    fn enums(
+        &mut self,
+        scope: Id,
+        holder: &Fields<'_>,
+        number: i32,
+    ) -> Result<Vec<Enum>, SchemaError> {
         let mut enums = Vec::new();
         for fields in holder.messages(number) {
             let fields = fields?;
             let mut constants = Vec::new();
             for it in fields.messages(2) {
                 let it = it?;
-                self.declarations.take(1)?;
+                self.options.declarations.take(1)?;
                 constants.push(Constant {
                     name: it.name(1)?,
                     number: it.integer(2).unwrap_or(0),
-                    options: options::CONSTANT.read(&it, self.declarations)?,
+                    options: self.options.read(&sites::CONSTANT, scope, &it)?,
                 });
             }
-            self.declarations.take(1)?;
+            self.options.declarations.take(1)?;
             enums.push(Enum {
                 visibility: self.visibility(&fields, 6),
                 name: fields.name(1)?,
                 reserved: self.reserved(&fields, 4, 0)?,
-                options: options::ENUM.read(&fields, self.declarations)?,
+                options: self.options.read(&sites::ENUM, scope, &fields)?,
                 constants,
             });
         }
         Ok(enums)
+    }
+
+    fn service(&mut self, scope: Id, fields: &Fields<'_>) -> Result<Service, SchemaError> {
+        let mut methods = Vec::new();
+        for it in fields.messages(2) {
+            let it = it?;
+            let argument = |type_name, is_stream| {
+                it.name(type_name).map(|type_name| Argument {
+                    is_stream: it.flag(is_stream),
+                    type_name,
+                })
+            };
+            self.options.declarations.take(1)?;
+            methods.push(Method {
+                name: it.name(1)?,
+                request: argument(2, 5)?,
+                response: argument(3, 6)?,
+                options: self.options.read(&sites::METHOD, scope, &it)?,
+            });
+        }
+        Ok(Service {
+            name: fields.name(1)?,
+            options: self.options.read(&sites::SERVICE, scope, fields)?,
+            methods,
+        })
     }
 
     fn visibility(&self, holder: &Fields<'_>, number: i32) -> Option<Visibility> {
@@ -227,13 +308,68 @@ impl Reader<'_> {
         let ranges = holder.messages(number).map(|it| Ok(range(&it?, past_end)));
         let names = holder.strings(number + 1).map(|it| Ok(Range::Name(it)));
         let statement = |range: Result<Range, SchemaError>| {
-            self.declarations.take(1)?;
+            self.options.declarations.take(1)?;
             Ok(Ranges {
                 ranges: vec![range?],
                 options: Vec::new(),
             })
         };
         ranges.chain(names).map(statement).collect()
+    }
+}
+
+/// The messages of one scope. Its groups take theirs out.
+struct Siblings {
+    messages: Vec<Option<Message>>,
+    indexes: HashMap<String, usize>,
+}
+
+impl Siblings {
+    fn new(messages: Vec<Message>) -> Self {
+        Self {
+            indexes: messages.iter().map(|it| it.name.clone()).zip(0..).collect(),
+            messages: messages.into_iter().map(Some).collect(),
+        }
+    }
+
+    fn add_to(
+        &mut self,
+        members: &mut Members,
+        mut field: Field,
+        is_group: bool,
+    ) -> Result<(), SchemaError> {
+        if !is_group {
+            members.fields.push(field);
+            return Ok(());
+        }
+        let name = field.type_name.rsplit('.').next();
+        let name = name.filter(|it| it.to_ascii_lowercase() == field.name);
+        let body = name.and_then(|it| self.messages[*self.indexes.get(it)?].take());
+        let body = body.ok_or_else(|| {
+            SchemaError::Invalid(format!(
+                "the group `{}` needs a message of its name beside it",
+                field.name
+            ))
+        })?;
+        field.type_name.clone_from(&body.name);
+        members.groups.push(Group { field, body });
+        Ok(())
+    }
+
+    /// Records name a message by its index, which counts groups in a descriptor but not in text.
+    fn rest(self) -> Vec<Message> {
+        let is_record = |it: &Option<Message>| it.as_ref().is_some_and(|it| !it.is_map_entry());
+        let last_record = self.messages.iter().rposition(is_record).unwrap_or(0);
+        let mut messages = self.messages;
+        for (name, index) in self.indexes {
+            if index < last_record {
+                messages[index].get_or_insert_with(|| Message {
+                    name: name + PLACEHOLDER_SUFFIX,
+                    ..Message::default()
+                });
+            }
+        }
+        messages.into_iter().flatten().collect()
     }
 }
 
@@ -244,29 +380,4 @@ fn range(fields: &Fields<'_>, past_end: i32) -> Range {
         end if end == start => Range::One(start),
         end => Range::Span(start, end),
     }
-}
-
-fn service(fields: &Fields<'_>, declarations: &mut Budget) -> Result<Service, SchemaError> {
-    let mut methods = Vec::new();
-    for it in fields.messages(2) {
-        let it = it?;
-        let argument = |type_name, is_stream| {
-            it.name(type_name).map(|type_name| Argument {
-                is_stream: it.flag(is_stream),
-                type_name,
-            })
-        };
-        declarations.take(1)?;
-        methods.push(Method {
-            name: it.name(1)?,
-            request: argument(2, 5)?,
-            response: argument(3, 6)?,
-            options: options::METHOD.read(&it, declarations)?,
-        });
-    }
-    Ok(Service {
-        name: fields.name(1)?,
-        options: options::SERVICE.read(fields, declarations)?,
-        methods,
-    })
 }

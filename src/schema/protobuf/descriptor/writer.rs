@@ -2,7 +2,9 @@
 
 use std::collections::HashSet;
 
-use super::options::{self, OptionSite};
+use super::TYPE_GROUP;
+use super::option_writer::OptionWriter;
+use super::sites::{self, OptionSite};
 use crate::protobuf::ast::{
     self, EDITIONS, Enum, Extend, Field, File, Label, Members, Message, Range, Ranges, Service,
     Setting, Syntax, Value,
@@ -15,7 +17,6 @@ use crate::{SchemaError, limits};
 
 type Done = Result<(), SchemaError>;
 
-const TYPE_GROUP: i64 = 10;
 const TYPE_MESSAGE: i64 = 11;
 const TYPE_ENUM: i64 = 14;
 
@@ -53,11 +54,14 @@ pub(in crate::protobuf) fn write(file: &File, types: &Types) -> Result<Vec<u8>, 
             count += 1;
         }
     }
+    for path in (file.option_imports.iter()).filter(|it| paths.remove(it.as_str())) {
+        it.out.string(15, path);
+    }
     (file.messages.iter()).try_for_each(|message| it.message(4, package, message))?;
-    file.enums.iter().for_each(|each| it.enumeration(5, each));
+    (file.enums.iter()).try_for_each(|each| it.enumeration(5, package, each))?;
     (file.services.iter()).try_for_each(|service| it.service(package, service))?;
     it.extends(7, 4, package, &file.extends)?;
-    it.options(&options::FILE, &file.options);
+    it.options(&sites::FILE, package, &file.options)?;
     match file.syntax {
         Some(Syntax::Proto2) => it.out.string(12, "proto2"),
         Some(Syntax::Proto3) => it.out.string(12, "proto3"),
@@ -93,10 +97,10 @@ impl Describer<'_> {
             self.message(3, id, &group.body)?;
         }
         self.fields(id, message)?;
-        message.enums.iter().for_each(|it| self.enumeration(4, it));
-        self.extension_ranges(&message.extensions, message.number_max())?;
+        (message.enums.iter()).try_for_each(|it| self.enumeration(4, id, it))?;
+        self.extension_ranges(scope, &message.extensions, message.number_max())?;
         self.extends(6, 3, id, &message.extends)?;
-        self.options(&options::MESSAGE, &message.options);
+        self.options(&sites::MESSAGE, scope, &message.options)?;
         self.reserved(9, &message.reserved, message.number_max(), 1);
         if let Some(visibility) = message.visibility {
             self.out.integer(11, visibility as i64);
@@ -109,7 +113,7 @@ impl Describer<'_> {
         let mut oneof_count = 0;
         for oneof in &message.oneofs {
             if oneof.members.all().next().is_some() {
-                self.oneof(&oneof.name, &oneof.options);
+                self.oneof(id, &oneof.name, &oneof.options)?;
                 for (field, is_group) in with_kinds(&oneof.members) {
                     self.field(id, field, is_group, Some(oneof_count))?;
                 }
@@ -130,18 +134,19 @@ impl Describer<'_> {
                 self.bytes.take(name.len())?;
                 name.insert(0, 'X');
             }
-            self.oneof(&name, &[]);
+            self.oneof(id, &name, &[])?;
             self.field(id, field, is_group, Some(oneof_count))?;
             oneof_count += 1;
         }
         Ok(())
     }
 
-    fn oneof(&mut self, name: &str, settings: &[Setting]) {
+    fn oneof(&mut self, scope: Id, name: &str, settings: &[Setting]) -> Done {
         let start = self.out.open(8);
         self.out.string(1, name);
-        self.options(&options::ONEOF, settings);
+        self.options(&sites::ONEOF, scope, settings)?;
         self.out.close(start);
+        Ok(())
     }
 
     fn field(&mut self, scope: Id, field: &Field, is_group: bool, oneof: Option<i64>) -> Done {
@@ -173,7 +178,7 @@ impl Describer<'_> {
             self.field(scope, &field, false, None)?;
         }
         let option = Setting::standard("map_entry", Value::Word("true".to_owned()));
-        self.options(&options::MESSAGE, &[option]);
+        self.options(&sites::MESSAGE, scope, &[option])?;
         self.out.close(start);
         Ok(())
     }
@@ -212,7 +217,7 @@ impl Describer<'_> {
             let code = match self.type_name(6, scope, &field.type_name)? {
                 Kind::Scalar(scalar) => scalar as i64,
                 Kind::Enum(_) => TYPE_ENUM,
-                Kind::Message(_) if is_group => TYPE_GROUP,
+                Kind::Message(_) if is_group => TYPE_GROUP.into(),
                 Kind::Message(_) | Kind::Unknown => TYPE_MESSAGE,
             };
             self.out.integer(5, code);
@@ -220,7 +225,7 @@ impl Describer<'_> {
         if let Some(default) = default(field).filter(|_| !self.is_proto3) {
             self.out.bytes(7, &default);
         }
-        self.options(&options::FIELD, &field.options);
+        self.options(&sites::FIELD, scope, &field.options)?;
         if let Some(name) = ast::option(&field.options, "json_name") {
             self.out.string(10, name);
         }
@@ -230,8 +235,27 @@ impl Describer<'_> {
         Ok(())
     }
 
-    fn options(&mut self, site: &OptionSite, options: &[Setting]) {
-        site.write(options, self.is_edition, &mut self.out);
+    fn options(&mut self, site: &OptionSite, scope: Id, options: &[Setting]) -> Done {
+        let bytes = self.encoded(site, scope, options)?;
+        self.out.0.extend(bytes);
+        Ok(())
+    }
+
+    fn encoded(
+        &mut self,
+        site: &OptionSite,
+        scope: Id,
+        options: &[Setting],
+    ) -> Result<Vec<u8>, SchemaError> {
+        let mut writer = OptionWriter {
+            types: self.types,
+            scope,
+            is_edition: self.is_edition,
+            lookups: &mut self.lookups,
+        };
+        let mut out = Writer::default();
+        writer.write(site, options, &mut out)?;
+        Ok(out.0)
     }
 
     fn is_proto3_optional(&self, field: &Field) -> bool {
@@ -248,22 +272,23 @@ impl Describer<'_> {
         Ok(kind)
     }
 
-    fn enumeration(&mut self, number: i32, it: &Enum) {
+    fn enumeration(&mut self, number: i32, scope: Id, it: &Enum) -> Done {
         let start = self.out.open(number);
         self.out.string(1, &it.name);
         for constant in &it.constants {
             let start = self.out.open(2);
             self.out.string(1, &constant.name);
             self.out.integer(2, constant.number.into());
-            self.options(&options::CONSTANT, &constant.options);
+            self.options(&sites::CONSTANT, scope, &constant.options)?;
             self.out.close(start);
         }
-        self.options(&options::ENUM, &it.options);
+        self.options(&sites::ENUM, scope, &it.options)?;
         self.reserved(4, &it.reserved, i32::MAX, 0);
         if let Some(visibility) = it.visibility {
             self.out.integer(6, visibility as i64);
         }
         self.out.close(start);
+        Ok(())
     }
 
     /// The ranges go in the field `number`, and the names in the next.
@@ -276,13 +301,12 @@ impl Describer<'_> {
         }
     }
 
-    fn extension_ranges(&mut self, statements: &[Ranges], max: i32) -> Done {
+    fn extension_ranges(&mut self, scope: Id, statements: &[Ranges], max: i32) -> Done {
         for statement in statements {
-            let mut options = Writer::default();
-            options::RANGE.write(&statement.options, self.is_edition, &mut options);
+            let options = self.encoded(&sites::RANGE, scope, &statement.options)?;
             for range in &statement.ranges {
-                self.bytes.take(options.0.len())?;
-                self.range(5, range, max, 1, &options.0);
+                self.bytes.take(options.len())?;
+                self.range(5, range, max, 1, &options);
             }
         }
         Ok(())
@@ -315,10 +339,10 @@ impl Describer<'_> {
                     self.out.integer(is_stream, 1);
                 }
             }
-            self.options(&options::METHOD, &method.options);
+            self.options(&sites::METHOD, scope, &method.options)?;
             self.out.close(start);
         }
-        self.options(&options::SERVICE, &service.options);
+        self.options(&sites::SERVICE, scope, &service.options)?;
         self.out.close(start);
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 
 use super::{Done, Normalizer, numbers};
 use crate::SchemaError;
-use crate::protobuf::ast::{Dialect, Setting, Value, grouped};
+use crate::protobuf::ast::{Dialect, Setting, Value, bracketed, grouped};
 use crate::protobuf::known;
 use crate::protobuf::types::{Id, Kind, Member};
 
@@ -314,10 +314,6 @@ impl<'a> Normalizer<'a> {
                 .types
                 .is_shadowed(scope, full_name, &mut self.lookups)?)
     }
-}
-
-fn bracketed(key: &str) -> Option<&str> {
-    key.strip_prefix('[')?.strip_suffix(']')
 }
 
 /// `.a.b = 1` as `{ a: { b: 1 } }`. An extension in the path loses its parentheses, as in Confluent.

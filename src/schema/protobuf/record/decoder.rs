@@ -117,7 +117,7 @@ impl<'a> Decoder<'a> {
     /// With the extension's id, if it is one.
     fn find(&self, id: Id, number: i32) -> Option<(&'a Member, Option<Id>)> {
         let types = self.types;
-        match types.message(id).field_or_group(number) {
+        match types.message(id).field(number) {
             Some(field) => Some((field, None)),
             None => {
                 (types.extensions.get(&(id, number))).map(|it| (types.extension(*it), Some(*it)))

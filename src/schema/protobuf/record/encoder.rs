@@ -102,12 +102,7 @@ impl<'a> Encoder<'a> {
                 .is_err()
         };
         if fields.iter().map(|it| it.0).filter(is_required).count() < message.required_count
-            && let Some(field) = message
-                .fields
-                .iter()
-                .chain(&message.groups)
-                .filter(is_required)
-                .find(is_missing)
+            && let Some(field) = message.fields.iter().filter(is_required).find(is_missing)
         {
             return Err(self.refuse(&field.name, "it is required"));
         }

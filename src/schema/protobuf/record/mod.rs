@@ -11,7 +11,7 @@
 
 mod decoder;
 mod encoder;
-mod scalars;
+pub(super) mod scalars;
 mod well_known;
 
 use super::budget::JSON_BYTES_MAX;
@@ -54,7 +54,7 @@ fn only_fit(types: &Types, candidates: &[Id], bytes: &[u8]) -> Result<(Id, Recor
     let undecided = |ids: &[Id]| {
         let (first, second) = (types.full_name(ids[0]), types.full_name(ids[1]));
         invalid(format!(
-            "it can be `{first}` or `{second}`, since serializers count maps differently in message indexes; name the message to `ringmain consume` with --value-message or --key-message"
+            "it can be `{first}` or `{second}`, since serializers count maps and groups differently in message indexes; name the message to `ringmain consume` with --value-message or --key-message"
         ))
     };
     if candidates.len() > CANDIDATES_MAX {
@@ -107,28 +107,39 @@ pub(super) fn encode(
 fn read_indexes(types: &Types, top: &[Id], reader: &mut Reader<'_>) -> Option<Vec<Id>> {
     let mut next = || usize::try_from(unzigzag(reader.varint().ok()?)).ok();
     let count = next()?;
-    let mut candidates = vec![*top.get(if count == 0 { 0 } else { next()? })?];
+    let file = &types.files[types[*top.first()?].file];
+    let index = if count == 0 { 0 } else { next()? };
+    let mut candidates = Vec::from_iter(at_index(top, file.implied_count, index));
+    candidates.retain(|it| types.message(*it).is_record());
     for _ in 1..count {
         let index = next()?;
-        let within = |parent: &Id| {
-            let parent = types.message(*parent);
-            let first = index.saturating_sub(parent.implied_count);
-            parent
-                .nested
-                .iter()
-                .skip(first)
-                .take(index - first + 1)
-                .copied()
-        };
-        let is_record = |it: &Id| !types.message(*it).is_map_entry;
-        candidates = candidates
-            .iter()
-            .flat_map(within)
-            .filter(is_record)
-            .collect();
+        let within = |parent: &Id| nested_at_index(types, *parent, index);
+        candidates = candidates.iter().flat_map(within).collect();
         candidates.first()?;
     }
     Some(candidates)
+}
+
+/// The messages in `parent` that can have `index`. A group can have any that is not known to be a declared message's.
+fn nested_at_index(types: &Types, parent: Id, index: usize) -> impl Iterator<Item = Id> {
+    let (parent, is_record) = (types.message(parent), |it: &Id| {
+        types.message(*it).is_record()
+    });
+    let is_declared = parent.implied_count == 0 && parent.nested.get(index).is_some_and(is_record);
+    let count = parent.nested.len() + parent.implied_count.max(parent.groups.len());
+    let groups = if !is_declared && index < count {
+        &parent.groups[..]
+    } else {
+        &[]
+    };
+    let declared = at_index(&parent.nested, parent.implied_count, index);
+    declared.filter(is_record).chain(groups.iter().copied())
+}
+
+/// Those of the `declared` messages that can have `index`, if any of the implied ones may stand before them.
+fn at_index(declared: &[Id], implied_count: usize, index: usize) -> impl Iterator<Item = Id> {
+    let first = index.saturating_sub(implied_count);
+    declared.iter().skip(first).take(index - first + 1).copied()
 }
 
 fn indexes(types: &Types, top: &[Id], mut id: Id) -> Option<Vec<usize>> {

@@ -12,7 +12,11 @@ use crate::json::{Json, Quoted};
 use crate::protobuf::ast::Scalar;
 use crate::protobuf::wire::{Raw, unzigzag, zigzag};
 
-pub(super) fn print(scalar: Scalar, raw: Raw<'_>, out: &mut String) -> Result<(), SchemaError> {
+pub(in crate::protobuf) fn print(
+    scalar: Scalar,
+    raw: Raw<'_>,
+    out: &mut String,
+) -> Result<(), SchemaError> {
     let Raw { bits, bytes } = raw;
     let _ = match scalar {
         Scalar::Int32 | Scalar::Sfixed32 => write!(out, "{}", bits as i32),
@@ -58,7 +62,7 @@ pub(super) fn parse(scalar: Scalar, json: &Json) -> Result<u64, SchemaError> {
     bits.ok_or_else(|| invalid(format!("expected a value of the type {}", scalar.name())))
 }
 
-fn number(scalar: Scalar, text: &str) -> Option<u64> {
+pub(in crate::protobuf) fn number(scalar: Scalar, text: &str) -> Option<u64> {
     use Scalar::*;
     let is_special = matches!(text, "NaN" | "Infinity" | "-Infinity");
     Some(match scalar {

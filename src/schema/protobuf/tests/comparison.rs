@@ -11,6 +11,8 @@ fn rules(new: &Schema, old: &Schema) -> String {
 #[test]
 fn fields_follow_confluents_rules() {
     const ENTRY: &str = "repeated AEntry a = 1; message AEntry { option map_entry = true; bool key = 1; N value = 2; }";
+    const GROUP: &str = "group G = 1 { bool b = 2; }";
+    const FLATTENED: &str = ".M.G g = 1; message G { bool b = 2; }";
     for (old, new, expected) in [
         ("bool a = 1;", "string b = 2;", ""),
         ("bool a = 1;", "E renamed = 1;", ""),
@@ -62,6 +64,32 @@ fn fields_follow_confluents_rules() {
         ("", "required bool a = 1;", "REQUIRED_FIELD_ADDED"),
         ("required bool a = 1;", "", "REQUIRED_FIELD_REMOVED"),
         ("message I {} enum F {}", "", "MESSAGE_REMOVED"),
+        (GROUP, "", ""),
+        ("message G_GroupIndex {}", "", "MESSAGE_REMOVED"),
+        (
+            "optional group G = 1 {} message G_GroupIndex { optional bool a = 1; }",
+            "optional group G = 1 {}",
+            "MESSAGE_REMOVED",
+        ),
+        (GROUP, FLATTENED, ""),
+        (FLATTENED, GROUP, ""),
+        (
+            GROUP,
+            "G g = 1; message G { bool b = 2; }",
+            "FIELD_KIND_CHANGED",
+        ),
+        (GROUP, "bytes g = 1;", "FIELD_KIND_CHANGED"),
+        (
+            GROUP,
+            "group G = 1 { string b = 2; }",
+            "FIELD_SCALAR_KIND_CHANGED",
+        ),
+        (
+            FLATTENED,
+            "group G = 1 { string b = 2; }",
+            "FIELD_SCALAR_KIND_CHANGED",
+        ),
+        ("", "required group G = 1 {}", "REQUIRED_FIELD_ADDED"),
         (
             "oneof o { bool a = 1; bool b = 2; }",
             "bool a = 1;",

@@ -87,6 +87,84 @@ fn a_descriptor_keeps_what_clients_need() {
 }
 
 #[test]
+fn a_descriptor_keeps_groups_and_custom_options_and_still_has_confluents_text() {
+    let checks = [("checks.proto", include_str!("protoc/checks.proto"))];
+    let parse = |text: &str| parse_with(text, &checks, STRICT).unwrap();
+    let source = parse(
+        "import 'checks.proto'; message M {
+          optional group Line = 1 { optional string a = 2 [(checks.field).text.(checks.plate) = true]; }
+        }",
+    );
+    let descriptor = parse(&serialized(&source));
+    let in_line = |text: String| Vec::from_iter(text.split_whitespace()).join(" ");
+    assert_eq!(
+        in_line(descriptor.text()),
+        "import \"checks.proto\"; message M { optional group Line = 1 { \
+        optional string a = 2 [(checks.field) = { text: { [checks.plate]: true } }]; } }"
+    );
+    assert_eq!(descriptor.normalized_text(), source.normalized_text());
+    assert_eq!(
+        in_line(descriptor.confluent_text(false)),
+        "import \"checks.proto\"; message M { optional Line line = 1; message Line { optional string a = 2; } }"
+    );
+    let record = descriptor.decode(b"\0\x0B\x12\x01x\x0C");
+    assert_eq!(record.as_deref(), Ok(r#"{"line":{"a":"x"}}"#));
+}
+
+#[test]
+fn the_messages_after_a_descriptors_group_keep_their_indexes() {
+    let name = |name: &str| nested(1, &[name.as_bytes()]);
+    let message = |it| {
+        nested(
+            3,
+            &[&name(it), &nested(2, &[&name("a"), b"\x18\x01\x28\x08"])],
+        )
+    };
+    let group = nested(
+        2,
+        &[&name("g"), b"\x18\x01\x28\x0A", &nested(6, &[b".M.G"])],
+    );
+    let outer = nested(
+        4,
+        &[
+            &name("M"),
+            &group,
+            &message("G"),
+            &message("A"),
+            &message("B"),
+        ],
+    );
+    let schema = parse(&base64(&outer)).unwrap();
+    assert!(schema.text().contains("optional group G = 1"));
+    assert!(
+        schema
+            .text()
+            .contains("message G_GroupIndex {}\n  message A {")
+    );
+    assert_eq!(parse(&serialized(&schema)).unwrap().text(), schema.text());
+    for (index, expected) in [(0, "M.G"), (2, "M.A"), (4, "M.B")] {
+        let record = schema.decode_record(&[4, 0, index, 8, 1], None).unwrap();
+        assert_eq!(record.message.as_deref(), Some(expected));
+    }
+    let without = parse("message M { message A { optional bool a = 1; } message B {} }").unwrap();
+    let found = without.incompatibilities(&schema, crate::Sides::BACKWARD, &mut Default::default());
+    assert_eq!(found, Ok(Vec::new()));
+}
+
+#[test]
+fn custom_options_survive_a_reference_with_its_own_descriptor_proto() {
+    let copy = "package google.protobuf; message FieldOptions { extensions 1000 to max; }";
+    let unit = "extend google.protobuf.FieldOptions { optional string unit = 1000; }";
+    let imports = [
+        ("google/protobuf/descriptor.proto", copy),
+        ("unit.proto", unit),
+    ];
+    let parse = |text: &str| parse_with(text, &imports, STRICT).unwrap();
+    let source = parse("message M { optional bool a = 1 [deprecated = true, (unit) = 'kg']; }");
+    assert_eq!(parse(&serialized(&source)).text(), source.text());
+}
+
+#[test]
 fn a_hostile_descriptor_is_refused() {
     let name = |name: &str| nested(1, &[name.as_bytes()]);
     let field = |rest: &[u8]| {
@@ -102,6 +180,7 @@ fn a_hostile_descriptor_is_refused() {
             "`M.a` is in oneof -1",
         ),
         (field(b"\x28\x63"), "`a` has no type"),
+        (field(b"\x28\x0A\x32\x01A"), "the group `a` needs a message"),
         (
             field(&nested(6, &[b"bool b = 2; optional bool"])),
             "is not a name",

@@ -43,6 +43,41 @@ fn the_deepest_schema_fits_the_stack() {
 }
 
 #[test]
+fn a_descriptor_loses_custom_options_that_exceed_a_limit() {
+    let name = "n".repeat(NAME_BYTES_MAX);
+    let rules = format!(
+        "message R {{ optional R r = 1; }}
+        extend google.protobuf.MessageOptions {{ optional R rule = 1000; repeated bool {name} = 1001; }}"
+    );
+    let parse = |options: &[u8]| {
+        let message = [&b"\x0A\x01M"[..], &nested(7, &[options])].concat();
+        let deep = (1..DEPTH_MAX).fold(message, |inner, _| {
+            [&b"\x0A\x01M"[..], &nested(3, &[&inner])].concat()
+        });
+        parse_with(&base64(&nested(4, &[&deep])), &[("r", &rules)], STRICT)
+    };
+    let rule = |depth| {
+        nested(
+            1000,
+            &[&(1..depth).fold(Vec::new(), |it, _| nested(1, &[&it]))],
+        )
+    };
+    let deepest = parse(&rule(OPTION_DEPTH_MAX)).unwrap();
+    assert_eq!(deepest.text().matches("r: {").count(), OPTION_DEPTH_MAX - 1);
+    serialized(&deepest);
+    for options in [
+        rule(OPTION_DEPTH_MAX + 1),
+        rule(5_000),
+        nested(1001, &[&[1; 1_500]]),
+        nested(1001, &[&[1; 10_000]]),
+        nested(1001, &[&[1; 500_000]]),
+    ] {
+        let schema = parse(&options).unwrap();
+        assert_eq!(schema.text(), schema.confluent_text(false));
+    }
+}
+
+#[test]
 fn the_deepest_groups_fit_the_stack() {
     let text = |depth| {
         let groups = "oneof o { group G = 1 {".repeat(depth) + &"}}".repeat(depth);

@@ -121,6 +121,21 @@ fn a_group_is_a_type_but_no_record() {
 }
 
 #[test]
+fn a_file_counts_the_groups_of_its_extensions_in_an_index_or_not() {
+    let schema = "message B { extensions 9; } extend B { optional group G = 9 {} }
+        message First { optional bool a = 1; } message Second { optional bool b = 2; }";
+    let schema = parse(schema).unwrap();
+    // To Python's serializer the index 2 is `First`, and to Java's `Second`.
+    for (bytes, name) in [
+        (b"\x02\x04\x08\x01", "First"),
+        (b"\x02\x04\x10\x01", "Second"),
+    ] {
+        let record = schema.decode_record(bytes, None).unwrap();
+        assert_eq!(record.message.as_deref(), Some(name));
+    }
+}
+
+#[test]
 fn decoding_takes_every_valid_encoding() {
     let rows: &[(&str, &[u8], &str)] = &[
         ("int32 a = 1;", b"\x08\x01\x08\x02", r#"{"a":2}"#),

@@ -3,7 +3,7 @@
 use super::scanner::{Scanner, is_literal};
 use crate::SchemaError;
 use crate::protobuf::ast::{Dialect, Setting, Value, grouped};
-use crate::protobuf::budget::OPTION_DEPTH_MAX;
+use crate::protobuf::budget::deeper_option;
 
 impl Scanner<'_> {
     /// What follows the word `option`.
@@ -70,7 +70,7 @@ impl Scanner<'_> {
 
     /// The `(b).c = 1` of `(a).(b).c = 1`.
     fn extension_path(&mut self, depth: usize) -> Result<Value, SchemaError> {
-        Ok(Value::Path(Box::new(self.setting(deeper(depth)?)?)))
+        Ok(Value::Path(Box::new(self.setting(deeper_option(depth)?)?)))
     }
 
     /// The rest of an option's name, and its value.
@@ -85,7 +85,7 @@ impl Scanner<'_> {
         let word = self.dotted("a field's name")?;
         let names = word.strip_suffix('.').unwrap_or(&word);
         for name in names.split('.') {
-            depth = deeper(depth)?;
+            depth = deeper_option(depth)?;
             self.declarations.take(1)?;
             if name.is_empty() {
                 return Err(self.error("expected a field's name"));
@@ -105,11 +105,11 @@ impl Scanner<'_> {
     fn value(&mut self, depth: usize) -> Result<Value, SchemaError> {
         self.declarations.take(1)?;
         if self.skip(b'{') {
-            self.map(b'}', deeper(depth)?)
+            self.map(b'}', deeper_option(depth)?)
         } else if self.skip(b'<') {
-            self.map(b'>', deeper(depth)?)
+            self.map(b'>', deeper_option(depth)?)
         } else if self.skip(b'[') {
-            self.list(deeper(depth)?)
+            self.list(deeper_option(depth)?)
         } else if self.is_at_string() {
             self.bytes().map(Value::of_bytes)
         } else {
@@ -166,14 +166,5 @@ impl Scanner<'_> {
         }
         self.expect(b']')?;
         Ok(format!("[{name}]"))
-    }
-}
-
-fn deeper(depth: usize) -> Result<usize, SchemaError> {
-    match depth < OPTION_DEPTH_MAX {
-        true => Ok(depth + 1),
-        false => Err(SchemaError::Limit(format!(
-            "an option is nested more than {OPTION_DEPTH_MAX} levels deep; flatten it"
-        ))),
     }
 }

@@ -169,6 +169,9 @@ impl Generator {
                 "features~.~(pb.cpp)~.string_type = VIEW",
             ]));
         }
+        if self.syntax == "2024" {
+            options.extend(self.some(&["features.default_symbol_visibility = LOCAL_ALL"]));
+        }
         let mut parts = vec![
             statements(options),
             self.enumeration("Top"),
@@ -231,7 +234,7 @@ impl Generator {
                 self.pick(REALS)
             ));
         }
-        options.extend(self.some(&["deprecated = true"]));
+        options.extend(self.some(&["deprecated = true", "lazy = false"]));
         let label = match self.syntax {
             _ if is_in_oneof => "",
             "proto2" => self.pick(&["optional", "optional", "required", "repeated"]),

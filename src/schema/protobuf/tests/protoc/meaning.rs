@@ -54,33 +54,13 @@ impl Node {
         })
     }
 
-    /// Without custom options, and without the files that only declare custom features.
-    pub fn without_extensions(&self) -> Self {
-        let is_kept = |it: &&Self| {
-            !it.key.starts_with('[')
-                && it.key != "option_dependency"
-                && !it.value.ends_with("_features.proto\"")
-        };
-        let children = self
-            .children
-            .iter()
-            .filter(is_kept)
-            .map(Self::without_extensions);
-        let mut children: Vec<_> = children.filter(|it| !it.is_empty_options()).collect();
-        children.sort();
-        Self {
-            key: self.key.clone(),
-            value: self.value.clone(),
-            children,
-        }
-    }
-
     /// Options stay as they are, because `protoc` prints them in one order.
     fn sort(&mut self) {
         if self.key == "options" {
             return;
         }
-        self.children.retain(|it| !it.is_empty_options());
+        let is_placeholder = |it: &Self| it.value_of("name").ends_with("_GroupIndex\"");
+        (self.children).retain(|it| !it.is_empty_options() && !is_placeholder(it));
         let dependencies: Vec<_> = self.all("dependency").map(|it| it.value.clone()).collect();
         let oneofs: Vec<_> = (self
             .all("oneof_decl")
